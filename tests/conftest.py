@@ -50,7 +50,7 @@ settings.load_profile("ci" if os.environ.get("CI") else "dev")
 
 # Processes that tests start run this checkout, as the tests themselves do, whatever is installed.
 ROOT = Path(__file__).resolve().parent.parent
-os.environ["PYTHONPATH"] = os.pathsep.join(map(str, (ROOT, ROOT / "examples")))
+os.environ["PYTHONPATH"] = str(ROOT)
 
 # Shells have what they run in the background ignore Ctrl-C, and so would the processes of tests.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

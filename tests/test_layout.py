@@ -91,7 +91,9 @@ IMPURE_CALLS = frozenset(
 FILE_LINES_MAX = 700
 FUNCTION_LINES_MAX = 60
 
-ROOT_CONTENTS = frozenset({"pyproject.toml", "README.md", "LICENSE", "tests", "examples", *FIVE})
+ROOT_CONTENTS = frozenset(
+    {"pyproject.toml", "README.md", "LICENSE", "docs", "examples", "shoal", "tests", *FIVE}
+)
 BUILD_LEFTOVERS = frozenset({"build", "dist", "__pycache__"})
 
 KERNEL_BEGIN = "# --- network kernel"
@@ -347,8 +349,8 @@ PURE_NAMES = frozenset({("random", "Random"), ("os", "urandom")})
 
 
 def wiring() -> dict[str, str]:
-    """Return the source of each module of `examples/shoal` by its dotted name."""
-    return {name.removeprefix("examples."): source for name, source in modules("examples/shoal")}
+    """Return the source of each module of `shoal` by its dotted name."""
+    return dict(modules("shoal"))
 
 
 def reached(graph: Mapping[str, Iterable[str]], first: Iterable[str]) -> set[str]:

@@ -39,7 +39,7 @@ from tests.benchmarks.bench_node import (
 from tests.benchmarks.consul_checks import look_after_services
 from tests.benchmarks.http_load import Place, ask_all, rate, request
 from tests.benchmarks.processor_time import used
-from tests.examples.consul.processes import Trio
+from tests.shoal.consul.processes import Trio
 
 CLIENTS = 64
 

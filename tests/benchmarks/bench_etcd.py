@@ -44,8 +44,8 @@ from shoal.etcd.http2.frames import (
 )
 from shoal.etcd.messages import pb
 from tests.benchmarks.processor_time import used
-from tests.examples.etcd.client import Client
-from tests.examples.etcd.processes import Cluster
+from tests.shoal.etcd.client import Client
+from tests.shoal.etcd.processes import Cluster
 
 VALUE: Final = b"x" * 256
 CLIENTS: Final = (1, 32, 256)

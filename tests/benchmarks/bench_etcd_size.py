@@ -21,8 +21,8 @@ from time import perf_counter
 from typing import Any, Final
 
 from shoal.etcd.messages import pb
-from tests.examples.etcd.client import Client
-from tests.examples.etcd.processes import Cluster
+from tests.shoal.etcd.client import Client
+from tests.shoal.etcd.processes import Cluster
 
 #: What is in ten objects of a cluster, and the bytes of each.
 KINDS: Final = (("pods", 2000),) * 3 + (("events", 700),) * 5 + (("leases", 400),) * 2

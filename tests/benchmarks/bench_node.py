@@ -32,8 +32,8 @@ import grpc
 from attrs import frozen
 
 from shoal import Node
-from tests.examples.ports import free_address
 from tests.interop.agents import text
+from tests.shoal.ports import free_address
 
 CLIENTS = (1, 16, 64)
 

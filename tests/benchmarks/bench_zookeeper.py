@@ -25,8 +25,8 @@ from typing import Final
 from shoal.zookeeper.wire.jute import pack_buffer, pack_int
 from shoal.zookeeper.wire.requests import Op
 from tests.benchmarks.bench_etcd import CLIENTS, measure, show
-from tests.examples.ports import free_port
-from tests.examples.zookeeper.packets import packed
+from tests.shoal.ports import free_port
+from tests.shoal.zookeeper.packets import packed
 
 VALUE: Final = "x" * 256
 GREETING: Final = struct.pack(">iqiq", 0, 0, 30_000, 0) + pack_buffer(bytes(16)) + b"\0"

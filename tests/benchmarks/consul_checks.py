@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 from tests.benchmarks.http_load import Place, ask_all, request
 from tests.benchmarks.processor_time import used
-from tests.examples.consul.processes import Solo, ask
+from tests.shoal.consul.processes import Solo, ask
 
 KINDS = ("HTTP", "TCP", "TTL")
 SERVICES = 1000

@@ -10,8 +10,8 @@ from typing import Any, cast
 from shoal.consul.agent.state_client import StateClient
 from shoal.consul.agent.sync import Sync
 from shoal.consul.state import catalog, health, policies, queries, tokens
-from tests.examples.consul.replica import State
-from tests.examples.consul.test_costs import Catalog, described_query
+from tests.shoal.consul.replica import State
+from tests.shoal.consul.test_costs import Catalog, described_query
 
 MANAGER = "00000000-0000-4000-8000-000000000001"
 

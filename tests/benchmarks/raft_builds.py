@@ -55,7 +55,7 @@ def copy(folder: Path, *, compiled: bool) -> Path:
 
 def run(program: str, folder: Path) -> list[float]:
     """Return what a program prints that imports what is in a folder."""
-    paths = {"PYTHONPATH": os.pathsep.join((str(folder), str(folder / "examples")))}
+    paths = {"PYTHONPATH": str(folder)}
     done = subprocess.run(
         [sys.executable, "-c", program],
         cwd=folder,

@@ -18,8 +18,8 @@ from typing import Final
 from shoal.zookeeper.wire.jute import pack_buffer, pack_int
 from shoal.zookeeper.wire.requests import Op
 from tests.benchmarks.bench_zookeeper import GREETING
-from tests.examples.ports import free_port
-from tests.examples.zookeeper.packets import packed
+from tests.shoal.ports import free_port
+from tests.shoal.zookeeper.packets import packed
 
 #: Seconds of the measurement, and between two signs of life: a third of the sessions' time.
 SECONDS: Final = 20.0

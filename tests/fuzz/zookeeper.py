@@ -14,9 +14,9 @@ from shoal.zookeeper.state.reads import READS, Asker
 from shoal.zookeeper.state.replica import CHANGE, OPEN, ZookeeperReplica, encode_request
 from shoal.zookeeper.wire.jute import JuteError, Reader, pack_int, pack_long, pack_text, pack_vector
 from shoal.zookeeper.wire.requests import CHANGES, Op
-from tests.examples import zookeeper
-from tests.examples.zookeeper.packets import ACL, op_of, packed
 from tests.fuzz.campaign import Feed, Target
+from tests.shoal import zookeeper
+from tests.shoal.zookeeper.packets import ACL, op_of, packed
 
 #: Kinds of requests that the vectors lack.
 PATHS = pack_vector([pack_text("/a"), pack_text("/zookeeper")])

@@ -19,8 +19,8 @@ from kazoo.client import KazooClient
 from kazoo.handlers.threading import KazooTimeoutError
 
 from memberlist import Address
-from tests.examples.ports import free_address
 from tests.interop.agents import Started, text
+from tests.shoal.ports import free_address
 
 ETCD = shutil.which("etcd")
 

@@ -16,9 +16,9 @@ from typing import Any
 import pytest
 
 from memberlist import Address
-from tests.examples.ports import free_address
 from tests.interop.agents import PATIENCE, Started, text, until
 from tests.interop.mixed import OurAgent
+from tests.shoal.ports import free_address
 
 pytestmark = pytest.mark.interop
 

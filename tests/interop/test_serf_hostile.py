@@ -8,9 +8,9 @@ from random import Random
 import pytest
 
 from memberlist import Address, JoinFinished, SeedOutcome
-from tests.examples.ports import free_address
 from tests.interop.agents import Agent, Member, alive, packet, send, until
 from tests.interop.conftest import StartAgent, StartMember
+from tests.shoal.ports import free_address
 
 pytestmark = pytest.mark.interop
 

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from memberlist.outputs import MessageReceived
-from tests.examples.ports import free_address
 from tests.interop.agents import (
     Agent,
     Member,
@@ -21,6 +20,7 @@ from tests.interop.agents import (
     until,
 )
 from tests.interop.conftest import StartAgent, StartMember
+from tests.shoal.ports import free_address
 
 pytestmark = pytest.mark.interop
 

@@ -9,8 +9,6 @@ from pathlib import Path
 import pytest
 
 import shoal.etcd
-from tests.examples.etcd.client import Client
-from tests.examples.ports import free_port
 from tests.interop.agents import until
 from tests.interop.programs.running import (
     answers,
@@ -20,6 +18,8 @@ from tests.interop.programs.running import (
     started,
 )
 from tests.interop.programs.vault import vault
+from tests.shoal.etcd.client import Client
+from tests.shoal.ports import free_port
 
 pytestmark = pytest.mark.interop
 

@@ -13,10 +13,10 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from tests.examples.etcd.processes import Cluster
-from tests.examples.ports import free_port
 from tests.interop.agents import until
 from tests.interop.programs.running import conda_forge, find, started
+from tests.shoal.etcd.processes import Cluster
+from tests.shoal.ports import free_port
 
 pytestmark = pytest.mark.interop
 

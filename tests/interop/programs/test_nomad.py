@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 
 from shoal.consul import testing
-from tests.examples.ports import free_port
 from tests.interop.agents import until
 from tests.interop.programs.running import (
     answers,
@@ -24,6 +23,7 @@ from tests.interop.programs.running import (
     started,
     until_it_answers,
 )
+from tests.shoal.ports import free_port
 
 pytestmark = pytest.mark.interop
 

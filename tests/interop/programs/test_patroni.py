@@ -14,10 +14,10 @@ from typing import Any, Final
 import pytest
 
 from shoal.consul import testing
-from tests.examples.consul.test_rights import MASTER, asker, token
-from tests.examples.ports import free_port
 from tests.interop.agents import until
 from tests.interop.programs.running import answers, ask, end, find, started
+from tests.shoal.consul.test_rights import MASTER, asker, token
+from tests.shoal.ports import free_port
 
 pytestmark = pytest.mark.interop
 

@@ -12,10 +12,10 @@ import pytest
 import shoal.etcd
 import shoal.zookeeper
 from shoal.facade.testing import RunningServer
-from tests.examples.ports import free_port
 from tests.interop.agents import until
 from tests.interop.programs.running import answers, end, find, started
 from tests.interop.programs.test_patroni import DEBIAN, USER, configuration, directory
+from tests.shoal.ports import free_port
 
 __all__ = ["directory"]  # a fixture
 

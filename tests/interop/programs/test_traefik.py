@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from shoal.consul import testing
-from tests.examples.consul.test_rights import MASTER, asker, token
-from tests.examples.ports import free_port
 from tests.interop.agents import until
 from tests.interop.programs.running import answers, ask, conda_forge, find, started
+from tests.shoal.consul.test_rights import MASTER, asker, token
+from tests.shoal.ports import free_port
 
 pytestmark = pytest.mark.interop
 

@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from tests.examples.consul.processes import Trio
-from tests.examples.consul.test_rights import MASTER
-from tests.examples.consul.test_small_rights import VAULT
 from tests.interop.agents import until
 from tests.interop.programs.running import answers, ask
 from tests.interop.programs.vault import vault
+from tests.shoal.consul.processes import Trio
+from tests.shoal.consul.test_rights import MASTER
+from tests.shoal.consul.test_small_rights import VAULT
 
 pytestmark = pytest.mark.interop
 

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.examples.ports import free_port
 from tests.interop.agents import until
 from tests.interop.programs.running import (
     answers,
@@ -16,6 +15,7 @@ from tests.interop.programs.running import (
     started,
     until_it_answers,
 )
+from tests.shoal.ports import free_port
 
 
 @contextmanager

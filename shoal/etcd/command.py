@@ -1,0 +1,95 @@
+"""The command line of a server, and of `restore`."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from shoal import __version__
+from shoal.command.loop import run
+from shoal.command.serve import printed_log
+from shoal.command.systemd import tell_systemd
+from shoal.errors import CannotStart
+from shoal.etcd.configuration.flags import ConfigurationError, read_settings, unknown_variables
+from shoal.etcd.services.backend import VERSION
+from shoal.etcd.serving import Server
+from shoal.etcd.settings import Settings, make_settings
+from shoal.etcd.snapshots.restoring import prepare
+
+LOGGER = logging.getLogger("shoal.etcd")
+
+#: Levels of etcd's log that have other names here.
+_LEVELS: Final = {"WARN": "WARNING", "DPANIC": "ERROR", "PANIC": "ERROR", "FATAL": "ERROR"}
+
+_HELP: Final = """usage: {program} [FLAGS]
+
+Run a server in the place of etcd's, with the flags, ETCD_... variables and file of etcd 3.5:
+
+  {program} --name n1 --data-dir /var/lib/etcd --listen-client-urls http://10.0.0.1:2379 \\
+      --advertise-client-urls http://10.0.0.1:2379 --listen-peer-urls http://10.0.0.1:2380 \\
+      --initial-advertise-peer-urls http://10.0.0.1:2380 \\
+      --initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380
+
+Begin with the keys of another etcd, from what `etcdctl snapshot save` wrote:
+
+  {program} restore SNAPSHOT --data-dir /var/lib/etcd
+
+Its manual, shoal/etcd/README.md, lists what differs."""
+
+
+def run_command(arguments: Sequence[str], program: str) -> int:
+    """Run the command; return the exit code."""
+    snapshot = ""
+    match arguments:
+        case ["--help" | "-h" | "-help" | "help", *_]:
+            print(_HELP.format(program=program))
+            return 0
+        case ["--version" | "-version" | "version", *_]:
+            print(f"etcd Version: {VERSION}\nShoal Version: {__version__}")
+            return 0
+        case ["restore", snapshot, *arguments] if not snapshot.startswith("-"):
+            pass
+        case ["restore", *_]:
+            print(f"{program} restore: which snapshot?", file=sys.stderr)
+            return 2
+    try:
+        given, without = read_settings(arguments, os.environ)
+        settings = make_settings(given)
+    except ConfigurationError as error:
+        print(f"{program}: {error}", file=sys.stderr)
+        return 2
+    if snapshot:
+        return _restore(Path(snapshot), settings.data_dir)
+    level = settings.log_level.upper()
+    with printed_log(_LEVELS.get(level, level)):
+        return run(_serve(settings, without))
+
+
+def _restore(snapshot: Path, directory: Path) -> int:
+    try:
+        found = prepare(snapshot, directory)
+    except (OSError, ValueError) as error:
+        raise CannotStart(f"can't restore {snapshot}: {error}") from error
+    print(f"{directory} has {found}: start the server on it")
+    return 0
+
+
+async def _serve(settings: Settings, without: Sequence[str]) -> int:
+    if without:
+        LOGGER.info("without effect here: %s", ", ".join(f"--{name}" for name in without))
+    if unknown := unknown_variables(os.environ):
+        LOGGER.warning("variables that etcd doesn't know, and so have no effect: %s", unknown)
+    try:
+        async with Server(settings) as server:
+            for host, port in server.addresses:
+                LOGGER.info("%s: serves clients at %s:%d", settings.name, host, port)
+            tell_systemd("READY=1")
+            await server.over.wait()
+    except asyncio.CancelledError:  # a signal, which is the normal end of a server
+        LOGGER.info("%s: stopped", settings.name)
+    return 0

@@ -1,0 +1,133 @@
+"""Agents as processes: to be killed and started again, flooded and measured."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Any, Self
+from urllib.request import urlopen
+
+from tests.shoal.ports import free_port
+
+#: Seconds until there must be a leader.
+PATIENCE = 180.0
+
+
+class Solo:
+    """One agent that is all of its cluster and keeps nothing, for `with`.
+
+    Attributes:
+        ports: Where it serves, by the names of Consul's options.
+        url: Where it serves HTTP.
+        process: It.
+    """
+
+    def __init__(self) -> None:
+        names = ("http", "dns", "server", "serf-lan", "serf-wan")
+        self.ports = {name: free_port() for name in names}
+        self.url = f"http://127.0.0.1:{self.ports['http']}"
+
+    def __enter__(self) -> Self:
+        options = [word for name, at in self.ports.items() for word in (f"-{name}-port", str(at))]
+        command = [sys.executable, "-m", "shoal", "consul", "agent", "-dev", *options]
+        self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+        until = time.monotonic() + PATIENCE
+        while not ask(f"{self.url}/v1/catalog/nodes"):
+            assert self.process.poll() is None, "the agent has ended"
+            assert time.monotonic() < until, "there is no leader"
+            time.sleep(0.05)
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.process.kill()
+        self.process.wait()
+
+
+def ask(url: str, within: float = PATIENCE) -> Any:
+    """Return what an agent answers; None if it doesn't."""
+    try:
+        with urlopen(url, timeout=within) as answer:
+            return json.load(answer)
+    except OSError:
+        return None
+
+
+class Trio:
+    """Three servers, for `with`.
+
+    Args:
+        directory: Where they have their files.
+        module: What is run in each process, if not the agent's own command.
+        settings: What is different from a plain configuration.
+
+    Attributes:
+        ports: Where each serves HTTP.
+        processes: What runs now.
+    """
+
+    def __init__(self, directory: Path, module: str = "", **settings: Any) -> None:
+        program = [module] if module else ["shoal", "consul"]
+        gossip = [free_port() for _ in range(3)]
+        self.ports = [free_port() for _ in range(3)]
+        self.processes: list[subprocess.Popen[bytes]] = []
+        self._commands = []
+        self._directory = directory
+        for number, (lan, http) in enumerate(zip(gossip, self.ports, strict=True)):
+            configuration = {
+                "server": True,
+                "bootstrap_expect": 3,
+                "node_name": f"s{number}",
+                "bind_addr": "127.0.0.1",
+                "performance": {"raft_multiplier": 1},
+                "data_dir": str(directory / f"s{number}"),
+                "retry_join": [f"127.0.0.1:{port}" for port in gossip],
+                "ports": {"http": http, "dns": -1, "server": 0, "serf_lan": lan, "serf_wan": -1},
+            }
+            file = directory / f"s{number}.json"
+            file.write_text(json.dumps(configuration | settings))
+            command = [sys.executable, "-m", *program, "agent", "-config-file", str(file)]
+            self._commands.append(command)
+
+    def __enter__(self) -> Self:
+        for number in range(3):
+            self.start(number)
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        for number in range(len(self.processes)):
+            self.kill(number)
+
+    def start(self, number: int) -> None:
+        """Start a server, for the first time or again."""
+        with (self._directory / f"s{number}.log").open("ab") as log:
+            started = subprocess.Popen(self._commands[number], stdout=log, stderr=log)
+        if number < len(self.processes):
+            self.processes[number] = started
+        else:
+            self.processes.append(started)
+
+    def kill(self, number: int) -> None:
+        """End a server as a loss of power does."""
+        self.processes[number].kill()
+        self.processes[number].wait()
+
+    def ask(self, number: int, path: str) -> Any:
+        """Return what a server answers; None if it doesn't."""
+        return ask(f"http://127.0.0.1:{self.ports[number]}{path}", 10.0)
+
+    def leader(self) -> int:
+        """Return which server leads, once one does that all know."""
+        until = time.monotonic() + PATIENCE
+        while time.monotonic() < until:
+            told = {self.ask(number, "/v1/status/leader") for number in range(3)}
+            if len(told) == 1 and told.isdisjoint({None, ""}):
+                peers = self.ask(0, "/v1/operator/raft/configuration") or {"Servers": []}
+                for each in peers["Servers"]:
+                    if each["Leader"]:
+                        return int(each["Node"].removeprefix("s"))
+            assert all(each.poll() is None for each in self.processes), "a server has ended"
+            time.sleep(0.02)
+        raise TimeoutError("there is no leader")

@@ -1,0 +1,127 @@
+"""`shoal consul` whose agent SIGUSR1 cuts off from all others, and SIGUSR2 connects again.
+
+    python -m tests.shoal.consul.severable agent -http-port 8500 ...
+
+HTTP stays reachable, so that clients go on asking a server that hears from nobody. Everything else
+that the event loop carries is lost meanwhile, in both directions, without anybody being told;
+connections that lost something break when the network is back.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from aiohttp.web import Server
+
+from shoal.consul.command.main import run
+
+
+class Network:
+    """What lies between this process and others."""
+
+    def __init__(self) -> None:
+        self.is_cut = False
+        self.broken: set[asyncio.Transport] = set()
+
+    def cut(self, *_: object) -> None:
+        """Lose everything from now on."""
+        self.is_cut = True
+
+    def heal(self, *_: object) -> None:
+        """Lose nothing any more."""
+        self.is_cut = False
+        while self.broken:
+            self.broken.pop().abort()
+
+
+NETWORK = Network()
+
+
+class Lossy:
+    """A transport, or a protocol, that loses what comes while the network is cut."""
+
+    def __init__(self, inner: Any, transport: Any = None) -> None:
+        self._inner = inner
+        self._transport = transport or inner
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._inner, name)
+
+    def _passes(self) -> bool:
+        if NETWORK.is_cut and isinstance(self._transport, asyncio.Transport):
+            NETWORK.broken.add(self._transport)
+        return not NETWORK.is_cut
+
+
+class LossyTransport(Lossy):
+    """What a protocol writes to."""
+
+    def write(self, data: bytes) -> None:
+        if self._passes():
+            self._inner.write(data)
+
+    def sendto(self, data: bytes, address: Any = None) -> None:
+        if self._passes():
+            self._inner.sendto(data, address)
+
+
+class LossyProtocol(Lossy):
+    """What a transport reads for."""
+
+    def connection_made(self, transport: Any) -> None:
+        self._transport = transport
+        self._inner.connection_made(LossyTransport(transport))
+
+    def data_received(self, data: bytes) -> None:
+        if self._passes():
+            self._inner.data_received(data)
+
+    def datagram_received(self, data: bytes, address: Any) -> None:
+        if self._passes():
+            self._inner.datagram_received(data, address)
+
+
+class LossyLoop(asyncio.SelectorEventLoop):
+    """Has everything but HTTP go through the network."""
+
+    async def create_connection(self, protocol_factory: Any, *args: Any, **options: Any) -> Any:
+        transport, protocol = await super().create_connection(
+            lossy(protocol_factory), *args, **options
+        )
+        return LossyTransport(transport), protocol
+
+    async def create_datagram_endpoint(
+        self, protocol_factory: Any, *args: Any, **options: Any
+    ) -> Any:
+        transport, protocol = await super().create_datagram_endpoint(
+            lossy(protocol_factory), *args, **options
+        )
+        return LossyTransport(transport), protocol
+
+    async def create_server(self, protocol_factory: Any, *args: Any, **options: Any) -> Any:
+        if not isinstance(protocol_factory, Server):  # that is HTTP
+            protocol_factory = lossy(protocol_factory)
+        return await super().create_server(protocol_factory, *args, **options)
+
+
+def lossy(factory: Callable[[], Any]) -> Callable[[], Any]:
+    """Return what makes the same protocols behind the network."""
+    return lambda: LossyProtocol(factory())
+
+
+class Policy(asyncio.DefaultEventLoopPolicy):
+    """Has `asyncio.run` use that loop."""
+
+    def new_event_loop(self) -> asyncio.AbstractEventLoop:
+        return LossyLoop()
+
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGUSR1, NETWORK.cut)
+    signal.signal(signal.SIGUSR2, NETWORK.heal)
+    asyncio.set_event_loop_policy(Policy())
+    sys.exit(run(sys.argv[1:]))

@@ -1,0 +1,208 @@
+"""Catalog, health and sessions as rules over the replicated state, without a socket."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from shoal.consul.errors import ConsulError
+from shoal.consul.state import catalog, health, keys, members, sessions
+from shoal.durations import SECOND
+from tests.shoal.consul.replica import State
+from tests.shoal.consul.test_state import put
+
+SESSION = "11111111-2222-3333-4444-555555555555"
+
+
+def register(state: State, node: str, **more: Any) -> None:
+    state.write(catalog.register, {"Node": node, "Address": "10.0.0.1", **more}, "dc1")
+
+
+def web(status: str = "passing", **service: Any) -> dict[str, Any]:
+    """Return the part of a registration that has a service with a check."""
+    check = {"Name": "alive", "ServiceID": "web", "Status": status}
+    return {"Service": {"Service": "web", **service}, "Check": check}
+
+
+def begin(state: State, *arguments: int, node: str = "n1", **more: Any) -> str:
+    given: dict[str, Any] = {
+        "ID": SESSION,
+        "Name": "",
+        "Node": node,
+        "TTL": "",
+        "Behavior": "",
+        "LockDelay": 0,
+    }
+    given |= {"NodeChecks": [], "ServiceChecks": None, "LockDelay": 0}
+    state.write(sessions.create, given | more, *arguments)
+    return SESSION
+
+
+def test_a_service_moves_its_own_index_only() -> None:
+    state = State()
+    register(state, "n1", **web())
+    register(state, "n2", Service={"Service": "db"})
+
+    before = state.read(health.service, "web", [], {}, "").index
+    register(state, "n2", Service={"Service": "db", "Port": 1})
+
+    assert state.read(health.service, "web", [], {}, "").index == before
+    assert state.read(health.service, "db", [], {}, "").index == state.index
+
+
+def test_the_same_registration_again_changes_nothing() -> None:
+    state = State()
+    register(state, "n1", **web(Port=80))
+    before = state.read(catalog.service, "web", [], {}, "")
+    register(state, "n1", **web(Port=80))
+
+    after = state.read(catalog.service, "web", [], {}, "")
+    assert (after.value, after.index) == (before.value, before.index)
+
+
+def test_a_service_that_has_vanished_wakes_who_waits_for_it() -> None:
+    state = State()
+    register(state, "n1", **web())
+    state.write(catalog.deregister, "n1", "web", "")
+
+    found = state.read(health.service, "web", [], {}, "")
+    assert (found.value, found.index) == ([], state.index)
+
+
+def test_a_check_of_a_service_that_is_not_there_changes_nothing() -> None:
+    state = State()
+    with pytest.raises(ConsulError, match="Missing service registration"):
+        register(state, "n1", Check={"Name": "c", "ServiceID": "ghost"})
+
+    assert state.read(catalog.nodes, {}, "").value == []
+
+
+@pytest.mark.parametrize(
+    "service", [{"Service": "x" * 70_000}, {"Service": "web", "Meta": {"k": "x" * 600_000}}]
+)
+def test_what_there_is_no_room_for_is_refused(service: dict[str, Any]) -> None:
+    state = State()
+
+    with pytest.raises(ConsulError, match=r"raft apply failed: .* the limit is"):
+        register(state, "n1", Service=service)
+    assert state.read(catalog.nodes, {}, "").value == []
+
+
+def test_tags_and_meta_narrow_what_is_found() -> None:
+    state = State()
+    register(state, "n1", NodeMeta={"rack": "1"}, Service={"Service": "web", "Tags": ["A", "b"]})
+    register(state, "n2", NodeMeta={"rack": "2"}, Service={"Service": "web", "Tags": ["a"]})
+
+    def found(tags: list[str], meta: dict[str, str]) -> list[str]:
+        told = state.read(catalog.service, "web", tags, meta, "").value
+        return [each["Node"] for each in told]
+
+    assert found(["a"], {}) == ["n1", "n2"]
+    assert found(["a", "B"], {}) == ["n1"]
+    assert found([], {"rack": "2"}) == ["n2"]
+
+
+def test_a_node_takes_all_that_it_has_along() -> None:
+    state = State()
+    register(state, "n1", **web())
+    begin(state)
+    put(state, "lock", acquire=SESSION)
+    state.write(catalog.deregister, "n1", "", "")
+
+    assert state.read(catalog.services, {}).value == {}
+    assert state.read(health.status, "any", {}, "").value == []
+    assert state.read(sessions.info, SESSION).value == []
+    assert "Session" not in state.read(keys.get, "lock").value
+
+
+def test_a_machine_that_was_replaced_comes_back_under_another_name() -> None:
+    state = State()
+    old, new = (f"{digit}1111111-2222-3333-4444-555555555555" for digit in "ab")
+    register(state, "n1", ID=old)
+    register(state, "n1", ID=new, Service={"Service": "web"})
+    register(state, "n2", ID=old)
+
+    found = state.read(catalog.nodes, {}, "").value
+    assert [(each["Node"], each["ID"]) for each in found] == [("n1", new), ("n2", old)]
+    assert state.read(catalog.services, {}).value == {"web": []}
+
+
+def test_a_session_ends_with_its_node_however_that_is_spelt() -> None:
+    state = State()
+    register(state, "Node1")
+    begin(state, node="node1")
+    register(state, "NODE1")
+    state.write(catalog.deregister, "node1", "", "")
+
+    assert state.read(sessions.info, SESSION).value == []
+
+
+def test_a_session_ends_when_one_of_its_checks_fails() -> None:
+    state = State()
+    register(state, "n1", **web())
+    begin(state, NodeChecks=["alive"])
+    put(state, "lock", acquire=SESSION)
+    register(state, "n1", **web("critical"))
+
+    assert state.read(sessions.info, SESSION).value == []
+    assert put(state, "free", acquire=None) is True
+
+
+def test_a_session_that_there_is_no_room_for_is_none() -> None:
+    state = State()
+    register(state, "n1", **web())
+    large = [{"ID": "alive", "Namespace": "x" * 600_000}]
+
+    with pytest.raises(ConsulError, match="the limit is"):
+        begin(state, ServiceChecks=large)
+    assert begin(state) == SESSION  # the id is free
+
+
+def test_a_session_may_delete_what_it_holds() -> None:
+    state = State()
+    register(state, "n1")
+    begin(state, Behavior="delete")
+    put(state, "lock", acquire=SESSION)
+    state.write(sessions.destroy, SESSION)
+
+    assert state.read(keys.get, "lock").value is None
+
+
+def test_a_plain_write_on_a_locked_key_forgets_how_often_it_was_locked() -> None:
+    state = State()
+    register(state, "n1")
+    begin(state)
+    put(state, "lock", b"mine", acquire=SESSION)
+    before = state.read(keys.get, "lock").value
+    assert before["LockIndex"] == 1
+    put(state, "lock", b"mine")
+
+    entry = state.read(keys.get, "lock").value
+    assert (entry["LockIndex"], entry["Session"]) == (0, SESSION)
+    assert entry["ModifyIndex"] > before["ModifyIndex"]
+
+
+def test_what_gossip_says_is_a_check_of_the_node() -> None:
+    state = State()
+    node: dict[str, Any] = {"ID": "", "Node": "n1", "Address": "1.1.1.1", "Datacenter": "dc1"}
+    node |= {"TaggedAddresses": None, "Meta": None}
+    state.write(members.alive, node, None)
+    begin(state, NodeChecks=["serfHealth"])
+    state.write(members.failed, "n1")
+
+    told = state.read(health.node, "n1").value[0]
+    assert (told["CheckID"], told["Status"]) == ("serfHealth", "critical")
+    assert state.read(sessions.info, SESSION).value == []
+
+    state.write(members.gone, "n1")
+    assert state.read(catalog.nodes, {}, "").value == []
+
+
+def test_a_sessions_time_is_as_short_as_the_configuration_allows() -> None:
+    state = State()
+    register(state, "n1")
+
+    with pytest.raises(ConsulError, match=r"must be between \[10s=24h0m0s\]"):
+        begin(state, TTL="2s")
+    begin(state, 2 * SECOND, TTL="2s")

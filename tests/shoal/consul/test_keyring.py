@@ -1,0 +1,111 @@
+"""The keys of gossip: changed in all pools at once, and still there after a restart."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import msgpack
+import pytest
+
+from shoal.consul.command.main import run
+from shoal.consul.testing import Server, server
+from shoal.node.answers import Answer, Refused
+from tests.shoal.consul.test_datacenters import ask
+
+OLD, NEW = (base64.b64encode(bytes([number] * 32)).decode() for number in (1, 2))
+
+Start = Callable[..., Server]
+
+
+@pytest.fixture
+def start() -> Iterator[Start]:
+    """Start agents whose gossip is encrypted."""
+    with ExitStack() as agents:
+        yield lambda **options: agents.enter_context(server(encrypt=OLD, **options))
+
+
+def port(consul: Server, *, wan: bool = False) -> str:
+    """Return where an agent gossips."""
+    members = ask(consul, "GET", f"/v1/agent/members{'?wan=1' if wan else ''}")
+    return f"127.0.0.1:{members[0]['Port']}"
+
+
+def keys(consul: Server, token: str = "") -> list[tuple[bool, str, int, dict[str, int]]]:
+    """Return the pools, the sizes of each, and who has which key there."""
+    pools = ask(consul, "GET", f"/v1/operator/keyring?token={token}")
+    return [(each["WAN"], each["Datacenter"], each["NumNodes"], each["Keys"]) for each in pools]
+
+
+def test_a_key_is_changed_in_all_pools_from_any_agent(start: Start) -> None:
+    east = start(node_name="east1")
+    west = start(node_name="west1", datacenter="dc2", join_wan=(port(east, wan=True),))
+    client = start(node_name="c1", server=False, bootstrap_expect=0, join=(port(east),))
+
+    assert ask(client, "POST", "/v1/operator/keyring", {"Key": NEW}) is None
+    assert ask(west, "PUT", "/v1/operator/keyring", {"Key": NEW}) is None
+    assert ask(east, "DELETE", "/v1/operator/keyring", {"Key": OLD}) is None
+
+    wide, dc1, dc2 = (
+        (True, "dc1", 2, {NEW: 2}),
+        (False, "dc1", 2, {NEW: 2}),
+        (False, "dc2", 1, {NEW: 1}),
+    )
+    assert keys(east) == keys(client) == [wide, dc1, dc2]
+    assert ask(east, "GET", "/v1/kv/?keys&dc=dc2") == []
+    refusal = ask(client, "DELETE", "/v1/operator/keyring", {"Key": NEW})
+    assert refusal.startswith("8 errors occurred:\n\t* WAN error: 2/2 nodes reported failure\n")
+    assert "\t* dc2 (LAN) error: 1/1 nodes reported failure\n\t* west1: Removing" in refusal
+
+
+def test_only_who_has_the_right_changes_keys(start: Start) -> None:
+    rights: dict[str, Any] = {"acl_enabled": True, "acl_default_policy": "deny"}
+    secret = "11111111-2222-3333-4444-555555555555"
+    consul = start(**rights, acl_tokens={"master": secret, "agent": secret})
+    relay = consul.agent.node.relay
+    assert relay is not None
+
+    async def change(token: str) -> Answer:
+        return await relay(msgpack.packb(("keys", token, "install-key", b"k" * 32, False)))
+
+    assert ask(consul, "GET", "/v1/operator/keyring") == "Reading keyring denied by ACLs"
+    assert asyncio.run(change("")) == asyncio.run(change("x")) == Refused("Permission denied")
+    assert len(keys(consul, secret)[1][-1]) == 1
+
+
+def test_a_changed_key_counts_after_a_restart(tmp_path: Path) -> None:
+    settings: dict[str, Any] = {"encrypt": OLD, "data_dir": tmp_path, "dev_mode": False}
+    with server(**settings) as before:
+        ask(before, "POST", "/v1/operator/keyring", {"Key": NEW})
+        ask(before, "PUT", "/v1/operator/keyring", {"Key": NEW})
+        ask(before, "DELETE", "/v1/operator/keyring", {"Key": OLD})
+
+    for pool in ("local", "remote"):
+        assert json.loads((tmp_path / "serf" / f"{pool}.keyring").read_text()) == [NEW]
+    with server(**settings) as after:
+        assert [held for *_, held in keys(after)] == [{NEW: 1}, {NEW: 1}]
+
+
+def test_the_command_lists_the_keys_of_each_pool(
+    start: Start, capsys: pytest.CaptureFixture[str]
+) -> None:
+    address = f"-http-addr={start().url}"
+
+    assert run(["keyring", address, "-list"]) == 0
+    assert run(["keyring", address, "-list", "-local-only"]) == 0
+    assert run(["keyring", address, f"-remove={OLD}"]) == 1
+
+    out, err = capsys.readouterr()
+    head = "==> Gathering installed encryption keys...\n"
+    held = f"  {OLD} [1/1]\n"
+    assert out == (
+        f"{head}\nWAN:\n{held}\ndc1 (LAN):\n{held}"
+        f"{head}\ndc1 (LAN):\n{held}"
+        "==> Removing gossip encryption key...\n"
+    )
+    assert "* test: Removing the primary key is not allowed\n" in err

@@ -1,0 +1,103 @@
+"""What HashiCorp's Consul leaves behind is taken over: its snapshots and its agents' files."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import urlopen
+
+import pytest
+
+from shoal.consul.agent import former
+from shoal.consul.agent.local import LocalState
+from shoal.consul.command.main import run
+from shoal.consul.testing import Server, server
+from tests.shoal.consul.test_datacenters import ask
+
+#: Of Consul 1.7.3: agents and a node without one, a policy, a role, tokens, a query and keys.
+SNAPSHOT = Path(__file__).with_name("vectors") / "consul-1.7.3.snap"
+MASTER = "11111111-2222-3333-4444-555555555555"
+APP = "22222222-2222-3333-4444-555555555555"
+
+
+@pytest.fixture
+def restore(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> Callable[[Server], str]:
+    """Restore the snapshot by the command; return what it prints."""
+
+    def restored(consul: Server) -> str:
+        monkeypatch.setenv("CONSUL_HTTP_ADDR", f"{consul.host}:{consul.port}")
+        monkeypatch.setenv("CONSUL_HTTP_TOKEN", MASTER)
+        assert run(["snapshot", "restore", str(SNAPSHOT)]) == 0
+        return capsys.readouterr().out
+
+    return restored
+
+
+def test_a_snapshot_brings_keys_rights_queries_and_nodes(restore: Callable[[Server], str]) -> None:
+    guarded = {"acl_enabled": True, "acl_default_policy": "deny", "acl_tokens": {"master": MASTER}}
+    with server(**guarded) as consul:
+        first = restore(consul)
+
+        assert first == restore(consul)  # a second time changes nothing
+        assert first.splitlines()[2:] == [
+            "Taken over: tokens: 3",
+            "Taken over: queries: 1",
+            "Taken over: nodes: 2",
+            "Taken over: keys: 3",
+        ]
+        keys = ask(consul, "GET", f"/v1/kv/?recurse&token={APP}")
+        assert [(each["Key"], each["Flags"], each["Value"]) for each in keys] == [
+            ("app/colour", 0, "Ymx1ZQ=="),
+            ("app/empty", 0, None),
+            ("app/ümlaut", 7, "eA=="),
+        ]
+        with pytest.raises(HTTPError, match="403"):
+            urlopen(f"{consul.url}/v1/acl/tokens?token={APP}")
+        (printer,) = ask(consul, "GET", f"/v1/health/service/print?token={MASTER}")
+        assert (printer["Node"]["Address"], printer["Checks"][0]["Status"]) == (
+            "10.0.0.9",
+            "passing",
+        )
+
+
+def test_without_access_control_the_rest_is_taken_over(restore: Callable[[Server], str]) -> None:
+    with server() as consul:
+        assert restore(consul).splitlines()[0].endswith("as this cluster has no access control")
+        assert len(ask(consul, "GET", "/v1/kv/?keys")) == 3
+
+
+def saved(folder: Path, name: str, content: object) -> None:
+    """Write a file as the original does."""
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / name).write_text(json.dumps(content))
+
+
+def test_an_agent_goes_on_with_what_was_registered_at_the_original(tmp_path: Path) -> None:
+    service = {"ID": "web1", "Service": "web", "Tags": ["a"], "Port": 80, "Meta": None, "Proxy": {}}
+    saved(tmp_path / "services", "e694", {"Token": "t", "Service": service, "Source": "remote"})
+    for id_, kind in (("ttl", {"TTL": 10**12}), ("disk", {"ScriptArgs": ["true"], "Interval": 1})):
+        record = {
+            "CheckID": id_,
+            "Name": id_,
+            "Notes": "",
+            "ServiceID": "web1",
+            "Status": "passing",
+        }
+        saved(tmp_path / "checks", id_, {"Check": record, "ChkType": {"HTTP": "", **kind}})
+    state = {"CheckID": "ttl", "Status": "passing", "Output": "well", "Expires": time.time() + 60}
+    saved(tmp_path / "checks" / "state", "ttl", state)
+
+    local, again = LocalState("n", lambda: None), LocalState("n", lambda: None)
+    former.take_over(tmp_path, local, allow_scripts=False)
+    former.take_over(tmp_path, again, allow_scripts=False)
+
+    assert (local.services["web1"].record["Port"], local.services["web1"].token) == (80, "t")
+    assert [(check.id, check.record["Status"]) for check in local.checks.values()] == [
+        ("ttl", "passing")
+    ]
+    assert not again.services

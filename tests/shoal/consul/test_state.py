@@ -1,0 +1,54 @@
+"""The replicated state without a log: calls go in as entries, and answers come out."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from shoal.consul.errors import ConsulError
+from shoal.consul.state import keys, transactions
+from shoal.node.replica import ANSWER_BYTES_MAX
+from tests.shoal.consul.replica import State
+
+
+def put(state: State, key: str, value: bytes = b"v", **options: Any) -> Any:
+    given = {"flags": 0, "cas": None, "acquire": None, "release": None} | options
+    return state.write(keys.put, key, value, *given.values())
+
+
+def test_a_keys_index_is_its_own_and_an_absent_keys_that_of_the_newest_write() -> None:
+    state = State()
+    put(state, "a")
+    put(state, "b")
+
+    assert state.read(keys.get, "a").index == 1
+    assert state.read(keys.get, "none").index == 2
+    assert state.read(keys.tree, "none/").index == 2
+
+
+def test_an_entry_that_makes_no_sense_is_refused_and_stops_no_server() -> None:
+    state = State()
+
+    with pytest.raises(ConsulError, match="internal error: KeyError"):
+        state.write(State.write)
+    assert put(state, "a") is True
+
+
+def test_a_lock_needs_a_session() -> None:
+    with pytest.raises(ConsulError, match="missing session"):
+        put(State(), "a", acquire="")
+
+
+def test_a_transaction_whose_answer_is_too_large_says_that_it_is_done() -> None:
+    state = State()
+    for number in range(ANSWER_BYTES_MAX // 500_000 + 1):
+        put(state, f"large/{number}", bytes(500_000))
+    steps = [
+        ["KV", {"Verb": "set", "Key": "a", "Value": b"v"}],
+        ["KV", {"Verb": "get-tree", "Key": "large/"}],
+    ]
+
+    with pytest.raises(ConsulError, match="all was done, but the answer is too large"):
+        state.write(transactions.run, steps)
+    assert state.read(keys.get, "a").value["Value"] == b"v"

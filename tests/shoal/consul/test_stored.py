@@ -1,0 +1,34 @@
+"""What earlier releases stored opens, whole: directories of servers, and snapshots."""
+
+from __future__ import annotations
+
+import json
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from shoal.consul import testing
+from tests.shoal.consul.stored import SETTINGS, VECTORS, answers, ask
+
+
+@pytest.fixture(params=sorted(VECTORS.glob("*.tar.gz")), ids=lambda path: path.name)
+def stored(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    with tarfile.open(request.param) as archive:
+        archive.extractall(tmp_path, filter="data")
+    return tmp_path
+
+
+def test_a_server_goes_on_with_its_directory(stored: Path) -> None:
+    before = json.loads((stored / "answers.json").read_text())
+
+    with testing.server(data_dir=stored / "data", **SETTINGS) as consul:
+        assert answers(consul.url) == before
+
+
+def test_a_snapshot_is_restored(stored: Path) -> None:
+    before = json.loads((stored / "answers.json").read_text())
+
+    with testing.server(**SETTINGS) as consul:
+        ask(f"{consul.url}/v1/snapshot", "PUT", (stored / "snapshot").read_bytes())
+        assert answers(consul.url) == before

@@ -1,0 +1,176 @@
+"""Snapshots of a real etcd, and ours as a real etcd reads them."""
+
+from __future__ import annotations
+
+import gzip
+import shutil
+import subprocess
+from hashlib import sha256
+from io import BytesIO
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import shoal.etcd
+from kvstore.dialects.etcd.messages import (
+    DeleteRangeRequest,
+    EtcdError,
+    PutRequest,
+    RangeRequest,
+    TxnRequest,
+)
+from shoal.errors import CannotStart
+from shoal.etcd.snapshots.bolt_reader import BoltReader
+from shoal.etcd.snapshots.bolt_writer import BoltWriter
+from shoal.etcd.snapshots.loading import NotASnapshot, read_database
+from shoal.etcd.snapshots.saving import write_database
+from shoal.etcd.state.importing import export_state, parts
+from shoal.etcd.state.replica import EtcdReplica
+from shoal.etcd.state.requests import encode_request
+from shoal.etcd.state.state import State
+from tests.interop.conftest import required
+from tests.shoal.etcd.processes import Cluster
+
+# Of etcd 3.4.23: 30 writes of k0 to k6, compacted at 12; a lease with a key, and `root`.
+SNAPSHOT = Path(__file__).parent / "vectors" / "etcd-3.4.23.snapshot.gz"
+
+
+def saved(state: State) -> bytes:
+    file = BytesIO()
+    for _ in write_database(state, file):
+        pass
+    data = file.getvalue()
+    return data + sha256(data).digest()
+
+
+def test_a_real_snapshot_has_its_revisions_leases_and_users() -> None:
+    state = read_database(gzip.decompress(SNAPSHOT.read_bytes()))
+
+    etcd = state.etcd
+    etcd.store.check_invariants()
+    assert (etcd.revision, etcd.compacted_revision) == (33, 12)
+    assert [kv.value for kv in etcd.range(RangeRequest(b"k", b"l")).kvs][:2] == [b"28", b"29"]
+    assert etcd.range(RangeRequest(b"k0", revision=20)).kvs[0].value == b"14"
+    with pytest.raises(EtcdError, match="compacted"):
+        etcd.range(RangeRequest(b"k0", revision=11))
+    (lease,) = etcd.lease_leases().leases
+    assert etcd.lease_time_to_live(lease, keys=True).keys == (b"leased",)
+    assert state.users.users["root"].roles == {"r"}
+
+
+def test_what_we_write_is_read_as_the_same_state() -> None:
+    state = State()
+    etcd = state.etcd
+    etcd.lease_grant(60, 7, now=0)
+    etcd.txn(TxnRequest(success=(PutRequest(b"a", b"1", 7), PutRequest(b"b", b"2"))))
+    for number in range(3000):
+        etcd.put(PutRequest(b"many/%d" % (number % 700), b"." * (number % 7) * 1000))
+    etcd.delete_range(DeleteRangeRequest(b"many/1", b"many/2"))
+    etcd.compact(2000)
+    etcd.put(PutRequest(b"a", b"3"))
+
+    copy = read_database(saved(state))
+
+    everything = RangeRequest(b"\0", b"\0")
+    assert copy.etcd.range(everything) == etcd.range(everything)
+    past = RangeRequest(b"\0", b"\0", revision=2500)
+    assert copy.etcd.range(past) == etcd.range(past)
+    assert copy.etcd.compacted_revision == 2000
+    assert copy.export() == state.export()
+
+
+def test_a_server_that_joins_while_a_snapshot_is_restored_has_all_of_it() -> None:
+    state = State()
+    for number in range(3):
+        state.etcd.put(PutRequest(b"%d" % number, b"." * 1_000_000))
+    requests = [
+        encode_request("Import", "", part.SerializeToString())[1:]
+        for part in parts(export_state(state))
+    ]
+    replica, late = EtcdReplica(), EtcdReplica()
+    replica.run(requests[0], 0)
+
+    late.restore(replica.snapshot())
+
+    for request in requests[1:]:
+        assert replica.run(request, 0) == late.run(request, 0)
+    assert late.state.etcd.revision == state.etcd.revision
+    assert late.snapshot() == replica.snapshot()
+
+
+rows = st.dictionaries(st.binary(max_size=9), st.sampled_from([b"", b"v", b"v" * 5000]), max_size=9)
+
+
+@given(st.dictionaries(st.binary(min_size=1, max_size=5), rows, max_size=4), st.integers(1, 400))
+def test_buckets_are_read_as_they_were_written(
+    buckets: dict[bytes, dict[bytes, bytes]], times: int
+) -> None:
+    many = {
+        name: {
+            b"%b%d" % (key, each): value for key, value in found.items() for each in range(times)
+        }
+        for name, found in buckets.items()
+    }
+    file = BytesIO()
+    writer = BoltWriter(file)
+    for name, found in many.items():
+        writer.bucket(name, found.items())
+    writer.finish()
+
+    reader = BoltReader(file.getvalue())
+
+    for name, found in many.items():
+        assert list(reader.bucket(name)) == sorted(found.items())
+    assert list(reader.bucket(b"no such bucket")) == []
+
+
+@given(st.integers(0, 24_576), st.integers(1, 255))
+def test_damage_is_refused_or_harmless(place: int, change: int) -> None:
+    data = bytearray(gzip.decompress(SNAPSHOT.read_bytes()))
+    data[place] ^= change
+    with pytest.raises(NotASnapshot, match="checksum"):
+        read_database(bytes(data))
+
+    try:  # a copy of the file has no checksum
+        read_database(bytes(data[:-32]))
+    except NotASnapshot:
+        return
+
+
+@pytest.mark.parametrize("data", [b"", b"text", bytes(8192), b"PK\3\4" * 3000])
+def test_another_file_is_refused(data: bytes) -> None:
+    with pytest.raises(NotASnapshot):
+        read_database(data)
+
+
+@pytest.mark.interop
+def test_three_servers_begin_with_a_snapshot_and_a_real_etcd_reads_theirs(tmp_path: Path) -> None:
+    required(shutil.which("etcdctl"), "etcdctl", "etcd-client")
+    snapshot = tmp_path / "snapshot"
+    snapshot.write_bytes(gzip.decompress(SNAPSHOT.read_bytes()))
+    cluster = Cluster(tmp_path, restore=snapshot)
+    try:
+        assert cluster.ctl("get", "k0", "--rev=20").split() == ["k0", "14"]
+        for number in range(3):
+            assert cluster.ctl("get", "k0", at=number).split() == ["k0", "28"]
+        cluster.ctl("snapshot", "save", f"{snapshot}2", at=0)
+    finally:
+        cluster.close()
+
+    line = ["etcdctl", "snapshot", "restore", f"{snapshot}2", "--data-dir", str(tmp_path / "real")]
+    done = subprocess.run(
+        line, env={"ETCDCTL_API": "3", "PATH": "/usr/bin"}, capture_output=True, check=False
+    )
+    assert done.returncode == 0, done.stderr
+
+
+def test_the_directory_of_a_real_etcd_is_not_begun_empty(tmp_path: Path) -> None:
+    (tmp_path / "member" / "snap").mkdir(parents=True)
+
+    server = shoal.etcd.server(data_dir=tmp_path)
+    with pytest.raises(CannotStart, match="shoal etcd restore"), server:
+        pass
+
+    assert [path.name for path in tmp_path.iterdir()] == ["member"]

@@ -1,0 +1,198 @@
+"""The thread of members and nodes, and the ways to call it from other event loops and threads."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections.abc import Callable, Iterator
+from inspect import getdoc, signature
+from itertools import product
+from unittest.mock import Mock, patch
+
+import pytest
+
+import shoal
+import shoal.sync
+from shoal.engine import choice
+from shoal.engine.choice import CHOSEN, SameLoop
+from shoal.engine.patience import Patience
+from shoal.engine.thread import ThreadEngine
+from tests.shoal.test_member import member, names, where
+
+
+@pytest.fixture
+def engine() -> Iterator[ThreadEngine]:
+    entered = choice.enter_thread()
+    assert isinstance(entered, ThreadEngine)
+    yield entered
+    choice.leave_thread(entered)
+
+
+async def thread() -> str:
+    return threading.current_thread().name
+
+
+def test_all_users_share_one_thread_that_ends_with_the_last_of_them() -> None:
+    before = threading.active_count()
+    first, second = choice.enter_thread(), choice.enter_thread()
+    assert first is second
+    assert threading.active_count() == before + 1
+
+    choice.leave_thread(first)
+    assert first.wait(thread()) == "shoal"
+    choice.leave_thread(second)
+
+    assert threading.active_count() == before
+    with pytest.raises(shoal.NotRunning):
+        first.wait(thread())
+
+
+def test_calls_come_back_to_the_event_loop_that_made_them(engine: ThreadEngine) -> None:
+    async def fail() -> None:
+        raise ValueError("as asked")
+
+    async def story() -> None:
+        assert await asyncio.gather(*(engine.run(thread()) for _ in range(100))) == ["shoal"] * 100
+        assert await thread() == threading.main_thread().name
+        with pytest.raises(ValueError, match="as asked"):
+            await engine.run(fail())
+
+    asyncio.run(story())
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("turns", range(5))
+def test_who_is_cancelled_gets_back_when_the_work_has_cleaned_up(
+    engine: ThreadEngine, turns: int
+) -> None:
+    steps: list[str] = []
+
+    async def work() -> None:
+        steps.append("began")
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(0.01)
+            steps.append("cleaned up")
+
+    async def story() -> None:
+        call = asyncio.create_task(engine.run(work()))
+        for _ in range(1 + turns):
+            await asyncio.sleep(0)
+        call.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await call
+        assert steps == ["began", "cleaned up"]
+
+    asyncio.run(story())
+
+
+def test_what_tells_its_end_takes_no_task(engine: ThreadEngine) -> None:
+    begun: list[asyncio.Future[str]] = []
+
+    def begin(error: Exception | None) -> asyncio.Future[str]:
+        future = asyncio.get_running_loop().create_future()
+        begun.append(future)
+        if isinstance(error, OSError):
+            raise error
+        if error is None:
+            asyncio.get_running_loop().call_soon(future.set_result, "done")
+        elif isinstance(error, ValueError):
+            future.set_exception(error)
+        return future
+
+    async def story() -> None:
+        assert await asyncio.gather(*(engine.call(begin, None) for _ in range(9))) == ["done"] * 9
+        for error in (ValueError("later"), OSError("at once")):
+            with pytest.raises(type(error), match=str(error)):
+                await engine.call(begin, error)
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0.01):
+                await engine.call(begin, KeyError("never"))
+        engine.ask(lambda: None)
+        assert begun[-1].cancelled()
+
+    asyncio.run(story())
+
+
+def test_what_changes_nothing_is_answered_in_the_thread_that_asks(engine: ThreadEngine) -> None:
+    """Between two steps of the engine; while it is busy, by itself."""
+    is_busy, may_end = threading.Event(), threading.Event()
+
+    async def compute() -> None:
+        is_busy.set()
+        may_end.wait()
+
+    assert engine.look(threading.current_thread) is threading.main_thread()
+    computing = threading.Thread(target=lambda: engine.wait(compute()))
+    computing.start()
+    is_busy.wait()
+    threading.Timer(0.01, may_end.set).start()
+    assert engine.look(threading.current_thread).name == "shoal"
+    computing.join()
+
+
+def test_members_run_on_the_callers_own_loop_if_that_was_chosen() -> None:
+    async def story() -> None:
+        CHOSEN.set(SameLoop())
+        async with member("a") as a, member("b", join=[where(a)]) as b:
+            assert names(b) == ["a", "b"]
+            assert "shoal" not in [each.name for each in threading.enumerate()]
+
+    asyncio.run(story())
+
+
+def test_a_wait_ends_though_its_event_loop_is_held_up_again_and_again() -> None:
+    async def wait() -> None:
+        clock = Patience()
+        with clock.limit(clock.time() + 0.05):
+            while True:
+                time.sleep(0.15)  # noqa: ASYNC251 - what synchronous libraries do
+                await asyncio.sleep(0)
+
+    with pytest.raises(TimeoutError):
+        asyncio.run(wait())
+
+
+def test_a_wait_ends_at_its_time_however_that_is_rounded() -> None:
+    """In virtual time a timer finds the very moment that it was set for."""
+
+    class Loop:
+        now = 0.0
+
+        def time(self) -> float:
+            return self.now
+
+        def call_at(self, when: float, look: Callable[[], None]) -> Mock:
+            self.when, self.look = when, look
+            return Mock()
+
+        def call_soon(self, ring: Callable[[], None]) -> None:
+            ring()
+
+    loop = Loop()
+    with patch("asyncio.get_running_loop", lambda: loop):
+        for held_up, seconds in product((0.123, 4.567, 89.01), (0.1, 0.2, 0.3, 0.7)):
+            clock = Patience()
+            clock._held_up = held_up
+            rung: list[float] = []
+            clock.call_later(seconds, lambda rung=rung: rung.append(loop.now))  # type: ignore[misc]
+            looks = 0
+            while not rung:
+                loop.now = loop.when
+                loop.look()
+                looks += 1
+                assert looks < 5
+
+
+@pytest.mark.parametrize(
+    "kind", [shoal.Member, shoal.Node, shoal.sync.Member, shoal.sync.Node], ids=repr
+)
+def test_help_shows_every_argument_with_its_default_and_a_description(kind: type) -> None:
+    described = getdoc(kind) or ""
+    parameters = signature(kind).parameters
+
+    assert next(iter(parameters)) == "name"
+    assert parameters["bind"].default == "127.0.0.1:7946"
+    assert [name for name in parameters if f"\n    {name}: " not in described] == []

@@ -1,0 +1,118 @@
+"""What connections to a server may cost together, and who gives way when it is too much."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import cast
+
+import pytest
+from attrs import define
+
+from shoal.node import crowd
+from shoal.node.answers import Done
+from shoal.node.crowd import PARTS_BYTES_MAX, Crowd
+from shoal.node.protocol import Ask, Greeting, encode_greeting, encode_reply, encode_request
+from shoal.node.served import FRAME_TIME, Served
+from tests.shoal.test_node_races import PORT, Backend, explore
+
+
+@define(eq=False)
+class Visitor:
+    """A connection, as the crowd sees it."""
+
+    number: int = 0
+    is_idle: bool = True
+    is_closed: bool = False
+
+    def close(self) -> None:
+        self.is_closed = True
+
+
+def enter(room: Crowd, visitor: Visitor, *, greets: bool = True) -> Served:
+    served = cast("Served", visitor)
+    room.entered(served)
+    if greets:
+        room.greeted(served)
+    return served
+
+
+def closed(visitors: list[Visitor]) -> list[int]:
+    return [place for place, visitor in enumerate(visitors) if visitor.is_closed]
+
+
+def test_whoever_greets_in_time_is_taken_in_however_many_come_at_once(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(crowd, "STRANGERS_MAX", 2)
+
+    async def story() -> None:
+        room, visitors = Crowd(), [Visitor() for _ in range(6)]
+        for visitor in visitors:
+            enter(room, visitor, greets=False)
+        assert not closed(visitors)  # their greetings may wait to be read
+
+        room.greeted(cast("Served", visitors[0]))
+        await asyncio.sleep(0.01)
+
+        assert closed(visitors) == [1, 2, 3]
+
+    asyncio.run(story())
+
+
+def test_incomplete_frames_have_a_limit_together() -> None:
+    async def story() -> None:
+        room, visitors = Crowd(), [Visitor() for _ in range(5)]
+        served = [enter(room, visitor) for visitor in visitors]
+        for each in served[:4]:
+            room.holds(each, PARTS_BYTES_MAX // 4)
+        room.holds(served[0], PARTS_BYTES_MAX // 4)  # this one goes on sending
+
+        room.holds(served[4], 1)
+
+        assert closed(visitors) == [1]
+
+    asyncio.run(story())
+
+
+def test_who_asks_nothing_gives_way_when_few_files_are_left(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(crowd, "files_max", lambda: 1000)
+
+    async def story() -> None:
+        room, visitors = Crowd(), [Visitor(is_idle=False), *(Visitor() for _ in range(4))]
+        for visitor in visitors:
+            enter(room, visitor)
+
+        enter(room, Visitor(number=499))
+        assert not closed(visitors)
+        enter(room, Visitor(number=500))
+        assert closed(visitors) == [1, 2]
+
+        for visitor in visitors:
+            visitor.is_idle = False
+        busy, last = Visitor(number=600, is_idle=False), Visitor(number=999)
+        room = Crowd()
+        enter(room, busy)
+        enter(room, last)
+        assert (busy.is_closed, last.is_closed) == (False, True)
+
+    asyncio.run(story())
+
+
+def test_a_client_that_always_sends_is_not_too_slow() -> None:
+    """Each piece ends one request and begins the next: none of them takes long."""
+
+    async def story(_: Backend) -> None:
+        reader, writer = await asyncio.open_connection("server", PORT)
+        writer.write(encode_greeting(Greeting("client", "busy")))
+        ping = encode_request(Ask.PING, 1)
+        writer.write(ping[:5])
+        for _second in range(int(FRAME_TIME) + 5):
+            await asyncio.sleep(1.0)
+            writer.write(ping[5:] + ping[:5])
+            answer = encode_reply(1, Done(b""))
+            assert await reader.readexactly(len(answer)) == answer
+        writer.close()
+
+    explore(story, runs=1)

@@ -1,0 +1,376 @@
+"""What a node leaves behind when it is cut short: nothing, whoever waits or calls meanwhile."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from random import Random
+from threading import Event
+from typing import Any
+
+import pytest
+
+import shoal
+from kvstore.codec.codec import encode_command
+from kvstore.commands import Range
+from serfevents.members import Status
+from shoal import Node
+from shoal.disk import LogDirectory
+from shoal.engine.choice import CHOSEN, SameLoop
+from shoal.node.answers import Answer, Done, Opened, Retry
+from shoal.node.connections import BACKLOG_MAX, Link
+from shoal.node.founding import Memory, Pledge
+from shoal.node.frames import FrameParser
+from shoal.node.memory_file import MemoryFile
+from shoal.node.protocol import (
+    Ask,
+    Greeting,
+    decode_reply,
+    decode_request,
+    encode_greeting,
+    encode_reply,
+    encode_request,
+)
+from shoal.node.replica import ANSWER_BYTES_MAX
+from shoal.node.requests import Requests
+from shoal.node.served import Served
+from shoal.node.servers import Known, Server, Stage
+from tests.shoal.test_node import PATIENCE, node, play
+
+#: More turns of the event loop than a close takes when nothing holds up its threads.
+TURNS = 200
+
+
+def test_a_founder_that_crashed_before_its_first_entry_goes_on(tmp_path: Path) -> None:
+    """It has written down that it founds a cluster, and the log is still empty."""
+    disk = LogDirectory(tmp_path / "n1" / "store")
+    file = MemoryFile(disk.files, "n1", disk.log_id)
+    pledge = Pledge(1, (file.memory.id,))
+    file.write(Memory(file.memory.id, (pledge,), pledge.cluster, founds=True))
+    disk.close()
+
+    async def story() -> None:
+        async with node("n1", tmp_path) as one:
+            await one.put("a", b"1")
+
+    play(story)
+
+
+def test_who_calls_while_a_node_closes_hears_that_it_has_left(tmp_path: Path) -> None:
+    async def story() -> None:
+        one = node("n1", tmp_path)
+        await one.start()
+        await one.put("a", b"1")
+
+        async def read() -> None:
+            while True:
+                await one.get("a")
+
+        async def watch() -> None:
+            async for _ in one.watch("a"):
+                pass
+
+        users = [asyncio.create_task(each()) for each in (read, watch)]
+        await asyncio.sleep(0.1)
+        await asyncio.gather(one.close(), one.close())
+        for each in users:
+            with pytest.raises(shoal.NotRunning, match="it has left"):
+                await each
+
+    play(story)
+
+
+def test_a_close_that_is_cancelled_frees_the_directory(tmp_path: Path) -> None:
+    """After each turn of the loop, which is the protocols' own here."""
+
+    async def story() -> None:
+        CHOSEN.set(SameLoop())
+        turns = 1
+        while True:
+            one = node("n1", tmp_path)
+            await one.start()
+            closing = asyncio.create_task(one.close())
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            if closing.done():
+                break
+            closing.cancel()
+            await asyncio.wait({closing})
+            await until_free(tmp_path)
+            turns += 3 if turns < TURNS else turns  # the threads of a busy machine lag behind
+
+    play(story)
+
+
+def test_a_start_that_is_cancelled_frees_the_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """While a thread reads the log, which nothing interrupts."""
+    is_reading, has_read = Event(), Event()
+
+    class Long(LogDirectory):
+        def __init__(self, path: Path) -> None:
+            super().__init__(path)
+            is_reading.set()
+            has_read.wait(PATIENCE)
+
+    async def story() -> None:
+        with monkeypatch.context() as patched:
+            patched.setattr("shoal.node.starting.LogDirectory", Long)
+            starting = asyncio.create_task(node("n1", tmp_path).start())
+            await asyncio.to_thread(is_reading.wait)
+            starting.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await starting
+        has_read.set()
+        await until_free(tmp_path)
+
+    play(story)
+
+
+def test_a_disk_that_fails_during_the_start_ends_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When the server founds its cluster; the only seed is reached, and says nothing."""
+    write = MemoryFile.write
+
+    def fail(file: MemoryFile, memory: Memory) -> None:
+        if memory.pledges:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        write(file, memory)
+
+    async def story() -> None:
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            seed = f"127.0.0.1:{silent.getsockname()[1]}"
+            one = node("n1", tmp_path, join=[seed], expect=1)
+            monkeypatch.setattr(MemoryFile, "write", fail)
+            with pytest.raises(shoal.NotRunning, match="No space left"):
+                await one.start()
+
+    play(story)
+
+
+async def until_free(path: Path) -> None:
+    """Start a server there as soon as its directory is free; `play` doesn't wait for ever."""
+    while True:
+        try:
+            async with node("n1", path):
+                return
+        except shoal.CannotStart:
+            await asyncio.sleep(0.02)
+
+
+# --- connections -----------------------------------------------------------------------------
+
+
+def known(port: int) -> dict[str, Known]:
+    return {"s.1": Known(Server("s.1", port, 1, Stage.MEMBER), "s", "127.0.0.1", Status.ALIVE)}
+
+
+def asker(servers: Callable[[], dict[str, Known]]) -> Requests:
+    return Requests("client", servers, None, rng=Random(1), patience=2.0)
+
+
+def test_what_was_sent_and_lost_may_have_been_executed_even_if_all_servers_are_gone() -> None:
+    servers: dict[str, Known] = {}
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Open a session; then take a command, and vanish."""
+        parser = FrameParser()
+        bodies: list[bytes] = []
+        while len(bodies) < 3:
+            bodies += parser.feed(await reader.read(1 << 16))
+            if len(bodies) == 2:
+                writer.write(encode_reply(decode_request(bodies[1])[1], Opened(1)))
+        servers.clear()
+        writer.close()
+
+    async def story() -> None:
+        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+            servers.update(known(server.sockets[0].getsockname()[1]))
+            with pytest.raises(shoal.OutcomeUnknown):
+                await asker(lambda: servers).change(b"a command")
+
+    play(story)
+
+
+def test_who_ends_while_it_connects_leaves_no_connection() -> None:
+    async def story() -> None:
+        ends: list[asyncio.Task[bytes]] = []
+
+        async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            ends.append(asyncio.create_task(reader.read()))
+            await ends[-1]
+            writer.close()
+
+        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+            servers = known(server.sockets[0].getsockname()[1])
+            for turns in range(8):
+                requests = asker(lambda: servers)
+                asking = asyncio.create_task(requests.ask(b"a question"))
+                for _ in range(turns):
+                    await asyncio.sleep(0)
+                requests.end("it has left")
+                with pytest.raises(shoal.NoAnswer, match="it has left"):
+                    await asking
+            async with asyncio.timeout(PATIENCE):
+                await asyncio.gather(*ends, return_exceptions=True)
+
+    play(story)
+
+
+def test_a_connection_that_was_accepted_too_late_ends_at_once(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with node("n1", tmp_path) as one:
+            service = one.core._service
+            assert service is not None
+        loop = asyncio.get_running_loop()
+        async with await loop.create_server(lambda: Served(service), "127.0.0.1", 0) as server:
+            reader, writer = await asyncio.open_connection(*server.sockets[0].getsockname())
+            async with asyncio.timeout(PATIENCE):
+                with suppress(ConnectionResetError):
+                    assert await reader.read() == b""
+            writer.close()
+
+    play(story)
+
+
+def test_who_reads_no_answers_costs_a_server_little_memory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """What does not fit is to be asked again."""
+    monkeypatch.setattr("shoal.node.connections.SILENCE_MAX", PATIENCE)  # it reads in the end
+    count = 3 * BACKLOG_MAX // ANSWER_BYTES_MAX
+
+    async def story() -> None:
+        async with node("n1", tmp_path) as one:
+            for key in "ab":
+                await one.put(key, bytes(ANSWER_BYTES_MAX // 2 - 1000))
+            reader, writer = await asyncio.open_connection(*store_of(one))
+            ask = encode_command(Range(""))
+            asked = [encode_request(Ask.STALE, number, ask) for number in range(count)]
+            writer.write(b"".join([encode_greeting(Greeting("client", "greedy")), *asked]))
+            assert one.core._service is not None
+            most = 0
+            # The system takes some of the bytes before we look.
+            while most < BACKLOG_MAX // 2 or one.core._service._connections.copy().pop()._requests:
+                await asyncio.sleep(0.01)
+                most = max(most, *(each.unread for each in one.core._service._connections))
+            assert most < BACKLOG_MAX + 2 * ANSWER_BYTES_MAX
+
+            parser = FrameParser()
+            answers: list[tuple[int, Answer]] = []
+            while len(answers) < count:
+                answers += map(decode_reply, parser.feed(await reader.read(1 << 20)))
+            writer.close()
+            kinds = {type(answer) for _, answer in answers}
+            assert (kinds, len(dict(answers))) == ({Done, Retry}, count)
+
+    play(story)
+
+
+def test_signs_of_life_that_a_pause_has_held_back_arrive_together(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with node("n1", tmp_path) as one:
+            reader, writer = await asyncio.open_connection(*store_of(one))
+            pings = [encode_request(Ask.PING, 0)] * 3
+            writer.write(b"".join([encode_greeting(Greeting("client", "paused")), *pings]))
+            answers: list[tuple[int, Answer]] = []
+            parser = FrameParser()
+            while len(answers) < len(pings):
+                data = await reader.read(1000)
+                assert data, "the server has closed the connection"
+                answers += map(decode_reply, parser.feed(data))
+            writer.close()
+
+    play(story)
+
+
+def store_of(server: Node) -> tuple[str, int]:
+    """Return where a server serves the store."""
+    assert server.core._listener is not None
+    host, port = server.core._listener.getsockname()
+    return host, port
+
+
+# --- locks -----------------------------------------------------------------------------------
+
+
+def test_a_lock_ends_its_body_whatever_keeps_it_from_being_renewed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def story() -> None:
+        async with node("n1", tmp_path) as one:
+            with pytest.raises(shoal.LockLost, match="nobody has thought of this"):
+                await hold(one)
+
+    async def hold(one: Node) -> None:
+        async with one.lock("job", ttl=1.0) as lock:
+            monkeypatch.setattr(lock, "_renew", fail)
+            await asyncio.sleep(PATIENCE)
+
+    async def fail() -> bool:
+        raise LookupError("nobody has thought of this")
+
+    play(story)
+
+
+def test_who_gives_up_waiting_for_a_lock_is_not_kept_by_a_store_without_a_leader(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("shoal.node.locks.FAREWELL", 0.05)
+
+    async def story() -> None:
+        async with node("n1", tmp_path, expect=2) as one:
+            async with asyncio.timeout(PATIENCE / 2):
+                with pytest.raises(TimeoutError):
+                    async with asyncio.timeout(0.05), one.lock("job", ttl=2 * PATIENCE):
+                        raise AssertionError("there is no store")
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("options", "complaint"),
+    [
+        ({"store_port": 70000}, "store_port= from 0 to 65535"),
+        ({"store_port": "8300"}, "store_port must be a whole number"),
+        ({"expect": -1}, "expect must be 0 or more"),
+        ({"expect": "3"}, "expect must be a whole number"),
+        ({"patience": 0}, "patience must be more than 0"),
+        ({"patience": "1"}, "patience must be a number"),
+        ({"consensus": 3}, "consensus must be a raft.Config"),
+    ],
+)
+def test_a_wrong_argument_is_refused_before_anything_is_opened(
+    tmp_path: Path, options: dict[str, Any], complaint: str
+) -> None:
+    with pytest.raises((TypeError, ValueError), match=complaint):
+        node("n1", tmp_path, **options)
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_server_that_moves_just_when_we_connect_is_reached_all_the_same() -> None:
+    async def story() -> None:
+        greeted = asyncio.Event()
+
+        async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            assert await reader.readexactly(5) == b"hello"
+            greeted.set()
+            writer.close()
+
+        listener = await asyncio.start_server(greet, "127.0.0.1", 0)
+        place = listener.sockets[0].getsockname()
+        link = Link(b"hello", lambda: place, lambda: None)
+        link.send([b"first"])
+        link.renew()  # before the attempt has begun
+        link.send([b"second"])
+        await greeted.wait()
+        link.end()
+        listener.close()
+
+    play(story)

@@ -1,0 +1,108 @@
+"""What a lock does to its key, to the store, and to who holds it."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from shoal import LockLost
+from shoal.node import locks
+from shoal.node.boot_time import boot_time
+from tests.shoal.test_node import node, play
+
+
+def test_a_lock_leaves_the_value_that_somebody_stored_under_its_key(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with node("n1", tmp_path) as one:
+            await one.put("config", b"precious")
+            for value in (None, b"mine"):
+                async with one.lock("config", value=value):
+                    entry = await one.get("config")
+                    assert entry is not None
+                    assert entry.value == (value or b"precious")
+                entry = await one.get("config")
+                assert entry is not None
+                assert entry.value == b"precious"
+            async with one.lock("config", value=b"mine"):
+                await one.put("config", b"written meanwhile")
+            entry = await one.get("config")
+            assert entry is not None
+            assert entry.value == b"written meanwhile"
+
+    play(story)
+
+
+def test_the_value_of_a_key_that_only_locks_use_names_the_holder(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with node("n1", tmp_path) as one:
+            for value in (b"first", b"second", None):
+                async with one.lock("job", value=value):
+                    entry = await one.get("job")
+                    assert entry is not None
+                    assert entry.value == (value or b"n1")
+
+    play(story)
+
+
+def test_waiting_for_a_lock_costs_no_writes_and_a_hand_over_only_its_own(tmp_path: Path) -> None:
+    waiters = 20
+
+    async def story() -> None:
+        async with node("n1", tmp_path) as one:
+            store = one.machine.store
+            assert store is not None
+
+            async def use() -> None:
+                async with one.lock("job"):
+                    pass
+
+            async with one.lock("job", ttl=60):
+                before = store.raft.commit_index
+                waiting = [asyncio.create_task(use()) for _ in range(waiters)]
+                for _ in range(2 * waiters):
+                    await one.get("job")
+                assert store.raft.commit_index - before < 5
+            await asyncio.gather(*waiting)
+            # A session, the lock, and the ends of both; a few more if somebody loses a turn.
+            assert store.raft.commit_index - before < 6 * waiters
+
+    play(story)
+
+
+def test_who_slept_longer_than_the_ttl_knows_at_once_that_the_lock_is_lost(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def story() -> None:
+        async with node("n1", tmp_path) as one:
+
+            async def work() -> None:
+                async with one.lock("job", ttl=5) as lock:
+                    assert lock.is_held
+                    assert lock.fencing > 0
+                    awake = boot_time
+                    monkeypatch.setattr(locks, "boot_time", lambda: awake() + 6)
+                    assert not lock.is_held
+                    assert lock.fencing == 0
+                    await asyncio.sleep(60)
+
+            with pytest.raises(LockLost):
+                await work()
+
+    play(story)
+
+
+@pytest.mark.parametrize("ttl", [0, -1, 0.0, float("nan"), float("inf"), 1e300])
+def test_a_life_that_is_none_is_refused_before_anything_has_changed(
+    tmp_path: Path, ttl: float
+) -> None:
+    async def story() -> None:
+        async with node("n1", tmp_path) as one:
+            with pytest.raises(ValueError, match="ttl must be"):
+                await one.put("key", b"", ttl=ttl)
+            with pytest.raises(ValueError, match="ttl must be"):
+                one.lock("job", ttl=ttl)
+            assert await one.keys() == []
+
+    play(story)

@@ -1,0 +1,147 @@
+"""Connections between nodes when networks fail: silent servers, moved ones, lost histories."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+import shoal
+from serfevents import Status
+from shoal.node.answers import Answer
+from shoal.node.calls import StoreCalls
+from shoal.node.connections import Link
+from shoal.node.history import NO_HISTORY
+from shoal.node.requests import Requests
+from shoal.node.servers import Known, Server, Stage
+from shoal.text import place
+from tests.shoal.ports import free_address
+from tests.shoal.test_node import node, play, where
+
+
+def test_a_link_follows_its_server_to_another_address() -> None:
+    async def story() -> None:
+        loop = asyncio.get_running_loop()
+        with ExitStack() as stack:
+            hosts = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in "12"]
+            places = [host.getsockname() for host in hosts]
+            link = Link(b"greeting ", lambda: places[0], lambda: None)
+            for host, message in zip(hosts, (b"first", b"second"), strict=True):
+                host.setblocking(False)
+                link.check()
+                await asyncio.sleep(0)
+                link.send([message])
+
+                connection, _ = await loop.sock_accept(host)
+                stack.enter_context(connection)
+                assert await loop.sock_recv(connection, 99) == b"greeting " + message
+                places.pop(0)  # it moves; the old connection stays open, as that of a silent host
+            link.end()
+            await asyncio.sleep(0)
+
+    play(story)
+
+
+def test_a_socket_for_ipv6_serves_ipv4_as_well(tmp_path: Path) -> None:
+    async def story() -> None:
+        ports = [free_address()[1] for _ in "12"]
+        first, second = ({"bind": f"[::]:{at}", "advertise": f"127.0.0.1:{at}"} for at in ports)
+        async with (
+            node("n1", tmp_path, **first) as one,
+            node("n2", None, **second, join=[where(one)]) as two,
+        ):
+            events = two.events()
+            await two.put("config", b"v1")
+            await one.fire("deploy")
+            async with asyncio.timeout(5):  # by packets; a full exchange comes after 15 s
+                while not isinstance(await anext(events), shoal.UserEventReceived):
+                    pass
+
+    play(story)
+
+
+def test_a_store_behind_a_closed_port_is_told_with_its_address(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("shoal.node.links.UNREACHED", 0.1)
+    closed = free_address()
+
+    async def story() -> None:
+        async with (
+            node("n1", tmp_path, expect=2, advertise_store_port=closed[1]) as one,
+            node("n2", tmp_path, expect=2, join=[where(one)]) as two,
+        ):
+            while "can't be reached" not in caplog.text:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(0.1):
+                        await two.get("config")
+
+    play(story)
+    assert (
+        f"n2: gossip reaches n1, but its store can't be reached at {place(closed)}" in caplog.text
+    )
+
+
+def test_a_call_leaves_a_server_that_fell_silent_within_three_seconds(tmp_path: Path) -> None:
+    async def story() -> None:
+        with socket.create_server(("127.0.0.1", 0)) as silent:  # it accepts, and never answers
+            async with node("n1", tmp_path) as one:
+                await one.put("config", b"v1")
+                (known,) = one.machine.servers.values()
+                lost = Server("n0.lost", silent.getsockname()[1], 3, Stage.MEMBER)
+                leader = Known(lost, "n0", "127.0.0.1", Status.ALIVE)
+                servers = {lost.id: leader, known.server.id: known}
+                caller = Caller(Requests("web", lambda: servers, None, rng=Random(1), patience=9))
+                caller.asker._search.leader = lost.id
+                async with asyncio.timeout(3):
+                    await caller.put("config", b"v2")
+                await caller.asker.close()
+
+    play(story)
+
+
+class Caller(StoreCalls):
+    """A program that has the store's methods, and nothing else."""
+
+    def __init__(self, asker: Requests) -> None:
+        self.asker = asker
+
+    def _requests(self) -> Requests:
+        return self.asker
+
+
+class Forgetful:
+    """Our own server, which has installed a snapshot and so lacks what was before."""
+
+    def ask(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
+        """Say so."""
+        asyncio.get_running_loop().call_soon(reply, NO_HISTORY)
+        return 0
+
+
+@pytest.mark.parametrize("others_have_it", [True, False])
+def test_a_watch_goes_on_at_a_server_that_has_the_history(
+    tmp_path: Path, *, others_have_it: bool
+) -> None:
+    async def story() -> None:
+        async with node("n1", tmp_path) as one:
+            first = await one.put("config", b"v1")
+            second = await one.put("config", b"v2")
+            servers = one.machine.servers if others_have_it else {}
+            own: Any = ("own", Forgetful())
+            watcher = Caller(Requests("own", lambda: servers, own, rng=Random(1), patience=5))
+            changes = watcher.watch("config", after=first.mod_revision)
+            if others_have_it:
+                assert (await anext(changes)).revision == second.mod_revision
+            else:
+                with pytest.raises(shoal.WatchLost):
+                    await anext(changes)
+            await watcher.asker.close()
+
+    play(story)

@@ -1,0 +1,64 @@
+"""A node without asyncio: the same calls, blocking, on a real server."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import shoal
+from shoal.sync import Node, timeout
+from tests.shoal.test_node import CONSENSUS, LIMITS, PATIENCE, QUICK
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[Node]:
+    with (
+        timeout(PATIENCE),
+        Node(
+            "n1",
+            directory=tmp_path,
+            bind="127.0.0.1:0",
+            profile=QUICK,
+            limits=LIMITS,
+            consensus=CONSENSUS,
+        ) as one,
+    ):
+        yield one
+
+
+def test_what_was_put_is_there_and_a_watch_tells_it(node: Node) -> None:
+    entry = node.put("config/a", b"1")
+    changes = node.watch_all("config/")
+    assert next(changes).entry == entry
+
+    node.delete("config/a")
+
+    assert next(changes).kind == "delete"
+    assert node.get("config/a") is None
+
+
+def test_watching_ends_with_the_time_that_it_was_given_and_may_go_on(node: Node) -> None:
+    changes = node.watch("quiet")
+    with timeout(0.2), pytest.raises(TimeoutError):
+        next(changes)
+
+    node.put("quiet", b"no more")
+
+    assert next(changes).key == "quiet"
+
+
+def test_the_end_of_a_block_tells_that_its_lock_was_lost(node: Node) -> None:
+    with (  # noqa: PT012
+        pytest.raises(shoal.LockLost, match="another client has deleted or taken it"),
+        node.lock("job", ttl=3.0) as lock,
+    ):
+        assert lock.is_held
+        node.delete("job")
+        while lock.is_held:
+            time.sleep(0.01)
+
+    with node.lock("job") as later:
+        assert later.fencing > lock.fencing

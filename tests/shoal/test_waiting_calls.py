@@ -1,0 +1,50 @@
+"""A call that waits for long says in the log what it waits for."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+import shoal
+from tests.shoal.test_node import node, play, where
+
+
+def test_a_call_without_any_server_says_that_it_knows_none(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("shoal.node.requests.TOLD_AFTER", 0.05)
+
+    async def story() -> None:
+        async with node("web", patience=0.5) as one:
+            with pytest.raises(shoal.NoAnswer):
+                await one.get("config")
+
+    with caplog.at_level("WARNING", logger="shoal"):
+        play(story)
+    assert caplog.messages == ["web: a call waits for the store: no server is known"]
+
+
+def test_who_waits_for_a_lock_or_for_members_says_so(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def story() -> None:
+        one = node("n1", tmp_path)
+        async with one, node("web", join=[where(one)]) as web, one.lock("job"):
+            for waiting in (hold(web), web.wait_for(3)):
+                with pytest.raises(TimeoutError):
+                    async with asyncio.timeout(0.5):
+                        await waiting
+
+    async def hold(web: shoal.Node) -> None:
+        async with web.lock("job"):
+            raise AssertionError("it is held")
+
+    with caplog.at_level("INFO", logger="shoal"):
+        play(story)
+    waits = [line for line in caplog.messages if "waits for" in line]
+    assert waits == [
+        "web: waits for the lock 'job', which n1 holds",
+        "web: waits for 3 members; here: n1, web",
+    ]

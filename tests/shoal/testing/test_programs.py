@@ -1,0 +1,27 @@
+"""All programs pass their tests, and fail them with a mistake that people make.
+
+`python -m tests.shoal.testing.measure` does it with many more seeds.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.shoal.testing.cases import CASES
+from tests.shoal.testing.measure import first_failure
+from tests.shoal.testing.mistakes import Case
+
+pytestmark = pytest.mark.slow
+
+#: Seeds after the one that found a mistake when this was written: a change of Shoal makes other
+#: runs of them.
+MORE = 200
+
+
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
+def test_a_right_program_passes_and_its_mistake_is_found(case: Case) -> None:
+    assert first_failure(case, case.program, range(case.seed, case.seed + 1)) == (None, "")
+
+    seed, how = first_failure(case, case.wrong(), range(case.seed, case.seed + MORE))
+    assert seed is not None
+    assert how.startswith("AssertionError")

@@ -1,0 +1,81 @@
+"""Three servers, whose connections to each other are encrypted."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Mapping
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+from kazoo.client import KazooClient
+
+from shoal.errors import CannotStart
+from shoal.zookeeper.serving import Server
+from shoal.zookeeper.settings import ConfigurationError, make_settings
+from tests.shoal.etcd.test_tls import Authority
+from tests.shoal.ports import free_port
+
+
+def pem(authority: Authority) -> Mapping[str, str]:
+    """Return the keys for a new certificate, which stands in one file with its key."""
+    files = authority.issue("peer")
+    both = b"".join(Path(files[name]).read_bytes() for name in ("cert_file", "key_file"))
+    return {
+        "sslQuorum": "true",
+        "ssl.quorum.keyStore.location": authority.write("peer.pem", both),
+        "ssl.quorum.trustStore.location": authority.file,
+    }
+
+
+def test_servers_copy_the_log_by_tls(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    keys = dict(pem(authority))
+    ports = [free_port() for _ in range(6)]
+    for number in range(3):
+        keys[f"server.{number}"] = f"127.0.0.1:{ports[number]}:{ports[3 + number]}"
+
+    async def run() -> str:
+        async with AsyncExitStack() as stack:
+            servers = []
+            for number in range(3):
+                directory = tmp_path / str(number)
+                directory.mkdir()
+                (directory / "myid").write_text(str(number))
+                given = {"dataDir": str(directory), "clientPort": "0", **keys}
+                given["clientPortAddress"] = "127.0.0.1"
+                servers.append(Server(make_settings(given), profile="local"))
+            await asyncio.gather(*map(stack.enter_async_context, servers))
+            await asyncio.gather(*(server.ready() for server in servers))
+            await asyncio.to_thread(write_and_read, *(server.address[1] for server in servers))
+            address = "127.0.0.1", ports[3]
+            return await asyncio.to_thread(ssl.get_server_certificate, address)
+
+    shown = asyncio.run(run())
+
+    assert shown.strip() in Path(keys["ssl.quorum.keyStore.location"]).read_text()
+
+
+def write_and_read(*ports: int) -> None:
+    """Write by one server, and read what it was by each."""
+    for port in ports:
+        client = KazooClient(f"127.0.0.1:{port}")
+        client.start(60)
+        client.ensure_path("/a")
+        client.sync("/a")
+        assert client.get_children("/") == ["a", "zookeeper"]
+        client.stop()
+        client.close()
+
+
+def test_encryption_without_certificates_ends_the_start(tmp_path: Path) -> None:
+    keys = {"dataDir": str(tmp_path), "clientPort": "0", **pem(Authority(tmp_path))}
+    wrong = tmp_path / "wrong.pem"
+    wrong.write_text("none")
+
+    with pytest.raises(ConfigurationError, match=r"sslQuorum needs ssl\.quorum\.trustStore"):
+        make_settings(keys | {"ssl.quorum.trustStore.location": ""})
+    server = Server(make_settings(keys | {"ssl.quorum.keyStore.location": str(wrong)}))
+    with pytest.raises(CannotStart, match=r"wrong\.pem.*must be in PEM"):
+        asyncio.run(server.__aenter__())
