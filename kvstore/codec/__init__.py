@@ -3,7 +3,6 @@
 - codec: messages and their versions;
 - command_forms, result_forms: the numbers and fields of each kind;
 - value_forms: the values in them;
-- plain_messages: a few of them, without their classes, for short commands;
 - records: how the records in them are written;
 - wire: what a form is;
 - packing: msgpack, bounded.

@@ -36,13 +36,7 @@ def main(arguments: Sequence[str], program: str) -> int:
             command.read(options)
         except argparse.ArgumentTypeError as error:
             parser.error(str(error))
-        # What only some commands need is loaded for them alone: it takes longer than `get` itself.
-        options.begun = None
-        if command.is_short:
-            from shoal.command.kv_at_once import run_at_once  # noqa: PLC0415
-
-            if (code := run_at_once(name, options)) is not None:
-                return code
+        # Imported here so that `--help` and usage errors do not wait for asyncio.
         from shoal.command.kv_work import work  # noqa: PLC0415
 
         return work(name, options)
@@ -168,7 +162,6 @@ class Command(NamedTuple):
         read: Reads files and standard input. This is done before the event loop begins, which
             would keep Ctrl-C from ending a read.
         takes_key: Whether the first argument is a key.
-        is_short: Whether the store mostly answers it at once.
     """
 
     story: str
@@ -176,7 +169,6 @@ class Command(NamedTuple):
     add: Callable[[Parser], None]
     read: Callable[[argparse.Namespace], None] = lambda _: None
     takes_key: bool = True
-    is_short: bool = False
 
 
 COMMANDS = {
@@ -184,20 +176,17 @@ COMMANDS = {
         "print the value of a key",
         "Print the value of a key, byte for byte; in a terminal with an end of line.",
         add_get,
-        is_short=True,
     ),
     "put": Command(
         "write a key",
         "Write a key, and print its new revision.",
         add_put,
         read_value,
-        is_short=True,
     ),
     "delete": Command(
         "delete a key",
         "Delete a key. The exit code is 1 if there was none.",
         add_delete,
-        is_short=True,
     ),
     "watch": Command(
         "print a key now and whenever it changes",

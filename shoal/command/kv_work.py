@@ -33,9 +33,7 @@ def work(name: str, options: argparse.Namespace) -> int:
 async def _visit(work: Work, options: argparse.Namespace) -> int:
     async with AsyncExitStack() as stack:
         with told_if_slow(f"waiting for a member at {place(options.at)}"):
-            store = await stack.enter_async_context(
-                VisitedStore(options.at, options.key, options.begun)
-            )
+            store = await stack.enter_async_context(VisitedStore(options.at, options.key))
         return await work(store, options)
 
 

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 
 from memberlist import Node
 from shoal.command.arguments import Parser, add_place
-from shoal.command.direct import ask_for_members
 from shoal.command.terminal import table, terminal_width
 from shoal.member.asking import described
+from shoal.member.push_pull import ask_for_members
 from shoal.node.servers import TAG, parse_server
 from shoal.text import place, printable
 
@@ -22,7 +23,7 @@ def main(arguments: Sequence[str], program: str) -> int:
     )
     add_place(parser)
     options = parser.parse_args(arguments)
-    nodes = ask_for_members(options.at, key=options.key)
+    nodes = asyncio.run(ask_for_members(options.at, key=options.key))
     rows = [describe(node) for node in sorted(nodes, key=lambda node: node.name)]
     print(table(("name", "address", "state", "store", "tags"), rows, terminal_width()))
     return 0

@@ -5,19 +5,20 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+from collections.abc import Callable
 from random import Random, SystemRandom
 from types import TracebackType
 from typing import Self
 
 from memberlist import Address, Node
 from serfevents.status import Status
-from shoal.command.direct import Begun, encrypting_by
 from shoal.errors import Unreachable
 from shoal.member.asking import described
 from shoal.member.push_pull import ask_for_members
 from shoal.node.calls import StoreCalls
 from shoal.node.requests import Requests
 from shoal.node.servers import Known, known_servers
+from shoal.node.tls import Session as Encryption
 from shoal.text import place
 
 #: Seconds after which a call fails.
@@ -37,10 +38,9 @@ class VisitedStore(StoreCalls):
     Args:
         address: The address of any member.
         key: The cluster's key, if it encrypts.
-        begun: A change that may have been made: the first call of `change` finds out.
     """
 
-    def __init__(self, address: Address, key: bytes | None, begun: Begun | None = None) -> None:
+    def __init__(self, address: Address, key: bytes | None) -> None:
         self.name = f"{socket.gethostname()}-{os.getpid()}"
         self._address = address
         self._key = key
@@ -55,7 +55,6 @@ class VisitedStore(StoreCalls):
             encrypt=encrypting_by(key),
         )
         self._refreshing: asyncio.Task[None] | None = None
-        self._begun = begun
 
     async def __aenter__(self) -> Self:
         self._update(await self._find())
@@ -89,14 +88,6 @@ class VisitedStore(StoreCalls):
                     raise
             await asyncio.sleep(AGAIN)
 
-    async def change(self, request: bytes) -> bytes:
-        """Have an encoded command executed, once, and return the encoded result."""
-        begun, self._begun = self._begun, None
-        if begun is None:
-            return await super().change(request)
-        until = asyncio.get_running_loop().time() + PATIENCE
-        return await self._asker.repeat(*begun, until)
-
     def _requests(self) -> Requests:
         return self._asker
 
@@ -121,3 +112,13 @@ class VisitedStore(StoreCalls):
                 except Unreachable:
                     continue
                 break
+
+
+def encrypting_by(key: bytes | None) -> Callable[[Known], Encryption | None]:
+    """Return what encrypts connections to servers by the cluster's key."""
+    if key is None:
+        return lambda _: None
+    # They take longer to load than a short command takes to run.
+    from shoal.node.certificates import KeyCertificates, encrypting  # noqa: PLC0415
+
+    return encrypting(KeyCertificates(lambda: [key]))

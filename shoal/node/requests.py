@@ -19,8 +19,6 @@ from math import inf
 from random import Random
 from typing import TYPE_CHECKING, Final
 
-from kvstore.codec.codec import decode_result
-from kvstore.results import Result
 from raft.sessions import Close, Register, Session, SessionFull
 from raft.sessions import encode_request as encode_session_request
 from shoal.engine.patience import Patience
@@ -99,10 +97,6 @@ class Requests:
         # Why every request fails from now on; "" until then.
         self._over = ""
 
-    async def execute(self, command: bytes, *, patience: float | None = None) -> Result:
-        """Execute a command exactly once; return its result. Errors are those of `change`."""
-        return decode_result(await self.change(command, patience=patience))
-
     async def change(self, request: bytes, *, patience: float | None = None) -> bytes:
         """Have a request applied exactly once, and return the answer.
 
@@ -163,12 +157,6 @@ class Requests:
             if is_lost or was_lost:
                 raise OutcomeUnknown("the session is over; it may have been executed")
         return answer
-
-    async def read(
-        self, command: bytes, *, kind: Ask = Ask.READ, patience: float | None = None
-    ) -> Result:
-        """Execute a read; errors are those of `ask`."""
-        return decode_result(await self.ask(command, kind=kind, patience=patience))
 
     async def ask(
         self,

@@ -19,7 +19,6 @@ from typing import IO
 
 import pytest
 
-from shoal.command.direct import Unusual
 from shoal.command.main import main
 
 pytestmark = pytest.mark.slow
@@ -91,47 +90,6 @@ def _nothing_counts_as_slow(monkeypatch: pytest.MonkeyPatch) -> None:
 
 # --- keys ------------------------------------------------------------------------------------
 
-#: What `shoal kv get` loads of ours, by package. Each module costs each short command its time: if
-#: this grows, let what is new be loaded where it is used.
-LOADED = {
-    "kvstore": """
-        codec codec.packing codec.records codec.plain_messages entry errors keys state
-        state.directories
-    """,
-    "memberlist": """
-        codec dialect errors lzw messages node packet security streams wire wire.claims
-        wire.codec wire.dialect wire.lzw wire.memo wire.messages wire.packet wire.security
-        wire.streams
-    """,
-    "raft": """
-        errors sessions sessions.client sessions.requests
-    """,
-    "serfevents": """
-        errors status tags wire wire.claims wire.dialect
-    """,
-    "shoal": """
-        command command.arguments command.direct command.exit_codes command.kv command.kv_answers
-        command.kv_at_once command.main command.menu command.terminal drivers drivers.shared
-        durations errors member member.asking member.unreachable node node.answers node.frames
-        node.protocol node.servers reasons text
-    """,
-}
-
-#: Modules of others that take longer to load than all of ours.
-HEAVY = {
-    "asyncio",
-    "attr",
-    "cryptography",
-    "inspect",
-    "logging",
-    "pathlib",
-    "random",
-    "shutil",
-    "sortedcontainers",
-    "ssl",
-    "threading",
-    "vivaldi",
-}
 
 #: Runs the command in its arguments, and prints the modules that it has loaded when it ends.
 LISTING = """
@@ -142,7 +100,7 @@ sys.exit(main(sys.argv[1:]))
 """
 
 
-def test_a_short_command_loads_these_modules_and_no_others(at: list[str]) -> None:
+def test_a_short_command_does_not_load_the_server(at: list[str]) -> None:
     assert main(["kv", "put", "short", "v", *at]) == 0
 
     words = [sys.executable, "-c", LISTING, "kv", "get", "short", *at]
@@ -150,10 +108,7 @@ def test_a_short_command_loads_these_modules_and_no_others(at: list[str]) -> Non
     loaded = set(done.stderr.split())
 
     assert done.stdout == "v"
-    for package, modules in LOADED.items():
-        held = {package, *(f"{package}.{name}" for name in modules.split())}
-        assert {name for name in loaded if name.partition(".")[0] == package} == held
-    assert loaded & HEAVY == set()
+    assert loaded & {"aiohttp", "cryptography", "raft.raft", "kvstore.store", "vivaldi"} == set()
 
 
 def test_what_is_put_is_got_byte_for_byte(
@@ -171,31 +126,6 @@ def test_what_is_put_is_got_byte_for_byte(
         capfdbinary.readouterr()
         assert main(["kv", "get", *at, "bytes"]) == 0
         assert capfdbinary.readouterr().out == value
-
-
-def test_a_command_asks_again_if_the_first_server_does_not_answer(
-    at: list[str], capsys: Captured, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    assert main(["kv", "put", "again", "v", *at]) == 0
-    capsys.readouterr()
-    monkeypatch.setattr("shoal.command.direct.PATIENCE", 1e-9)
-
-    assert main(["kv", "get", "again", *at]) == 0
-    assert capsys.readouterr().out == "v"
-
-
-def test_a_change_whose_answer_is_lost_is_made_once(
-    at: list[str], capsys: Captured, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def lose(_: object) -> bytes:
-        raise Unusual
-
-    monkeypatch.setattr("shoal.command.direct._result", lose)
-
-    assert main(["kv", "put", "once", "v", "--if-revision", "0", *at]) == 0
-    revision = capsys.readouterr().out.split()[1]
-    assert main(["kv", "delete", "once", "--if-revision", revision, *at]) == 0
-    assert capsys.readouterr().out == "deleted 1 key\n"
 
 
 def test_ctrl_c_ends_a_command_that_waits_for_its_input(at: list[str]) -> None:
