@@ -1,1 +1,3 @@
 """Short example programs."""
+
+import shoal  # noqa: F401 - serves `examples.drivers`, `examples.replicated` and `examples.serf`

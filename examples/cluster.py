@@ -14,8 +14,8 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 
-from shoal.command.arguments import Parser, address, bind_address, count, seconds, secret
 from shoal.command.cluster import play
+from shoal.process.arguments import Parser, address, bind_address, count, seconds, secret
 from shoal.serf.settings import PROFILES
 
 

@@ -21,8 +21,8 @@ import sys
 from pathlib import Path
 
 from shoal.command.coordinates import play
-from shoal.command.exit_codes import end_well
-from shoal.coordinates.study import UNITS
+from shoal.demos.coordinates.study import UNITS
+from shoal.process.exit_codes import end_well
 
 
 def main() -> int:

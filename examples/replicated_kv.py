@@ -33,13 +33,13 @@ import raft
 import shoal
 from kvstore import Check, Put
 from kvstore.testing import CompareAndSet, Read, Recorder, Registers, Verdict, Write, check, picture
-from shoal.command.arguments import parse_peers
-from shoal.command.exit_codes import end_well
-from shoal.node.answers import Answer, Done
+from shoal.compat.store_client import status
+from shoal.net.addresses import place
 from shoal.node.core import NodeCore
-from shoal.node.snapshots import COMPACT_EVERY
-from shoal.store.client import status
-from shoal.text import place
+from shoal.node.state.snapshots import COMPACT_EVERY
+from shoal.node.wire.responses import Answer, Done
+from shoal.process.arguments import parse_peers
+from shoal.process.exit_codes import end_well
 
 SERVERS = ("n1", "n2", "n3")
 CLIENTS = 8

@@ -29,6 +29,8 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from shoal.compat import aliases as _aliases
+
 if TYPE_CHECKING:
     __version__: str
     from serfevents import (
@@ -41,6 +43,15 @@ if TYPE_CHECKING:
     )
     from serfevents import Member as Peer
     from shoal import sync
+    from shoal.coordination.errors import (
+        Conflict,
+        LockLost,
+        NoAnswer,
+        OutcomeUnknown,
+        StoreRefused,
+        WatchLost,
+    )
+    from shoal.coordination.lock import Lock
     from shoal.errors import (
         CannotJoin,
         CannotStart,
@@ -51,15 +62,6 @@ if TYPE_CHECKING:
     )
     from shoal.member.member import Member
     from shoal.member.streams import Event, EventsLost
-    from shoal.node.errors import (
-        Conflict,
-        LockLost,
-        NoAnswer,
-        OutcomeUnknown,
-        StoreRefused,
-        WatchLost,
-    )
-    from shoal.node.locks import Lock
     from shoal.node.node import Node
 
 #: Where each name comes from.
@@ -81,13 +83,13 @@ _HOMES = {
     "Refused": "shoal.errors",
     "ShoalError": "shoal.errors",
     "Node": "shoal.node.node",
-    "Lock": "shoal.node.locks",
-    "Conflict": "shoal.node.errors",
-    "LockLost": "shoal.node.errors",
-    "NoAnswer": "shoal.node.errors",
-    "OutcomeUnknown": "shoal.node.errors",
-    "StoreRefused": "shoal.node.errors",
-    "WatchLost": "shoal.node.errors",
+    "Lock": "shoal.coordination.lock",
+    "Conflict": "shoal.coordination.errors",
+    "LockLost": "shoal.coordination.errors",
+    "NoAnswer": "shoal.coordination.errors",
+    "OutcomeUnknown": "shoal.coordination.errors",
+    "StoreRefused": "shoal.coordination.errors",
+    "WatchLost": "shoal.coordination.errors",
 }
 
 __all__ = [
@@ -146,3 +148,6 @@ if not TYPE_CHECKING:  # a type checker would accept any name then
 
 def __dir__() -> list[str]:
     return sorted(__all__)
+
+
+_aliases.install()

@@ -331,8 +331,8 @@ def test_a_part_that_imports_its_own_package_closes_a_circle() -> None:
 DECIDING = (
     "shoal.consul.state",
     "shoal.etcd.state",
-    "shoal.facade.replica",
-    "shoal.node.machine",
+    "shoal.frontend.replica",
+    "shoal.node.cluster.machine",
     "shoal.serf.agent",
 )
 

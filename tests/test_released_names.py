@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from shoal.compat import aliases
+
 ROOT = Path(__file__).resolve().parent.parent
 
 MOVED = {
@@ -18,7 +20,7 @@ MOVED = {
     "kvstore.dialects.etcd_messages": "kvstore.dialects.etcd.messages",
     "kvstore.dialects.zookeeper_values": "kvstore.dialects.zookeeper.values",
     "examples.drivers.asyncio_driver": "shoal.drivers.asyncio_driver",
-    "examples.replicated.machine": "shoal.node.replicated_store",
+    "examples.replicated.machine": "shoal.node.state.replicated_store",
     "examples.serf.agent": "shoal.serf.agent",
 }
 
@@ -44,3 +46,12 @@ def test_programs_in_a_checkout_find_the_examples_without_an_installation(
     )
 
     assert done.stdout == "ReplicatedStore\n", done.stderr
+
+
+@pytest.mark.parametrize("old", aliases.MODULES)
+def test_every_alias_can_be_imported(old):
+    assert [name for name in vars(import_module(old)) if not name.startswith("_")]
+
+
+def test_a_renamed_function_is_found_under_its_old_name():
+    assert import_module("shoal.text").place(("::1", 1)) == "[::1]:1"

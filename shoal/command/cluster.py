@@ -6,8 +6,8 @@ import argparse
 import asyncio
 from collections.abc import Sequence
 
-from shoal.cluster.play import Options, run
-from shoal.command.arguments import Parser, address, bind_address, count, seconds, secret
+from shoal.demos.cluster.play import Options, run
+from shoal.process.arguments import Parser, address, bind_address, count, seconds, secret
 from shoal.serf.settings import PROFILES
 
 

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from random import Random
 
-from shoal.command.arguments import Parser
-from shoal.command.terminal import Progress, table, terminal_width
-from shoal.coordinates.study import HEADS, PROFILES, UNITS, read_matrix, report, run
+from shoal.demos.coordinates.study import HEADS, PROFILES, UNITS, read_matrix, report, run
+from shoal.process.arguments import Parser
+from shoal.process.terminal import Progress, table, terminal_width
 from vivaldi.testing import Jittered, LatencyModel, Matrix, internet
 
 
@@ -62,7 +62,7 @@ def play(
     if options.picture is None:
         return 0
     try:
-        from shoal.coordinates.picture import draw  # noqa: PLC0415 - the table doesn't need it
+        from shoal.demos.coordinates.picture import draw  # noqa: PLC0415 - the table doesn't need it
 
         draw(options.picture, simulations, matrix.labels, curves)
     except ImportError:

@@ -13,8 +13,8 @@ import sys
 from collections.abc import Sequence
 
 import shoal
-from shoal.command.exit_codes import end_well
-from shoal.command.menu import choose
+from shoal.process.arguments import choose
+from shoal.process.exit_codes import end_well
 
 #: The commands, the ones for newcomers first.
 COMMANDS = {

@@ -6,12 +6,13 @@ import asyncio
 from collections.abc import Sequence
 
 from memberlist import Node
-from shoal.command.arguments import Parser, add_place
-from shoal.command.terminal import table, terminal_width
-from shoal.member.asking import described
-from shoal.member.push_pull import ask_for_members
-from shoal.node.servers import TAG, parse_server
-from shoal.text import place, printable
+from shoal.member.list_remote import ask_for_members
+from shoal.member.remote_member import described
+from shoal.net.addresses import place
+from shoal.node.cluster.server_tag import TAG, parse_server
+from shoal.parsing.text import printable
+from shoal.process.arguments import Parser, add_place
+from shoal.process.terminal import table, terminal_width
 
 
 def main(arguments: Sequence[str], program: str) -> int:

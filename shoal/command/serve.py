@@ -8,23 +8,21 @@ import logging
 import os
 import re
 import socket
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from contextlib import contextmanager
 
 from memberlist import Address
 from shoal import metrics
-from shoal.command.arguments import Parser, natural, secret, text
-from shoal.command.loop import run
-from shoal.command.terminal import say
-from shoal.errors import CannotStart, NotRunning
-from shoal.member.arguments import read_address
+from shoal.errors import CannotStart, NotRunning, reason
+from shoal.member.options import read_address
+from shoal.net.addresses import place
+from shoal.node.cluster.bootstrap import is_founded
+from shoal.node.cluster.server_tag import Known, name_in
 from shoal.node.core import FULL, NodeCore
-from shoal.node.founding import is_founded
 from shoal.node.node import Node
-from shoal.node.servers import Known, name_in
-from shoal.reasons import reason
-from shoal.text import place
+from shoal.process.arguments import Parser, natural, secret, text
+from shoal.process.logs import printed_log
+from shoal.process.run import run
 
 LOGGER = logging.getLogger("shoal.serve")
 
@@ -267,29 +265,3 @@ def leaderless(voters: AbstractSet[str], names: Mapping[str, str], here: Abstrac
     waits = f"waits for a leader; {needed} of {len(voters)} servers must be there"
     missing = ", ".join(sorted(names.get(id_) or name_in(id_) for id_ in gone))
     return f"{waits}, and {missing} {'is' if len(gone) == 1 else 'are'} not" if gone else waits
-
-
-@contextmanager
-def printed_log(level: str) -> Iterator[None]:
-    """Print the log of `shoal` during the block."""
-    logger, handler = logging.getLogger("shoal"), Lines()
-    before = logger.level
-    logger.addHandler(handler)
-    logger.setLevel(level)
-    try:
-        yield
-    finally:
-        logger.removeHandler(handler)
-        logger.setLevel(before)
-
-
-class Lines(logging.Handler):
-    """Prints log records, with their time."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.setFormatter(logging.Formatter("%(asctime)s %(levelname)-7s %(message)s"))
-
-    def emit(self, record: logging.LogRecord) -> None:
-        """Print one line (logging calls this)."""
-        say(self.format(record))

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from shoal.command.arguments import Parser
-from shoal.command.menu import choose
 from shoal.node.recovery import Disk, inspect, recover
+from shoal.process.arguments import Parser, choose
 
 COMMANDS = {
     "show": "tell how much of the store a server's disk has",

@@ -7,7 +7,7 @@ import json
 from collections.abc import Sequence
 from pathlib import Path
 
-from shoal.command.arguments import Parser, natural
+from shoal.process.arguments import Parser, natural
 from shoal.visualise.film import Film, Record, Stage
 from shoal.visualise.page import page
 from shoal.visualise.records import RecordError, read_records, write_record

@@ -21,7 +21,7 @@ from attrs import frozen
 from shoal.consul.agent.agent import Agent
 from shoal.consul.agent.serving import ServingAgent
 from shoal.consul.agent.settings import Settings
-from shoal.text import place
+from shoal.net.addresses import place
 
 #: Seconds to wait until the server is ready.
 PATIENCE: Final = 30.0

@@ -8,6 +8,7 @@ engine lets go of a lock, so that questions are answered in the thread that asks
 from __future__ import annotations
 
 import asyncio
+import selectors
 import threading
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent import futures
@@ -16,18 +17,50 @@ from time import monotonic
 from typing import Any, TypeVar
 
 from shoal.engine.calls import Awaited, Begun, Blocking, Call, Pending
-from shoal.engine.forks import let_go_in_children
+from shoal.engine.deadlines import Patience
+from shoal.engine.executor import Threads
+from shoal.engine.fork import let_go_in_children
 from shoal.engine.mailbox import Mailbox, own_mailbox, resolve
-from shoal.engine.patience import Patience
-from shoal.engine.selector import Selector
-from shoal.engine.threads import Threads
 from shoal.errors import NotRunning
+
+
+class Selector(selectors.DefaultSelector):
+    """Lets go of a lock while the loop waits.
+
+    Args:
+        lock: The lock.
+        turn: Called before each wait; returns whether something is left to do.
+
+    Attributes:
+        is_waiting: Whether the loop waits, or is about to: then it has to be woken.
+        is_back: Whether the loop has something to do, and wants the lock again.
+    """
+
+    def __init__(self, lock: threading.RLock, turn: Callable[[], bool]) -> None:
+        super().__init__()
+        self._lock = lock
+        self._turn = turn
+        self.is_waiting = self.is_back = False
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        """Wait for events."""
+        self.is_waiting = True  # first, as others look at it after they have posted
+        if self._turn():
+            timeout = 0
+        self._lock.release()
+        try:
+            return super().select(timeout)
+        finally:
+            self.is_back = True
+            self._lock.acquire()
+            self.is_waiting = self.is_back = False
+
 
 _T = TypeVar("_T")
 
 
 class ThreadEngine:
-    """Runs members and nodes on a thread; see `shoal.engine.choice`.
+    """Runs members and nodes on a thread; see `shoal.engine.backend`.
 
     Raises:
         RuntimeError: The thread can't run an event loop.

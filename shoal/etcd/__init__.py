@@ -9,6 +9,6 @@ Its manual is the `README.md` of this folder.
 from __future__ import annotations
 
 from shoal.etcd.testing import server
-from shoal.facade.testing import RunningServer
+from shoal.frontend.testing import RunningServer
 
 __all__ = ["RunningServer", "server"]

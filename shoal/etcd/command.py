@@ -11,15 +11,15 @@ from pathlib import Path
 from typing import Final
 
 from shoal import __version__
-from shoal.command.loop import run
-from shoal.command.serve import printed_log
-from shoal.command.systemd import tell_systemd
 from shoal.errors import CannotStart
 from shoal.etcd.configuration.flags import ConfigurationError, read_settings, unknown_variables
 from shoal.etcd.services.backend import VERSION
 from shoal.etcd.serving import Server
 from shoal.etcd.settings import Settings, make_settings
 from shoal.etcd.snapshots.restoring import prepare
+from shoal.process.logs import printed_log
+from shoal.process.run import run
+from shoal.process.systemd import tell_systemd
 
 LOGGER = logging.getLogger("shoal.etcd")
 

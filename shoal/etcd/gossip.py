@@ -22,11 +22,11 @@ from memberlist import Address
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart
 from shoal.etcd.settings import Settings
-from shoal.facade.node import FacadeNode
-from shoal.node.certificates import Certificates, FileCertificates
-from shoal.node.tls import HELLO, Session
+from shoal.frontend.node import FacadeNode
+from shoal.net.addresses import place
+from shoal.node.wire.certificates import Certificates, FileCertificates
+from shoal.node.wire.tls import HELLO, Session
 from shoal.serf.files import FileError, read_keyring, write_keyring
-from shoal.text import place
 
 LOGGER = logging.getLogger("shoal.etcd")
 

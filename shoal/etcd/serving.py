@@ -32,10 +32,10 @@ from shoal.etcd.web.metrics import metrics
 from shoal.etcd.web.pages import answer_page
 from shoal.etcd.web.port import Port
 from shoal.etcd.web.tls import tls_context
-from shoal.facade.faults import Faults
-from shoal.facade.serving import FacadeServer, bind
-from shoal.member.host import has
-from shoal.text import place
+from shoal.frontend.faults import Faults
+from shoal.frontend.server import FacadeServer, bind
+from shoal.net.addresses import place
+from shoal.net.local_address import has
 
 LOGGER = logging.getLogger("shoal.etcd")
 

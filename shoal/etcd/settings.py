@@ -9,11 +9,11 @@ from urllib.parse import urlsplit
 
 from attrs import frozen
 
-from shoal.durations import SECOND, parse_duration
 from shoal.etcd.configuration.flags import DEFAULTS, LEARNERS, PROGRESS, ConfigurationError
 from shoal.etcd.configuration.retention import Retention, read_retention
-from shoal.member.settings import Profile
-from shoal.text import place
+from shoal.member.options import Profile
+from shoal.net.addresses import place
+from shoal.parsing.durations import SECOND, parse_duration
 
 #: Names that no socket can listen on by themselves.
 _LOCALHOST: Final = "127.0.0.1"

@@ -9,9 +9,9 @@ from typing import Any
 from memberlist import Address
 from shoal.etcd.serving import Server
 from shoal.etcd.settings import make_settings
-from shoal.facade.faults import Faults
-from shoal.facade.testing import RunningServer, run_server
-from shoal.text import place
+from shoal.frontend.faults import Faults
+from shoal.frontend.testing import RunningServer, run_server
+from shoal.net.addresses import place
 
 
 def server(**flags: Any) -> AbstractContextManager[RunningServer]:

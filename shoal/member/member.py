@@ -12,11 +12,11 @@ from typing import Any, Self, TypeVar
 
 from memberlist import Address
 from serfevents import Member as Peer
-from shoal.engine import choice
-from shoal.engine.choice import Engine
-from shoal.engine.forks import OfOneProcess
+from shoal.engine import backend as choice
+from shoal.engine.backend import Engine
+from shoal.engine.fork import OfOneProcess
 from shoal.engine.mailbox import own_loop
-from shoal.engine.methods import asked, like, looked, relayed
+from shoal.engine.proxies import asked, like, looked, relayed
 from shoal.member.core import MemberCore
 from shoal.serf.agent import SerfAgent
 

@@ -12,7 +12,7 @@ from socket import getaddrinfo
 
 from memberlist import Address, parse_address
 from memberlist.node import canonical
-from shoal.text import place
+from shoal.net.addresses import place
 
 #: The port of members, unless another is given. Source: memberlist's and Serf's default.
 DEFAULT_PORT = 7946

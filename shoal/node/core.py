@@ -1,33 +1,291 @@
-"""`NodeCore`: a member that also keeps the replicated store, wholly on one event loop.
-
-`shoal.Node` is what applications use. This owns what a member owns, and for a server the disk and
-the store's connections besides. All decisions about the cluster are those of `NodeMachine`, which
-the driver runs.
-"""
+"""How a node starts: its arguments, its files and ports, and its machine."""
 
 from __future__ import annotations
 
 import asyncio
 import errno
 import logging
+import socket
+import ssl
+from collections.abc import Iterable, Mapping
+from concurrent.futures import Future
+from ipaddress import ip_address
+from os import PathLike
+from pathlib import Path
+from random import Random, SystemRandom
+from typing import cast
 
-from raft import Persist, SendMessage
+import memberlist
+import raft
+import serfevents
+import vivaldi
+from memberlist import Address
+from raft import Persist, RaftError, SendMessage
+from serfevents import Member as Peer
 from serfevents import MembersChanged
-from shoal.errors import NotRunning, ShoalError
+from shoal.coordination.kv import StoreCalls
+from shoal.drivers.shared import find_own
+from shoal.engine.executor import in_thread
+from shoal.errors import CannotStart, NotRunning, ShoalError, reason
+from shoal.member.core import MemberCore
+from shoal.member.options import Profile, check_count, check_patience, check_port
 from shoal.metrics import render
-from shoal.node.answers import Answered
-from shoal.node.calls import StoreCalls
-from shoal.node.direct import Direct
-from shoal.node.metrics import store_metrics
-from shoal.node.outputs import (
+from shoal.net.addresses import place
+from shoal.net.local_address import reachable
+from shoal.node.client.client import Requests
+from shoal.node.client.local import Direct
+from shoal.node.cluster.machine import Keeping, NodeMachine
+from shoal.node.cluster.outputs import (
     ClusterEntered,
     ClusterForeign,
     DirectoryCopied,
     FoundingStuck,
     StoreMemory,
 )
-from shoal.node.requests import Requests
-from shoal.node.starting import Starting
+from shoal.node.server.bootstrap_file import MemoryFile
+from shoal.node.server.metrics import store_metrics
+from shoal.node.server.server import StoreService
+from shoal.node.server.tls_policy import Security
+from shoal.node.state.replica import Replica
+from shoal.node.state.snapshots import COMPACT_EVERY
+from shoal.node.wire.certificates import Certificates, Files, KeyCertificates, read_tls
+from shoal.node.wire.framing import fitting
+from shoal.node.wire.responses import Answer, Answered, Refused
+from shoal.storage.log_directory import DirectoryInUse, LogDirectory
+
+LOGGER = logging.getLogger("shoal.node")
+
+#: Seconds after which a call to the store fails, by default.
+PATIENCE = 30.0
+
+#: What is wrong with a port, not with the address: it is taken, or reserved for the system.
+_PORT_ERRORS = {errno.EADDRINUSE, errno.EACCES}
+
+
+class Starting(MemberCore):
+    """The part of a `NodeCore` that makes what it runs.
+
+    Attributes:
+        replica: The class of a server's state; a subclass may set its own.
+        service: The class of what serves the store; simulations have another.
+        compact_every: The fewest entries between two snapshots; a subclass may set another number.
+        mark: A tag that all members have since connections are encrypted; see `Security`.
+    """
+
+    replica: type[Replica] = Replica
+    service: type[StoreService] = StoreService
+    compact_every: int = COMPACT_EVERY
+    mark: str = ""
+
+    def __init__(
+        self,
+        name: str,
+        *,
+        directory: str | PathLike[str] | None = None,
+        expect: int | None = None,
+        store_port: int = 0,
+        patience: float = PATIENCE,
+        consensus: raft.Config | None = None,
+        bind: str = "127.0.0.1:7946",
+        advertise: str | None = None,
+        join: Iterable[str] = (),
+        tags: Mapping[str, str] | None = None,
+        key: str | bytes | None = None,
+        profile: Profile | memberlist.Config = "lan",
+        limits: serfevents.Config | None = None,
+        tls: ssl.SSLContext | Files | None = None,
+        advertise_store_port: int = 0,
+    ) -> None:
+        super().__init__(
+            name,
+            bind=bind,
+            advertise=advertise,
+            join=join,
+            tags=tags,
+            key=key,
+            directory=directory,
+            profile=profile,
+            limits=limits,
+        )
+        if expect is None:
+            expect = 0 if self._seeds else 1
+        self._expect = check_count("expect", expect, 0)
+        self._store_port = check_port("store_port", store_port)
+        self._announced_port = check_port("advertise_store_port", advertise_store_port)
+        self._patience = check_patience(patience)
+        if consensus is not None and not isinstance(consensus, raft.Config):
+            raise TypeError(f"consensus must be a raft.Config, not {type(consensus).__name__}")
+        self._consensus = fitting(consensus)
+        serves = directory is not None
+        self._certificates = None if tls is None else read_tls(tls, serves=serves)
+        self._disk: LogDirectory | None = None
+        self._memory: MemoryFile | None = None
+        self._listener: socket.socket | None = None
+        self._service: StoreService | None = None
+        self._asker: Requests | None = None
+        self._direct: Direct | None = None
+        # Closes a server whose disk failed.
+        self._freeing: asyncio.Task[None] | None = None
+        # Starts it again if the disk was full.
+        self._returning: asyncio.Task[None] | None = None
+
+    @property
+    def keeps_store(self) -> bool:
+        """Whether it is a server, with a copy of the store."""
+        return self._directory is not None
+
+    async def _listen(self) -> None:
+        if self._directory is not None:
+            await self._open_disk(self._directory / "store")
+        await super()._listen()
+        self._ended = None  # from now on the machine's outputs are handled
+        local = None
+        if self._disk is not None:
+            assert self._memory is not None
+            assert self._listener is not None
+            assert self._service is not None
+            await self._service.listen(self._listener)
+            local = self._memory.memory.id, self._service
+        self._asker = self.make_requests(local)
+        if self._service is not None:
+            self._direct = Direct(self._asker, self._service, self.machine)
+
+    def make_requests(self, local: tuple[str, StoreService] | None = None) -> Requests:
+        """Return an object that asks the servers, for the event loop that uses it.
+
+        Args:
+            local: The id and the service of our own server, on its own event loop.
+        """
+        machine = self.machine  # not `self.machine` below, which raises once we have left
+        return Requests(
+            self.name,
+            lambda: machine.servers,
+            local,
+            rng=Random(SystemRandom().getrandbits(64)),
+            patience=self._patience,
+            entry_size_max=self._consensus.payload_size_max,
+            encrypt=self._security.connecting,
+        )
+
+    @property
+    def _expects_others(self) -> bool:
+        """Whether we have addresses where others may be."""
+        return bool(self._seeds or (self._snapshot and self._snapshot.recovered.alive))
+
+    async def _open_disk(self, directory: Path) -> None:
+        """Open the log, the memory file beside it, and the port that serves the store."""
+        opening = in_thread(LogDirectory, directory)
+        try:
+            self._disk = await asyncio.wrap_future(opening)
+            self._memory = MemoryFile(self._disk.files, self.name, self._disk.log_id)
+        except (OSError, DirectoryInUse, RaftError) as error:
+            text = f"can't use directory={str(directory)!r}: {reason(error)}"
+            raise CannotStart(text) from error
+        except asyncio.CancelledError:
+            opening.add_done_callback(_close_log)  # nothing stops the thread that reads the log
+            raise
+        wanted = self._bind[0], self._store_port
+        try:
+            family, target = find_own(*wanted)
+            both = target[0] == "::" and socket.has_dualstack_ipv6()
+            self._listener = socket.create_server(
+                target, family=family, backlog=1024, dualstack_ipv6=both
+            )
+        except OSError as error:
+            text = f"can't serve the store on {place(wanted)}: {reason(error)}"
+            which = "store_port=" if error.errno in _PORT_ERRORS else "address by bind="
+            raise CannotStart(f"{text}; choose another {which}") from error
+
+    def _make(self, bound: Address, now: float) -> NodeMachine:
+        encryption = self._encryption()
+        certificates = self._certify(encryption["keyring"])
+        if certificates is None and self._listener is not None:
+            host, port = self._listener.getsockname()[:2]
+            if not ip_address(host.partition("%")[0]).is_loopback:
+                text = "%s: has no key=, so whoever reaches %s can read and change the store"
+                LOGGER.warning(text, self.name, place((host, port)))
+        keeping = None
+        if self._disk is not None:
+            assert self._memory is not None
+            assert self._listener is not None
+            keeping = Keeping(
+                memory=self._memory.memory,
+                port=self._announced_port or self._listener.getsockname()[1],
+                expect=self._expect,
+                config=self._consensus,
+                stored=self._disk.stored,
+                compact_every=self.compact_every,
+                replica=self.replica,
+                looks=self._memory.was_there and self._expects_others,
+                takes_tls=certificates is not None,
+            )
+        machine = NodeMachine(
+            self.name,
+            reachable(bound, self._advertised),
+            self._gossip,
+            self._limits,
+            rng=Random(SystemRandom().getrandbits(64)),
+            now=now,
+            tags=self._tags,
+            keeping=keeping,
+            **encryption,
+            coordinates=vivaldi.Config.serf(),
+            recovered=None if self._snapshot is None else self._snapshot.recovered,
+        )
+        self._security = Security(certificates, machine, self.mark, self._others)
+        if self._disk is not None:
+            assert self._memory is not None
+            # Before the machine's first output: each `Persist` comes only once.
+            self._service = self.service(
+                machine,
+                self._disk,
+                self._memory,
+                self._pump,
+                self._wake_by,
+                LOGGER,
+                self._disk_failed,
+                self._relay,
+                self._security,
+            )
+        return machine
+
+    def _certify(self, keyring: memberlist.Keyring | None) -> Certificates | None:
+        """Return what encrypts the store's connections; None if nothing does."""
+        if self._certificates is not None or keyring is None:
+            return self._certificates
+        return KeyCertificates(lambda: keyring.keys)
+
+    def _others(self) -> Iterable[Peer]:
+        """Return the members of other clusters that may use the store; subclasses know some."""
+        return ()
+
+    async def _relay(self, data: bytes) -> Answer:  # noqa: ARG002 - for subclasses
+        """Answer a request for another cluster; subclasses may know some."""
+        return Refused("no other cluster is known here")
+
+    def _disk_failed(self, error: BaseException) -> None:
+        """Stop the server: what is on the disk now is unknown."""
+        raise NotImplementedError
+
+    @property
+    def machine(self) -> NodeMachine:
+        """The machine itself, for queries that have no method here."""
+        return cast("NodeMachine", super().machine)
+
+    def _pump(self) -> None:
+        if self._driver is not None:
+            self._driver.pump()
+
+    def _wake_by(self, due: float | None) -> None:
+        if self._driver is not None:
+            self._driver.wake_by(due)
+
+
+def _close_log(opening: Future[LogDirectory]) -> None:
+    """Close a log that was opened after the start had been cancelled."""
+    if not opening.cancelled() and opening.exception() is None:
+        opening.result().close()
+
 
 LOGGER = logging.getLogger("shoal.node")
 

@@ -7,20 +7,20 @@ from collections.abc import Coroutine
 from contextlib import suppress
 from typing import Any, cast
 
-from shoal.engine import choice
+from shoal.coordination.kv import StoreCalls
+from shoal.engine import backend as choice
 from shoal.engine.calls import Pending
 from shoal.engine.mailbox import Mailbox, own_mailbox
-from shoal.engine.methods import like
+from shoal.engine.proxies import like
 from shoal.engine.thread import ThreadEngine
 from shoal.errors import NotRunning
 from shoal.member.member import Member
-from shoal.node.asked import plain
-from shoal.node.calls import StoreCalls
+from shoal.node.client.client import Requests
+from shoal.node.client.pending import plain
+from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import NodeCore
-from shoal.node.machine import NodeMachine
-from shoal.node.protocol import Ask
-from shoal.node.replica import Replica
-from shoal.node.requests import Requests
+from shoal.node.state.replica import Replica
+from shoal.node.wire.messages import Ask
 
 __all__ = ["Node"]
 

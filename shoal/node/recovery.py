@@ -16,11 +16,10 @@ from random import SystemRandom
 from attrs import frozen
 
 from raft import Config, Configuration, Persist, Raft, RaftError
-from shoal.disk import DirectoryInUse, LogDirectory
-from shoal.errors import CannotStart
-from shoal.node.founding import Memory
-from shoal.node.memory_file import MemoryFile
-from shoal.reasons import reason
+from shoal.errors import CannotStart, reason
+from shoal.node.cluster.bootstrap import Memory
+from shoal.node.server.bootstrap_file import MemoryFile
+from shoal.storage.log_directory import DirectoryInUse, LogDirectory
 
 
 @frozen

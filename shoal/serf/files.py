@@ -22,7 +22,7 @@ from typing import BinaryIO
 
 from attrs import frozen
 
-from shoal import values
+from shoal.parsing import values
 
 # Not a real key, as somebody would use it.
 KEYRING_EXAMPLE = '["what `serf keygen` prints"]'

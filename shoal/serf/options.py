@@ -21,7 +21,7 @@ from attrs import Factory, evolve, field, fields, frozen
 
 from memberlist import Address, parse_address
 from serfevents import is_valid_name
-from shoal import values
+from shoal.parsing import values
 from shoal.serf.files import FileError, read_json
 from shoal.serf.handlers import Script, parse_script
 from shoal.serf.journal import rank

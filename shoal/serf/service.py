@@ -28,6 +28,7 @@ from serfevents import (
     UserEventReceived,
 )
 from shoal.errors import CannotStart
+from shoal.net.local_address import reachable
 from shoal.serf import files
 from shoal.serf.agent import SerfAgent, StoreKeys
 from shoal.serf.event_filters import Happening, title
@@ -37,7 +38,7 @@ from shoal.serf.journal import Journal
 from shoal.serf.narration import narrate
 from shoal.serf.options import DEFAULT_PORT, Options
 from shoal.serf.running import Running
-from shoal.serf.settings import events_config, membership_config, reachable
+from shoal.serf.settings import events_config, membership_config
 from shoal.serf.snapshots import SnapshotFile
 from vivaldi import Config as CoordinateConfig
 

@@ -5,16 +5,12 @@ Source: serf's cmd/serf/command/agent/command.go setupAgent.
 
 from __future__ import annotations
 
-import ipaddress
-import socket
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import memberlist
 import serfevents
-from memberlist import Address
-from shoal.routes import own_host
 
 if TYPE_CHECKING:  # who needs only a profile starts sooner without the command line
     from shoal.serf.options import Options
@@ -60,19 +56,3 @@ def given(options: Options, *names: str) -> dict[str, Any]:
         for name, value in values.items()
         if value is not None
     }
-
-
-def reachable(bound: Address, advertised: Address | None, towards: Iterable[str] = ()) -> Address:
-    """Return the address that others reach us at: the advertised one, or the one we listen at.
-
-    If that stands for all addresses of the host, return the one that `own_host` finds.
-
-    Args:
-        bound: The address that we listen at.
-        advertised: The one that the user gave, or None.
-        towards: IPs of other members, if any are known.
-    """
-    host, port = advertised or bound
-    if not ipaddress.ip_address(host).is_unspecified:
-        return host, port
-    return own_host(socket.AF_INET6 if ":" in host else socket.AF_INET, towards), port

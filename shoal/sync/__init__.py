@@ -14,8 +14,8 @@ Everything is called as on the asyncio classes, without `await`, from any thread
 `timeout` limits what blocks.
 """
 
+from shoal.sync.blocking import timeout
 from shoal.sync.member import Member
 from shoal.sync.node import Node
-from shoal.sync.twin import timeout
 
 __all__ = ["Member", "Node", "timeout"]

@@ -6,11 +6,11 @@ from typing import Any, TypeVar
 
 from memberlist import Address
 from serfevents import Member as Peer
-from shoal.engine.choice import core
-from shoal.engine.methods import described
+from shoal.engine.backend import core
+from shoal.engine.proxies import described
 from shoal.member import member
 from shoal.member.core import MemberCore
-from shoal.sync.twin import Twin, awaited, called, iterated, like
+from shoal.sync.blocking import Twin, awaited, called, iterated, like
 
 _Original = TypeVar("_Original", bound=MemberCore)
 

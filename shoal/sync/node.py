@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from shoal.engine.choice import core
-from shoal.engine.methods import described
+from shoal.engine.backend import core
+from shoal.engine.proxies import described
 from shoal.node import node
 from shoal.node.core import NodeCore
+from shoal.sync.blocking import awaited, entered, iterated, like
 from shoal.sync.member import Members
-from shoal.sync.twin import awaited, entered, iterated, like
 
 
 @described(node.Node)

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from raft import Persist, Stored
 from raft.testing import Disk
-from shoal.engine.choice import CHOSEN
-from shoal.node.founding import Memory
+from shoal.engine.backend import CHOSEN
+from shoal.node.cluster.bootstrap import Memory
 from shoal.testing.errors import refuse
 from shoal.testing.loop import HERE, Process
 from shoal.testing.strand import current as current_strand
@@ -190,7 +190,7 @@ class Host:
         for part in (self.process.engine, self.process.application):
             self.world.loop.wake(part)
 
-    # --- the engine: see `shoal.engine.choice`
+    # --- the engine: see `shoal.engine.backend`
 
     @property
     def is_here(self) -> bool:

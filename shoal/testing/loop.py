@@ -19,8 +19,8 @@ from threading import Thread
 from types import ModuleType
 from typing import Any, NoReturn
 
+from shoal.engine.executor import Threads
 from shoal.engine.mailbox import Mailbox
-from shoal.engine.threads import Threads
 from shoal.testing.errors import Stuck, refuse
 from shoal.testing.network import Network
 

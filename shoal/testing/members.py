@@ -20,19 +20,19 @@ from raft import EntriesCommitted, Message, SendMessage
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart
 from shoal.member.core import MemberCore
-from shoal.node.answers import Answer
-from shoal.node.channel import SILENCE, Unsent, resolve
+from shoal.node.client.client import Requests
+from shoal.node.client.connection import SILENCE, Unsent, resolve
+from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import NodeCore
-from shoal.node.machine import NodeMachine
-from shoal.node.protocol import Ask
-from shoal.node.requests import Requests
-from shoal.node.service import StoreService
+from shoal.node.server.server import StoreService
+from shoal.node.wire.messages import Ask
+from shoal.node.wire.responses import Answer
 from shoal.testing.host import Directory, Host, Writer, current
 
 if TYPE_CHECKING:
     import socket
 
-    from shoal.node.memory_file import MemoryFile
+    from shoal.node.server.bootstrap_file import MemoryFile
 
 _T = TypeVar("_T")
 

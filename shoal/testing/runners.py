@@ -12,7 +12,7 @@ from concurrent import futures
 from contextvars import Context
 from typing import Any, Final, Self, TypeVar
 
-from shoal.engine.choice import CHOSEN
+from shoal.engine.backend import CHOSEN
 from shoal.testing.errors import refuse
 from shoal.testing.host import current as current_host
 from shoal.testing.loop import HERE, Loop, Process

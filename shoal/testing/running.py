@@ -11,7 +11,7 @@ from os import PathLike
 from random import Random
 from typing import Any, Final, overload
 
-from shoal.engine.choice import CHOSEN
+from shoal.engine.backend import CHOSEN
 from shoal.testing.cluster import Cluster
 from shoal.testing.errors import CannotSimulate
 from shoal.testing.faults import Fault, plan

@@ -21,7 +21,7 @@ from time import clock_gettime
 from types import FrameType
 from typing import Any, Final, Generic, NoReturn, TypeVar
 
-from shoal.engine.choice import CHOSEN
+from shoal.engine.backend import CHOSEN
 from shoal.testing.errors import refuse
 from shoal.testing.loop import HERE
 

@@ -10,11 +10,11 @@ from random import Random
 from typing import Any
 
 from raft import Message
-from shoal.engine.choice import CHOSEN
+from shoal.engine.backend import CHOSEN
 from shoal.member.core import MemberCore
-from shoal.node.answers import Answer
 from shoal.node.core import NodeCore
-from shoal.node.protocol import Ask
+from shoal.node.wire.messages import Ask
+from shoal.node.wire.responses import Answer
 from shoal.testing.host import Host
 from shoal.testing.loop import HERE, Loop, Part
 from shoal.testing.members import Member, SimulatedMember, SimulatedNode

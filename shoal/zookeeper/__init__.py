@@ -8,7 +8,7 @@ Its manual is the `README.md` of this folder.
 
 from __future__ import annotations
 
-from shoal.facade.testing import RunningServer
+from shoal.frontend.testing import RunningServer
 from shoal.zookeeper.testing import server
 
 __all__ = ["RunningServer", "server"]

@@ -10,9 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from shoal.command.loop import run
-from shoal.command.serve import printed_log
-from shoal.text import place
+from shoal.net.addresses import place
+from shoal.process.logs import printed_log
+from shoal.process.run import run
 from shoal.zookeeper.originals.importing import import_directory
 from shoal.zookeeper.serving import Server
 from shoal.zookeeper.settings import Settings, read_settings

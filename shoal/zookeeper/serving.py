@@ -9,10 +9,10 @@ from typing import Final
 import memberlist
 from memberlist import Address
 from shoal.errors import CannotStart
-from shoal.facade.faults import Faults
-from shoal.facade.serving import FacadeServer, bind, listening
+from shoal.frontend.faults import Faults
+from shoal.frontend.server import FacadeServer, bind, listening
 from shoal.metrics.serving import metrics_at, serve_pages
-from shoal.text import place
+from shoal.net.addresses import place
 from shoal.zookeeper.clients.connection import Connection
 from shoal.zookeeper.clients.figures import Figures
 from shoal.zookeeper.clients.pages import command_page

@@ -13,9 +13,8 @@ from typing import Final
 from attrs import field, frozen
 
 from memberlist import Address
-from shoal.errors import CannotStart
-from shoal.reasons import reason
-from shoal.text import decode_text
+from shoal.errors import CannotStart, reason
+from shoal.parsing.text import decode_text
 
 #: Commands that are answered if `4lw.commands.whitelist` says nothing.
 WORDS: Final = frozenset({"srvr"})

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 from memberlist import Address
-from shoal.facade.faults import Faults
-from shoal.facade.testing import RunningServer, run_server
+from shoal.frontend.faults import Faults
+from shoal.frontend.testing import RunningServer, run_server
 from shoal.zookeeper.serving import Server
 from shoal.zookeeper.settings import make_settings
 

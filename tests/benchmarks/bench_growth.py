@@ -39,8 +39,8 @@ from kvstore.watches.watches import Watches
 from memberlist import Config, Memberlist, Node
 from memberlist.wire.codec import encode_alive
 from memberlist.wire.streams import encode_push_pull
-from shoal.node.answers import Answer
-from shoal.node.lock_queues import LockQueues
+from shoal.node.server.lock_queues import LockQueues
+from shoal.node.wire.responses import Answer
 from tests.benchmarks import growth_of_consul
 
 #: What is measured: it is called once, and what it needs was made before.

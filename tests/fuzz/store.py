@@ -18,9 +18,10 @@ from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.testing import strategies
 from raft import Config, Configuration, Persist
 from raft.sessions import Command, Register, encode_request
-from shoal.node.answers import Done, Refused, Retry
-from shoal.node.frames import FrameParser, WireError
-from shoal.node.protocol import (
+from shoal.node.state.replica import Replica, request_entry, upkeep_entry
+from shoal.node.state.replicated_store import ReplicatedStore
+from shoal.node.wire.framing import FrameParser, WireError
+from shoal.node.wire.messages import (
     Ask,
     Greeting,
     decode_greeting,
@@ -29,9 +30,8 @@ from shoal.node.protocol import (
     encode_greeting,
     encode_reply,
 )
-from shoal.node.protocol import encode_request as encode_ask
-from shoal.node.replica import Replica, request_entry, upkeep_entry
-from shoal.node.replicated_store import ReplicatedStore
+from shoal.node.wire.messages import encode_request as encode_ask
+from shoal.node.wire.responses import Done, Refused, Retry
 from tests.fuzz.campaign import Feed, Target
 
 

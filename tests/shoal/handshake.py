@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 
-from shoal.node.tls import Session
+from shoal.node.wire.tls import Session
 
 
 def shake_hands(server: Session, client: Session | None) -> bool:

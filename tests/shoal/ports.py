@@ -16,7 +16,7 @@ from tempfile import gettempdir
 
 from memberlist import Address
 from shoal.drivers.shared import bind, local_address
-from shoal.text import place
+from shoal.net.addresses import place
 
 _FIRST, _COUNT = 12_000, 20_000
 _PORTS = islice(cycle(range(_FIRST, _FIRST + _COUNT)), SystemRandom().randrange(_COUNT), None)

@@ -9,8 +9,8 @@ import sys
 from collections.abc import Iterable, Iterator
 from hashlib import sha256
 
-from shoal.node.protocol import encode_reply
-from shoal.node.replica import Replica
+from shoal.node.state.replica import Replica
+from shoal.node.wire.messages import encode_reply
 
 
 def trace(entries: Iterable[bytes]) -> Iterator[str]:

@@ -12,7 +12,7 @@ import pytest
 
 import shoal
 import shoal.sync
-from shoal.engine.choice import CHOSEN, SameLoop
+from shoal.engine.backend import CHOSEN, SameLoop
 from tests.shoal.test_member import member
 from tests.shoal.test_node import LIMITS, QUICK, node
 

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from shoal.command import child
-from shoal.command.child import attend
+from shoal.process import child_process as child
+from shoal.process.child_process import attend
 
 SHELL = ["sh", "-c"]
 
@@ -93,7 +93,7 @@ def test_a_command_that_cannot_run_has_the_code_that_shells_have(word: str, code
 
 def test_a_command_reads_from_our_terminal() -> None:
     script = (
-        "import asyncio, os; from shoal.command.child import attend;"
+        "import asyncio, os; from shoal.process.child_process import attend;"
         "code = asyncio.run(attend(['sh', '-c', 'read word; echo got $word; exit 5'], os.environ));"
         "print('code', code, input())"
     )

@@ -26,8 +26,8 @@ from memberlist import (
     Memberlist,
     SendDatagram,
 )
-from shoal.cluster.freezable import Freezable
-from shoal.cluster.serf_protocol import SerfGuest
+from shoal.demos.cluster.freezable import Freezable
+from shoal.demos.cluster.serf_protocol import SerfGuest
 from tests.shoal.hosts import Running
 
 pytestmark = pytest.mark.slow

@@ -12,11 +12,11 @@ import pytest
 
 from memberlist import Config
 from memberlist.wire.streams import StreamLimits
-from shoal.command.exit_codes import end_well
 from shoal.command.main import COMMANDS, main
-from shoal.command.terminal import Progress, table, width
 from shoal.errors import CannotStart
-from shoal.member import asking
+from shoal.member import list_remote as asking
+from shoal.process.exit_codes import end_well
+from shoal.process.terminal import Progress, table, width
 
 ROOT = Path(__file__).parents[2]
 SHOAL = [sys.executable, "-m", "shoal"]
@@ -196,7 +196,7 @@ def test_what_takes_long_says_how_far_it_is(
     capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clock = [0.0]
-    monkeypatch.setattr("shoal.command.terminal.time.monotonic", lambda: clock[0])
+    monkeypatch.setattr("shoal.process.terminal.time.monotonic", lambda: clock[0])
     progress = Progress("pinging")
 
     for second in range(9):

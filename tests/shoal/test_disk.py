@@ -17,7 +17,7 @@ from raft.testing import STORAGE_CHECKS, SimulatedDisk, check_crashes
 from raft.testing.storage_checks import Open, PersistModel
 from raft.wal import WalStorage
 from raft.wal.files import Files
-from shoal.disk import ROOM_BYTES, SYNCS_BEFORE_ROOM, Directory, LogDirectory
+from shoal.storage.log_directory import ROOM_BYTES, SYNCS_BEFORE_ROOM, Directory, LogDirectory
 
 #: Zeros behind a simulated log.
 ROOM = 700
@@ -52,7 +52,7 @@ class Power:
                 self.contents[path.stat().st_ino] = path.read_bytes()
 
         monkeypatch.setattr(os, "fsync", synced)
-        monkeypatch.setattr("shoal.disk._sync", synced)
+        monkeypatch.setattr("shoal.storage.log_directory._sync", synced)
 
     def cut(self) -> Path:
         """Return a copy with nothing but what was synced."""
@@ -86,8 +86,8 @@ def test_what_was_written_is_there_after_a_power_cut(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     """With room behind the end of files, which is used up now and then."""
-    monkeypatch.setattr("shoal.disk.SYNCS_BEFORE_ROOM", 2)
-    monkeypatch.setattr("shoal.disk.ROOM_BYTES", 200)
+    monkeypatch.setattr("shoal.storage.log_directory.SYNCS_BEFORE_ROOM", 2)
+    monkeypatch.setattr("shoal.storage.log_directory.ROOM_BYTES", 200)
 
     assert lives_through_power_cuts(tmp_path / "log", monkeypatch, seed)
 
@@ -95,7 +95,7 @@ def test_what_was_written_is_there_after_a_power_cut(
 def test_without_syncs_a_power_cut_takes_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("shoal.disk.Directory.sync", lambda self, name: None)
+    monkeypatch.setattr("shoal.storage.log_directory.Directory.sync", lambda self, name: None)
 
     assert not lives_through_power_cuts(tmp_path / "log", monkeypatch, 1)
 

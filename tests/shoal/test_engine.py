@@ -14,9 +14,9 @@ import pytest
 
 import shoal
 import shoal.sync
-from shoal.engine import choice
-from shoal.engine.choice import CHOSEN, SameLoop
-from shoal.engine.patience import Patience
+from shoal.engine import backend as choice
+from shoal.engine.backend import CHOSEN, SameLoop
+from shoal.engine.deadlines import Patience
 from shoal.engine.thread import ThreadEngine
 from tests.shoal.test_member import member, names, where
 

@@ -11,13 +11,13 @@ import pytest
 
 from raft import Role
 from raft.sessions import OUTSTANDING_MAX, Session
-from shoal.engine.patience import Patience
-from shoal.facade.node import FacadeNode
-from shoal.node.answers import Answer, Done, Gone, Retry
-from shoal.node.asked import plain
-from shoal.node.direct import Direct
-from shoal.node.errors import NoAnswer, OutcomeUnknown
-from shoal.node.protocol import Ask
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown
+from shoal.engine.deadlines import Patience
+from shoal.frontend.node import FacadeNode
+from shoal.node.client.local import Direct
+from shoal.node.client.pending import plain
+from shoal.node.wire.messages import Ask
+from shoal.node.wire.responses import Answer, Done, Gone, Retry
 
 
 def test_who_catches_up_waits_for_the_own_copy_whoever_answered() -> None:

@@ -12,8 +12,8 @@ from kvstore.commands import Command, Delete, Get, Lock, Put, SessionOpen, Unloc
 from kvstore.results import GetOk
 from kvstore.watches.values import WaitDone
 from kvstore.watches.watches import Watches
-from shoal.node.answers import Answer, Done
-from shoal.node.lock_queues import TURN, LockQueues
+from shoal.node.server.lock_queues import TURN, LockQueues
+from shoal.node.wire.responses import Answer, Done
 
 
 class Server:

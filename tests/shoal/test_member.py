@@ -16,10 +16,11 @@ import pytest
 import memberlist
 import serfevents
 import shoal
-from shoal.member import host, seeds
+from shoal.member import seeds
+from shoal.member.log_messages import Narrator
 from shoal.member.member import Member
-from shoal.member.narration import Narrator
 from shoal.member.streams import Events
+from shoal.net import local_address as host
 from tests.shoal.ports import free_port
 from tests.shoal.test_node import LIMITS, QUICK, play
 
@@ -104,7 +105,7 @@ def test_new_tags_reach_the_others() -> None:
 
 def test_a_cluster_that_starts_later_is_found_by_its_name(monkeypatch: pytest.MonkeyPatch) -> None:
     """The name leads nowhere at first, then to two addresses, of which one is dead."""
-    monkeypatch.setattr("shoal.member.search.SEARCH_PAUSE", 0.02)
+    monkeypatch.setattr("shoal.member.discovery.SEARCH_PAUSE", 0.02)
     addresses: list[tuple[str, int]] = []
 
     def getaddrinfo(host: str, port: int, **_: Any) -> list[Any]:
@@ -189,7 +190,7 @@ def test_a_member_whose_host_moves_goes_on_under_its_new_address(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It listens at all addresses; the second time the application says where it is reached."""
-    monkeypatch.setattr("shoal.member.search.HOST_INTERVAL", 0.01)
+    monkeypatch.setattr("shoal.member.discovery.HOST_INTERVAL", 0.01)
     own = ["127.0.0.1"]
 
     def reachable(bound: tuple[str, int], _: object) -> tuple[str, int]:

@@ -297,7 +297,7 @@ def test_the_disk_never_holds_up_the_event_loop(
 
     async def story() -> None:
         async with node("n1", tmp_path) as server:
-            monkeypatch.setattr("shoal.disk._sync", sync)
+            monkeypatch.setattr("shoal.storage.log_directory._sync", sync)
             for _ in range(5):
                 await server.put("a", b"1")
 

@@ -8,11 +8,11 @@ from typing import cast
 import pytest
 from attrs import define
 
-from shoal.node import crowd
-from shoal.node.answers import Done
-from shoal.node.crowd import PARTS_BYTES_MAX, Crowd
-from shoal.node.protocol import Ask, Greeting, encode_greeting, encode_reply, encode_request
-from shoal.node.served import FRAME_TIME, Served
+from shoal.node.server import limiter as crowd
+from shoal.node.server.inbound import FRAME_TIME, Served
+from shoal.node.server.limiter import PARTS_BYTES_MAX, Crowd
+from shoal.node.wire.messages import Ask, Greeting, encode_greeting, encode_reply, encode_request
+from shoal.node.wire.responses import Done
 from tests.shoal.test_node_races import PORT, Backend, explore
 
 

@@ -14,7 +14,7 @@ import pytest
 import shoal
 from shoal import Node
 from shoal.command.main import main
-from shoal.disk import Directory
+from shoal.storage.log_directory import Directory
 from shoal.testing import Cluster
 from shoal.testing.faults import KINDS, Fault, Start
 from shoal.testing.host import Host

@@ -19,14 +19,17 @@ from kvstore.codec.codec import encode_command
 from kvstore.commands import Range
 from serfevents.members import Status
 from shoal import Node
-from shoal.disk import LogDirectory
-from shoal.engine.choice import CHOSEN, SameLoop
-from shoal.node.answers import Answer, Done, Opened, Retry
-from shoal.node.connections import BACKLOG_MAX, Link
-from shoal.node.founding import Memory, Pledge
-from shoal.node.frames import FrameParser
-from shoal.node.memory_file import MemoryFile
-from shoal.node.protocol import (
+from shoal.engine.backend import CHOSEN, SameLoop
+from shoal.node.client.client import Requests
+from shoal.node.cluster.bootstrap import Memory, Pledge
+from shoal.node.cluster.server_tag import Known, Server, Stage
+from shoal.node.server.bootstrap_file import MemoryFile
+from shoal.node.server.inbound import Served
+from shoal.node.server.peers import Link
+from shoal.node.state.replica import ANSWER_BYTES_MAX
+from shoal.node.wire.connection import BACKLOG_MAX
+from shoal.node.wire.framing import FrameParser
+from shoal.node.wire.messages import (
     Ask,
     Greeting,
     decode_reply,
@@ -35,10 +38,8 @@ from shoal.node.protocol import (
     encode_reply,
     encode_request,
 )
-from shoal.node.replica import ANSWER_BYTES_MAX
-from shoal.node.requests import Requests
-from shoal.node.served import Served
-from shoal.node.servers import Known, Server, Stage
+from shoal.node.wire.responses import Answer, Done, Opened, Retry
+from shoal.storage.log_directory import LogDirectory
 from tests.shoal.test_node import PATIENCE, node, play
 
 #: More turns of the event loop than a close takes when nothing holds up its threads.
@@ -120,7 +121,7 @@ def test_a_start_that_is_cancelled_frees_the_directory(
 
     async def story() -> None:
         with monkeypatch.context() as patched:
-            patched.setattr("shoal.node.starting.LogDirectory", Long)
+            patched.setattr("shoal.node.core.LogDirectory", Long)
             starting = asyncio.create_task(node("n1", tmp_path).start())
             await asyncio.to_thread(is_reading.wait)
             starting.cancel()
@@ -243,7 +244,7 @@ def test_who_reads_no_answers_costs_a_server_little_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What does not fit is to be asked again."""
-    monkeypatch.setattr("shoal.node.connections.SILENCE_MAX", PATIENCE)  # it reads in the end
+    monkeypatch.setattr("shoal.node.wire.connection.SILENCE_MAX", PATIENCE)  # it reads in the end
     count = 3 * BACKLOG_MAX // ANSWER_BYTES_MAX
 
     async def story() -> None:
@@ -322,7 +323,7 @@ def test_a_lock_ends_its_body_whatever_keeps_it_from_being_renewed(
 def test_who_gives_up_waiting_for_a_lock_is_not_kept_by_a_store_without_a_leader(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("shoal.node.locks.FAREWELL", 0.05)
+    monkeypatch.setattr("shoal.coordination.lock.FAREWELL", 0.05)
 
     async def story() -> None:
         async with node("n1", tmp_path, expect=2) as one:

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.node.answers import Answer, Done, Gone, Opened, Oversized, Refused, Retry
-from shoal.node.frames import FRAME_BYTES_MAX, FrameParser, WireError, frame
-from shoal.node.protocol import decode_greeting, decode_reply, decode_request, encode_reply
+from shoal.node.wire.framing import FRAME_BYTES_MAX, FrameParser, WireError, frame
+from shoal.node.wire.messages import decode_greeting, decode_reply, decode_request, encode_reply
+from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused, Retry
 
 
 @given(st.lists(st.binary(max_size=30), max_size=6), st.integers(1, 9))

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from shoal import LockLost
-from shoal.node import locks
-from shoal.node.boot_time import boot_time
+from shoal.coordination import lock as locks
+from shoal.coordination.lock import boot_time
 from tests.shoal.test_node import node, play
 
 

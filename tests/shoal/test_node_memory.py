@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from raft.testing import DiskStopped, SimulatedDisk
-from shoal.node.founding import Memory, Pledge
-from shoal.node.memory_file import MemoryFile
+from shoal.node.cluster.bootstrap import Memory, Pledge
+from shoal.node.server.bootstrap_file import MemoryFile
 
 LOG = bytes(range(16))
 

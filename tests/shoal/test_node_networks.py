@@ -14,13 +14,13 @@ import pytest
 
 import shoal
 from serfevents import Status
-from shoal.node.answers import Answer
-from shoal.node.calls import StoreCalls
-from shoal.node.connections import Link
-from shoal.node.history import NO_HISTORY
-from shoal.node.requests import Requests
-from shoal.node.servers import Known, Server, Stage
-from shoal.text import place
+from shoal.coordination.kv import StoreCalls
+from shoal.net.addresses import place
+from shoal.node.client.client import Requests
+from shoal.node.client.watch_failover import NO_HISTORY
+from shoal.node.cluster.server_tag import Known, Server, Stage
+from shoal.node.server.peers import Link
+from shoal.node.wire.responses import Answer
 from tests.shoal.ports import free_address
 from tests.shoal.test_node import node, play, where
 
@@ -69,7 +69,7 @@ def test_a_socket_for_ipv6_serves_ipv4_as_well(tmp_path: Path) -> None:
 def test_a_store_behind_a_closed_port_is_told_with_its_address(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("shoal.node.links.UNREACHED", 0.1)
+    monkeypatch.setattr("shoal.node.server.peers.UNREACHED", 0.1)
     closed = free_address()
 
     async def story() -> None:

@@ -18,21 +18,21 @@ from kvstore.codec.codec import encode_command
 from kvstore.commands import Put, Tick
 from kvstore.watches.watches import Watches
 from serfevents.members import Status
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown
+from shoal.coordination.kv import StoreCalls
+from shoal.coordination.lock import Lock
 from shoal.errors import ShoalError
-from shoal.node.answers import Answer, Done
-from shoal.node.calls import StoreCalls
-from shoal.node.connections import GREETING_TIME
-from shoal.node.errors import NoAnswer, OutcomeUnknown
-from shoal.node.locks import Lock
-from shoal.node.machine import NodeMachine
-from shoal.node.protocol import Ask
-from shoal.node.replica import Replica, request_entry, upkeep_entry
-from shoal.node.requests import Requests
-from shoal.node.security import Security
-from shoal.node.served import Served
-from shoal.node.servers import Known, Server, Stage
-from shoal.node.service import StoreService
-from shoal.node.watching import Reply, Waiting
+from shoal.node.client.client import Requests
+from shoal.node.cluster.machine import NodeMachine
+from shoal.node.cluster.server_tag import Known, Server, Stage
+from shoal.node.server.inbound import Served
+from shoal.node.server.server import StoreService
+from shoal.node.server.tls_policy import Security
+from shoal.node.server.watches import Reply, Waiting
+from shoal.node.state.replica import Replica, request_entry, upkeep_entry
+from shoal.node.wire.connection import GREETING_TIME
+from shoal.node.wire.messages import Ask
+from shoal.node.wire.responses import Answer, Done
 
 PORT = 8300
 SERVERS = {"s.1": Known(Server("s.1", PORT, 1, Stage.MEMBER), "s", "server", Status.ALIVE)}

@@ -17,17 +17,17 @@ import shoal
 from kvstore import Get
 from kvstore.codec.codec import encode_command
 from memberlist import Address, Keyring
-from shoal.node import crowd
-from shoal.node.certificates import (
+from shoal.node.core import NodeCore
+from shoal.node.server import limiter as crowd
+from shoal.node.wire.certificates import (
     FileCertificates,
     KeyCertificates,
     _authority,
     _signed_by,
     _text,
 )
-from shoal.node.core import NodeCore
-from shoal.node.frames import FrameParser
-from shoal.node.protocol import Ask, Greeting, encode_greeting, encode_request
+from shoal.node.wire.framing import FrameParser
+from shoal.node.wire.messages import Ask, Greeting, encode_greeting, encode_request
 from tests.shoal.handshake import shake_hands
 from tests.shoal.test_node import QUICK, node, play, where
 

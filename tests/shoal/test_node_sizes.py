@@ -10,7 +10,7 @@ from attrs import evolve
 
 import shoal
 from kvstore import Configure, Put
-from shoal.node.limits import ENTRY_BYTES_MAX
+from shoal.node.wire.framing import ENTRY_BYTES_MAX
 from tests.shoal.test_node import CONSENSUS, node, play, where
 
 

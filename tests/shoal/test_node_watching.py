@@ -9,9 +9,9 @@ from kvstore.config import Config
 from kvstore.store import Store
 from kvstore.watches.values import WatchSpec
 from kvstore.watches.watches import Watches
-from shoal.node import watching
-from shoal.node.watch_codec import News, Place
-from shoal.node.watching import next_news
+from shoal.node.server import watches as watching
+from shoal.node.server.watches import next_news
+from shoal.node.wire.watch_messages import News, Place
 
 
 def heard(store: Store, place: Place) -> list[News]:

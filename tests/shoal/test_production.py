@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from shoal.command.arguments import Parser
 from shoal.command.serve import add_flags
+from shoal.process.arguments import Parser
 
 FOLDER = Path(__file__).resolve().parents[2] / "examples" / "production"
 

@@ -15,10 +15,10 @@ from kvstore import Check, Create, Get, Keys, Put, Range, SessionOpen, Txn, TxnF
 from kvstore.codec.codec import decode_result, encode_command
 from raft import Config, Configuration, Entries, HardState, Persist, Stored
 from raft.sessions import Command, Register, encode_request
-from shoal.node.answers import Answer, Answered, Done, Oversized, Refused
-from shoal.node.protocol import encode_reply
-from shoal.node.replica import ANSWER_BYTES_MAX, Replica, request_entry, upkeep_entry
-from shoal.node.replicated_store import ReplicatedStore
+from shoal.node.state.replica import ANSWER_BYTES_MAX, Replica, request_entry, upkeep_entry
+from shoal.node.state.replicated_store import ReplicatedStore
+from shoal.node.wire.messages import encode_reply
+from shoal.node.wire.responses import Answer, Answered, Done, Oversized, Refused
 from tests.kvstore.messages import any_command
 
 ONE = Configuration(voters=("n1",))

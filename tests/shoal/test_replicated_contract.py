@@ -24,7 +24,7 @@ from raft.messages import (
     RequestVoteResponse,
 )
 from raft.sessions import Command, Register, encode_request
-from shoal.node.replicated_store import ReplicatedOutput, ReplicatedStore
+from shoal.node.state.replicated_store import ReplicatedOutput, ReplicatedStore
 from tests.contract import Battery, Call, Step, assert_same_under_hash_seeds, call
 from tests.raft.vocabulary import THREE, entries, founded, voters
 from tests.strategies import at_most, logs

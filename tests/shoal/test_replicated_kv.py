@@ -19,8 +19,8 @@ from kvstore.commands import Get, Put, Range
 from kvstore.results import PutOk, RangeOk
 from kvstore.testing import Read, Recorder, Write
 from memberlist import Address
-from shoal.command.arguments import parse_peers
-from shoal.store.client import Client, OutcomeUnknown, RequestRefused
+from shoal.compat.store_client import Client, OutcomeUnknown, RequestRefused
+from shoal.process.arguments import parse_peers
 from tests.shoal.ports import free_address
 
 pytestmark = pytest.mark.slow

@@ -34,19 +34,28 @@ from raft.outputs import Cause, RoleChanged
 from raft.sessions import Close, Command, Register, Session, encode_request
 from raft.wal.recovered import SnapshotMissing
 from raft.wal.recovery import WalCorrupted
-from shoal import disk as disk_module
-from shoal.disk import DirectoryInUse, LogDirectory
-from shoal.node.answers import Answer, Answered, Done, Gone, Opened, Oversized, Refused, Retry
-from shoal.node.narration import narrate
-from shoal.node.replica import (
+from shoal.node.server.log_messages import narrate
+from shoal.node.state.expiry import TICK_INTERVAL
+from shoal.node.state.replica import (
     ANSWER_BYTES_MAX,
     CannotRestore,
     Replica,
     request_entry,
     upkeep_entry,
 )
-from shoal.node.replicated_store import ReplicatedStore
-from shoal.node.ticks import TICK_INTERVAL
+from shoal.node.state.replicated_store import ReplicatedStore
+from shoal.node.wire.responses import (
+    Answer,
+    Answered,
+    Done,
+    Gone,
+    Opened,
+    Oversized,
+    Refused,
+    Retry,
+)
+from shoal.storage import log_directory as disk_module
+from shoal.storage.log_directory import DirectoryInUse, LogDirectory
 
 ONE = Configuration(voters=["n1"])
 
@@ -78,7 +87,7 @@ def test_what_was_written_is_there_when_it_is_opened_again(tmp_path: Path) -> No
 def test_many_persists_share_one_sync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     disk = LogDirectory(tmp_path)
     syncs: list[int] = []
-    monkeypatch.setattr("shoal.disk._sync", syncs.append)
+    monkeypatch.setattr("shoal.storage.log_directory._sync", syncs.append)
 
     disk.write([persist(seq, seq, b"x") for seq in range(1, 101)])
 

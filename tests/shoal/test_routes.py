@@ -6,7 +6,7 @@ from socket import AF_INET, AF_INET6, AddressFamily
 
 import pytest
 
-from shoal import routes
+from shoal.net import local_address as routes
 
 #: What the system answers: the source of packets to each address, "" without a route. Groups are
 #: asked for at each interface.

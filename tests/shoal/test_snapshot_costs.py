@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Put
-from shoal.node.replica import Replica
-from shoal.node.snapshots import SNAPSHOT_SHARE
+from shoal.node.state.replica import Replica
+from shoal.node.state.snapshots import SNAPSHOT_SHARE
 from tests.shoal.test_replicated_parts import Alone
 
 #: The seconds that a piece of a snapshot takes.

@@ -85,7 +85,7 @@ def at(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[str]]:
 @pytest.fixture(autouse=True)
 def _nothing_counts_as_slow(monkeypatch: pytest.MonkeyPatch) -> None:
     """Commands in this process say nothing of waiting, however busy the machine is."""
-    monkeypatch.setattr("shoal.command.loop.PATIENCE", PATIENCE)
+    monkeypatch.setattr("shoal.process.run.PATIENCE", PATIENCE)
 
 
 # --- keys ------------------------------------------------------------------------------------
@@ -362,7 +362,7 @@ def test_the_key_of_all_commands_may_stand_in_the_environment(
     assert main(["members", "--at", place]) == 0
     assert "n1" in capsys.readouterr().out
     server.wait_for("the store is ready")
-    monkeypatch.setattr("shoal.command.kv_work.work", None)  # the short way encrypts as well
+    monkeypatch.setattr("shoal.command.kv.actions.work", None)  # the short way encrypts as well
     assert main(["kv", "put", "secret", "v", "--at", place]) == 0
     assert main(["kv", "get", "secret", "--at", place]) == 0
     assert capsys.readouterr().out.endswith("\nv")
@@ -388,7 +388,7 @@ def test_a_server_that_cannot_start_names_the_flag(
 def test_a_place_without_a_store_is_told_with_what_to_do(
     capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("shoal.command.visit.START", 0.0)
+    monkeypatch.setattr("shoal.remote.shoal.START", 0.0)
     shown = complaint(["kv", "get", "a", "--at", "127.0.0.1:1"], capsys)
 
     assert shown.startswith(

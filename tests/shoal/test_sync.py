@@ -15,7 +15,7 @@ import pytest
 
 import memberlist
 import shoal
-from shoal.sync.twin import Twin, awaited, called, entered, iterated, like, timeout
+from shoal.sync.blocking import Twin, awaited, called, entered, iterated, like, timeout
 
 
 class AsyncToy:

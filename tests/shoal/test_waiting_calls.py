@@ -14,7 +14,7 @@ from tests.shoal.test_node import node, play, where
 def test_a_call_without_any_server_says_that_it_knows_none(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("shoal.node.requests.TOLD_AFTER", 0.05)
+    monkeypatch.setattr("shoal.node.client.client.TOLD_AFTER", 0.05)
 
     async def story() -> None:
         async with node("web", patience=0.5) as one:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, assert_type
 import shoal
 from kvstore.change import Event
 from kvstore.entry import Entry
-from shoal.sync.twin import Items
+from shoal.sync.blocking import Items
 
 if TYPE_CHECKING:
 

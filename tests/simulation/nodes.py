@@ -1,6 +1,6 @@
 """Whole nodes in virtual time: gossip, Raft and the store, on disks that forget.
 
-Owns what `shoal.node.service` owns for real: links between servers, and disks. `memberlist.testing`
+Owns what `shoal.node.server.server` owns for real: links between servers, and disks. `memberlist.testing`
 runs the machines; everything that decides is the code that ships.
 """
 
@@ -17,12 +17,11 @@ from raft import Config as RaftConfig
 from raft import EntriesCommitted, Message, Persist, SendMessage
 from raft.testing import Disk
 from serfevents import Config as EventsConfig
-from shoal.node.announcing import Keeping
-from shoal.node.answers import Answered
-from shoal.node.founding import Memory
-from shoal.node.machine import NodeMachine
-from shoal.node.outputs import StoreMemory
-from shoal.node.replica import Replica
+from shoal.node.cluster.bootstrap import Memory
+from shoal.node.cluster.machine import Keeping, NodeMachine
+from shoal.node.cluster.outputs import StoreMemory
+from shoal.node.state.replica import Replica
+from shoal.node.wire.responses import Answered
 
 RAFT = RaftConfig(election_timeout=0.5, heartbeat_interval=0.05, trailing_entries=20)
 

@@ -18,12 +18,11 @@ from raft import Configuration
 from raft.sessions import Command, Register, encode_request
 from raft.testing import Birth, Chaos, Cluster, InvariantBroken
 from raft.testing.mixes import THEMES
-from shoal.node.announcing import Keeping
-from shoal.node.answers import Answer, Answered, Done, Opened
-from shoal.node.founding import Memory
-from shoal.node.machine import NodeMachine
-from shoal.node.replica import Replica
-from shoal.node.replicated_store import ReplicatedStore
+from shoal.node.cluster.bootstrap import Memory
+from shoal.node.cluster.machine import Keeping, NodeMachine
+from shoal.node.state.replica import Replica
+from shoal.node.state.replicated_store import ReplicatedStore
+from shoal.node.wire.responses import Answer, Answered, Done, Opened
 
 pytestmark = pytest.mark.simulation
 

@@ -17,7 +17,7 @@ from typing import Any, Final, TypeAlias
 import ifaddr
 from attrs import frozen
 
-from shoal.routes import own_host
+from shoal.net.local_address import own_host
 
 _TEMPLATE: Final = re.compile(r"\{\{(.*?)\}\}")
 

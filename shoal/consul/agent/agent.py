@@ -68,8 +68,9 @@ from shoal.consul.wan.relay import Relay
 from shoal.consul.web.reply import Reply, refused
 from shoal.consul.web.request import Reading, Request
 from shoal.errors import CannotJoin, ShoalError
-from shoal.node.protocol import Ask
-from shoal.text import place, read_saved
+from shoal.net.addresses import place
+from shoal.node.wire.messages import Ask
+from shoal.parsing.text import read_saved
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -33,7 +33,7 @@ from shoal.consul.agent.watches import read_watch
 from shoal.consul.rules.definitions import CHECK, SERVICE, Invalid, check_meta
 from shoal.consul.rules.dns_config import read_dns_config
 from shoal.consul.rules.shapes import Malformed, UnknownField
-from shoal.values import merge, read_flag
+from shoal.parsing.values import merge, read_flag
 
 _BY_FLAG: Final = {key.flag: key for key in KEYS if key.flag}
 _BY_KEY: Final = {key.key: key for key in KEYS}

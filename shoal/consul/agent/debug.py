@@ -13,8 +13,8 @@ from attrs import asdict
 
 from shoal.consul.agent.node import VERSION
 from shoal.consul.rules.text import without_password
-from shoal.durations import SECOND, format_duration
-from shoal.text import place
+from shoal.net.addresses import place
+from shoal.parsing.durations import SECOND, format_duration
 
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent

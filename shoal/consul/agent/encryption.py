@@ -12,8 +12,8 @@ from typing import TypeAlias
 
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
-from shoal.node.certificates import certify, mutual_contexts, trust
-from shoal.node.tls import Session
+from shoal.node.wire.certificates import certify, mutual_contexts, trust
+from shoal.node.wire.tls import Session
 
 #: Returns the present keys, the primary first.
 Keys: TypeAlias = Callable[[], Sequence[bytes]]

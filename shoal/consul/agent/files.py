@@ -15,7 +15,7 @@ from typing import Any, Final
 from kvstore.acl.hcl import Item, Value
 from kvstore.acl.language import read_items
 from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.text import read_saved
+from shoal.parsing.text import read_saved
 
 FORMATS: Final = frozenset({"hcl", "json"})
 

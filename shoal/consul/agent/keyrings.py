@@ -15,8 +15,8 @@ from shoal.consul.agent.keyring_member import KeyringMember
 from shoal.consul.errors import ConsulError
 from shoal.consul.wan.pool import WanPool
 from shoal.errors import ShoalError
-from shoal.node.protocol import Ask
-from shoal.node.requests import Requests
+from shoal.node.client.client import Requests
+from shoal.node.wire.messages import Ask
 
 
 @frozen

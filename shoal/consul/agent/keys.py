@@ -13,7 +13,7 @@ from typing import Any, Final
 from attrs import frozen
 
 from shoal.consul.rules.autopilot import read_autopilot
-from shoal.values import read_count, read_flag, read_seconds, read_text, read_texts
+from shoal.parsing.values import read_count, read_flag, read_seconds, read_text, read_texts
 
 
 def number(value: Any) -> int:

@@ -23,13 +23,13 @@ from shoal.consul.agent.options import ENCRYPTS
 from shoal.consul.state.replica import ConsulReplica
 from shoal.consul.state.tree import Record
 from shoal.errors import NotRunning
-from shoal.node.answers import Answer
-from shoal.node.certificates import Certificates
+from shoal.node.client.client import Requests
+from shoal.node.cluster.machine import NodeMachine
+from shoal.node.cluster.server_tag import TAG, parse_server
 from shoal.node.core import NodeCore
-from shoal.node.machine import NodeMachine
-from shoal.node.requests import Requests
-from shoal.node.servers import TAG, parse_server
-from shoal.node.timings import Timings
+from shoal.node.server.metrics import Timings
+from shoal.node.wire.certificates import Certificates
+from shoal.node.wire.responses import Answer
 
 #: The version of Consul that agents announce.
 VERSION: Final = "1.10.0"

@@ -11,8 +11,8 @@ from memberlist import parse_address
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
 from shoal.consul.rules.definitions import Definition
-from shoal.node.limits import ENTRY_BYTES_MAX
-from shoal.text import place
+from shoal.net.addresses import place
+from shoal.node.wire.framing import ENTRY_BYTES_MAX
 
 #: The port of gossip, unless another is given.
 LAN_PORT: Final = 8301

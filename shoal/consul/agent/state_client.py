@@ -27,11 +27,11 @@ from shoal.consul.state.reader import KEY_WATCH, Found, Reader
 from shoal.consul.state.replica import CALL, ConsulReplica, read_answer
 from shoal.consul.web.reply import Reply
 from shoal.consul.web.request import Reading
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.errors import ShoalError
-from shoal.node.errors import NoAnswer, OutcomeUnknown
-from shoal.node.protocol import Ask
-from shoal.node.requests import Requests
-from shoal.node.watch_codec import encode_wait
+from shoal.node.client.client import Requests
+from shoal.node.wire.messages import Ask
+from shoal.node.wire.watch_messages import encode_wait
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from shoal.consul.rules.checks import CRITICAL, PASSING, WARNING, Result, Tail, output_max, seconds
-from shoal.durations import SECOND, format_duration
+from shoal.parsing.durations import SECOND, format_duration
 
 TIMEOUT: Final = 30.0
 

@@ -17,7 +17,6 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from shoal.command.systemd import tell_systemd
 from shoal.consul.agent.configuration import read_command_line
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.journal import Formatter, set_level
@@ -27,6 +26,7 @@ from shoal.consul.agent.serving import ServingAgent
 from shoal.consul.agent.settings import Settings
 from shoal.consul.command.line import Command, Option, usage
 from shoal.errors import ShoalError
+from shoal.process.systemd import tell_systemd
 
 LOGGER = logging.getLogger("shoal.consul")
 

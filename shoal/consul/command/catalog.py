@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from shoal.consul.command.columns import columns, pairs
 from shoal.consul.command.line import Command, Line, Option
-from shoal.text import printable
+from shoal.parsing.text import printable
 
 ABOUT: Final = "Lists datacenters, nodes and services."
 

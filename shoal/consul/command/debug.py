@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from shoal.consul.command.client import RequestError
 from shoal.consul.command.line import Command, CommandError, Line, Option
-from shoal.durations import SECOND, format_duration
+from shoal.parsing.durations import SECOND, format_duration
 
 #: What is read once, with its path.
 _ONCE: Final = {

@@ -15,10 +15,10 @@ from typing import Any, Final
 
 from attrs import define, field
 
-from shoal.command.terminal import say
 from shoal.consul.command.line import Command, CommandError, Line, Option
 from shoal.consul.command.lock import session
-from shoal.durations import SECOND
+from shoal.parsing.durations import SECOND
+from shoal.process.terminal import say
 
 #: How long without output until the command ends, by default.
 _QUIET: Final = "2s"

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from shoal.consul.command.client import RequestError
 from shoal.consul.command.line import Command, CommandError, Line, Option
-from shoal.text import printable
+from shoal.parsing.text import printable
 from vivaldi.saved_text import decode_saved
 
 ABOUT: Final = "Reads and writes keys."

@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 
 from shoal.consul.agent.flags import FlagError, parse_flags
 from shoal.consul.command.client import Client, Target
-from shoal.durations import SECOND, parse_duration
-from shoal.text import read_saved
+from shoal.parsing.durations import SECOND, parse_duration
+from shoal.parsing.text import read_saved
 
 
 class CommandError(Exception):

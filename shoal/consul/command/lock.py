@@ -18,10 +18,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
-from shoal.command.child import end_group
 from shoal.consul.command.client import Client, RequestError
 from shoal.consul.command.line import Command, CommandError, Line, Option
 from shoal.consul.command.signals import undisturbed
+from shoal.process.child_process import end_group
 
 #: The flags of keys for locks, and for locks with several places.
 LOCK_FLAGS: Final = 0x2DDCCBC058A50C18

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 from shoal.consul.command.line import Command, CommandError, Line, Option
+from shoal.parsing.text import read_saved
 from shoal.serf.files import replace
-from shoal.text import read_saved
 
 
 def login(line: Line) -> int:

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from shoal.consul.agent.local import NODE_MAINTENANCE, SERVICE_MAINTENANCE
 from shoal.consul.command.line import Command, CommandError, Line, Option
-from shoal.text import printable
+from shoal.parsing.text import printable
 
 
 def maint(line: Line) -> int:

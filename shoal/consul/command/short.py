@@ -8,9 +8,9 @@ import sys
 from typing import Final
 
 from shoal import __version__
-from shoal.command.terminal import say
 from shoal.consul.command.client import RequestError
 from shoal.consul.command.line import Command, CommandError, Line, Option
+from shoal.process.terminal import say
 
 _KEY_BYTES: Final = 32
 _PROTOCOL: Final = (

@@ -28,7 +28,7 @@ from shoal.consul.rules.dns_names import Kind, Target, read_name
 from shoal.consul.state import catalog, health, names, queries
 from shoal.consul.state.reader import Found, Reader
 from shoal.consul.web.request import Request
-from shoal.durations import SECOND, parse_duration
+from shoal.parsing.durations import SECOND, parse_duration
 
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent

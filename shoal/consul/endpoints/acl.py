@@ -28,7 +28,7 @@ from shoal.consul.web.reply import Reply
 from shoal.consul.web.request import Request, refuse
 from shoal.consul.web.response import Response, empty, json_of, text_of
 from shoal.consul.web.routes import route
-from shoal.durations import SECOND
+from shoal.parsing.durations import SECOND
 
 #: The state of replication in the primary datacenter itself.
 NOT_REPLICATED: Final = {

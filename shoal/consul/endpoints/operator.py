@@ -22,7 +22,7 @@ from shoal.consul.state.access import READ, WRITE, Level
 from shoal.consul.web.request import Request, refuse
 from shoal.consul.web.response import Response, empty, json_of
 from shoal.consul.web.routes import route
-from shoal.durations import format_duration
+from shoal.parsing.durations import format_duration
 
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent

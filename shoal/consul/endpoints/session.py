@@ -10,7 +10,7 @@ from shoal.consul.state import sessions
 from shoal.consul.web.request import Request, refuse
 from shoal.consul.web.response import Response, json_of
 from shoal.consul.web.routes import route
-from shoal.durations import SECOND
+from shoal.parsing.durations import SECOND
 
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent

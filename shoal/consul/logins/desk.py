@@ -24,7 +24,7 @@ from shoal.consul.rules.shapes import Malformed
 from shoal.consul.state import auth_methods
 from shoal.consul.state.tree import Record
 from shoal.consul.web.request import Reading
-from shoal.node.answers import Answer, Done, Refused
+from shoal.node.wire.responses import Answer, Done, Refused
 
 LOGGER = logging.getLogger("shoal.consul.logins")
 

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_public_key
 from shoal.consul.errors import ConsulError
 from shoal.consul.logins.bindings import Identity
 from shoal.consul.rules.shapes import TEXT, Shape, duration, map_of, texts
-from shoal.durations import SECOND
+from shoal.parsing.durations import SECOND
 
 #: Algorithms with a public key; with others whoever checks a token could issue some, too.
 ALGORITHMS: Final = (

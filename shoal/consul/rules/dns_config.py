@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from attrs import field, frozen
 
-from shoal.durations import SECOND, parse_duration
+from shoal.parsing.durations import SECOND, parse_duration
 
 
 @frozen(kw_only=True)

@@ -1,5 +1,5 @@
-"""The former place of `shoal.durations`."""
+"""The former place of `shoal.parsing.durations`."""
 
-from shoal.durations import SECOND, format_duration, parse_duration
+from shoal.parsing.durations import SECOND, format_duration, parse_duration
 
 __all__ = ("SECOND", "format_duration", "parse_duration")

@@ -21,7 +21,7 @@ from shoal.consul.rules.shapes import (
     number,
     texts,
 )
-from shoal.durations import format_duration
+from shoal.parsing.durations import format_duration
 
 PAIRS: Final = map_of(TEXT)
 

@@ -16,7 +16,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Any, Final, TypeAlias
 
-from shoal.durations import SECOND, parse_duration
+from shoal.parsing.durations import SECOND, parse_duration
 
 
 class Malformed(ValueError):

@@ -20,7 +20,7 @@ from shoal.consul.state.reader import Found, Reader
 from shoal.consul.state.rights import token_of
 from shoal.consul.state.tokens import EMPTY, delete_token, describe, put_token
 from shoal.consul.state.tree import Record
-from shoal.durations import SECOND, format_duration
+from shoal.parsing.durations import SECOND, format_duration
 
 _METHODS, _RULES = "auth_methods", "binding_rules"
 _NAME: Final = re.compile(r"[A-Za-z0-9\-_]{1,128}")

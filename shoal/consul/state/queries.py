@@ -22,7 +22,7 @@ from shoal.consul.state.reader import Found, Reader
 from shoal.consul.state.rights import access_from
 from shoal.consul.state.rights import resolve as resolve_rights
 from shoal.consul.state.tree import Record
-from shoal.durations import parse_duration
+from shoal.parsing.durations import parse_duration
 
 _HIDDEN: Final = "<hidden>"
 

@@ -34,9 +34,9 @@ from shoal.consul.state.lookups import Lookups
 from shoal.consul.state.reader import Found, Reader, Shown
 from shoal.consul.state.rights import ACL, Rights
 from shoal.consul.state.tree import Record, path
-from shoal.node.answers import Answer, Done, Refused
-from shoal.node.protocol import Ask
-from shoal.node.replica import ANSWER_BYTES_MAX, Replica
+from shoal.node.state.replica import ANSWER_BYTES_MAX, Replica
+from shoal.node.wire.messages import Ask
+from shoal.node.wire.responses import Answer, Done, Refused
 
 #: The first byte of a call, which no command of `kvstore` has, as msgpack never begins with it.
 CALL: Final = b"\xc1"

@@ -22,7 +22,7 @@ from shoal.consul.state.draft import Draft
 from shoal.consul.state.inventory import check_binding, find_node, node_binding
 from shoal.consul.state.reader import PREFIX_WATCH, Found, Reader
 from shoal.consul.state.tree import Record, path
-from shoal.durations import SECOND, format_duration, parse_duration
+from shoal.parsing.durations import SECOND, format_duration, parse_duration
 
 _TTL_MAX: Final = 24 * 3600 * SECOND
 _MILLISECOND: Final = 1_000_000

@@ -25,7 +25,7 @@ from shoal.consul.state.primary import COPIED, check_home, primary_of
 from shoal.consul.state.reader import Found, Reader
 from shoal.consul.state.rights import ACL, ANONYMOUS, GLOBAL_MANAGEMENT, token_of
 from shoal.consul.state.tree import Record
-from shoal.durations import SECOND, format_duration
+from shoal.parsing.durations import SECOND, format_duration
 
 _EXPIRY_MIN: Final = 60 * SECOND
 _EXPIRY_MAX: Final = 24 * 3600 * SECOND

@@ -16,8 +16,8 @@ from attrs import define, frozen
 from shoal.consul.command.client import Client, RequestError
 from shoal.consul.templates.lookups import BYTES, Lookup, request_for
 from shoal.consul.templates.rendering import Template, TemplateFault
+from shoal.parsing.text import read_saved
 from shoal.serf.files import replace
-from shoal.text import read_saved
 
 #: Seconds without another change before files are written, so that a burst writes them once.
 _QUIET: Final = 0.1

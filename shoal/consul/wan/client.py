@@ -17,10 +17,10 @@ from serfevents import Status
 from shoal.consul.agent.node import ConsulNode
 from shoal.consul.agent.settings import Settings
 from shoal.errors import Refused, ShoalError
-from shoal.node import answers
-from shoal.node.answers import Answer
-from shoal.node.protocol import Ask
-from shoal.node.requests import Requests
+from shoal.node.client.client import Requests
+from shoal.node.wire import responses as answers
+from shoal.node.wire.messages import Ask
+from shoal.node.wire.responses import Answer
 
 
 class WanClient:

@@ -18,7 +18,7 @@ from shoal.consul.wan.client import WanClient
 from shoal.consul.wan.pool import WanPool
 from shoal.consul.web.request import Reading
 from shoal.errors import CannotJoin, Refused
-from shoal.node.requests import Requests
+from shoal.node.client.client import Requests
 
 _NO_PATH: Final = "No path to datacenter"
 

@@ -21,9 +21,9 @@ from shoal.consul.agent.node import ConsulNode
 from shoal.consul.agent.options import gossip_tags, keyring_file, read_port, seed, with_port
 from shoal.consul.agent.settings import Settings
 from shoal.errors import CannotJoin, Refused
-from shoal.node.certificates import encrypting
-from shoal.node.requests import Requests
-from shoal.node.servers import TAG, Known, Stage, known_servers, parse_server
+from shoal.node.client.client import Requests
+from shoal.node.cluster.server_tag import TAG, Known, Stage, known_servers, parse_server
+from shoal.node.wire.certificates import encrypting
 
 LOGGER = logging.getLogger("shoal.consul.wan")
 

@@ -17,9 +17,9 @@ from shoal.consul.state.access import READ, WRITE, Level
 from shoal.consul.wan.datacenters import Elsewhere, access_by
 from shoal.consul.wan.pool import WanPool
 from shoal.errors import Refused
-from shoal.node import answers
-from shoal.node.answers import Answer, Done, Retry
-from shoal.node.protocol import Ask
+from shoal.node.wire import responses as answers
+from shoal.node.wire.messages import Ask
+from shoal.node.wire.responses import Answer, Done, Retry
 
 #: The kinds of requests that are relayed.
 _KINDS: Final = frozenset({Ask.EXECUTE, Ask.READ, Ask.STALE, Ask.WAIT, Ask.WATCH})

@@ -12,7 +12,7 @@ from attrs import define, evolve, field, frozen
 from shoal.consul.errors import ConsulError
 from shoal.consul.rules.shapes import Malformed, Shape, load
 from shoal.consul.state.access import Access, Asked
-from shoal.durations import SECOND, parse_duration
+from shoal.parsing.durations import SECOND, parse_duration
 
 #: Seconds that a blocking query waits by default, and at most.
 WAIT: Final = 300.0

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import yaml
 
-from shoal.text import read_saved
+from shoal.parsing.text import read_saved
 
 
 def _names(text: str) -> frozenset[str]:

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from attrs import frozen
 
-from shoal.durations import SECOND, parse_duration
 from shoal.etcd.configuration.flags import ConfigurationError
+from shoal.parsing.durations import SECOND, parse_duration
 
 
 @frozen

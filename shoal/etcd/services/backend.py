@@ -11,6 +11,7 @@ from google.protobuf.message import DecodeError
 
 from kvstore.dialects.etcd import Etcd
 from kvstore.dialects.etcd.messages import Code, EtcdError
+from shoal.coordination.errors import NoAnswer, StoreRefused
 from shoal.errors import ShoalError
 from shoal.etcd.gossip import KeyedNode
 from shoal.etcd.messages import pb
@@ -23,8 +24,7 @@ from shoal.etcd.state.requests import decode_answer, encode_request
 from shoal.etcd.state.state import NOSPACE
 from shoal.etcd.state.users import ROOT, Users
 from shoal.etcd.web.calls import Caller, Respond
-from shoal.node.asked import Outcome
-from shoal.node.errors import NoAnswer, StoreRefused
+from shoal.node.client.pending import Outcome
 
 #: The version of etcd whose interface this is.
 VERSION: Final = "3.5.21"

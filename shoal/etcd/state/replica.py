@@ -14,8 +14,8 @@ from kvstore.dialects.etcd.messages import Code, EtcdError
 from shoal.etcd.state import importing, members, operations, user_operations
 from shoal.etcd.state.requests import decode_request, encode_answer, encode_error
 from shoal.etcd.state.state import Operations, State
-from shoal.facade.replica import FacadeReplica
-from shoal.node.replica import CannotRestore
+from shoal.frontend.replica import FacadeReplica
+from shoal.node.state.replica import CannotRestore
 
 #: The requests that stand in the log, and those that one server answers.
 CHANGES: Final[Operations] = {

@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from kvstore.dialects.etcd.messages import Code, EtcdError
-from shoal.facade.replica import REQUEST
+from shoal.frontend.replica import REQUEST
 
 _REVISION: Final = 8
 

@@ -22,7 +22,7 @@ from shoal.errors import ShoalError
 from shoal.etcd.http2.connection import Connection
 from shoal.etcd.http2.headers import Header, write_headers
 from shoal.etcd.http2.sending import Stream
-from shoal.node.asked import Asked
+from shoal.node.client.pending import Asked
 
 LOGGER = logging.getLogger("shoal.etcd")
 

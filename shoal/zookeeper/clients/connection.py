@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from kvstore.dialects.zookeeper.values import Code, WatchedEvent, ZookeeperError
 from shoal.errors import ShoalError
-from shoal.text import place
+from shoal.net.addresses import place
 from shoal.zookeeper.clients.sessions import Sessions
 from shoal.zookeeper.clients.traffic import Traffic, total
 from shoal.zookeeper.settings import Settings

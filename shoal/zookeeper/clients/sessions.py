@@ -15,8 +15,8 @@ import msgpack
 from kvstore.dialects.zookeeper.quotas import exceeded
 from kvstore.dialects.zookeeper.values import WatchedEvent
 from shoal.errors import CannotStart, ShoalError
-from shoal.facade.node import FacadeNode
-from shoal.text import printable
+from shoal.frontend.node import FacadeNode
+from shoal.parsing.text import printable
 from shoal.zookeeper.clients.traffic import Traffic, total
 from shoal.zookeeper.settings import Settings
 from shoal.zookeeper.state.access import Identities

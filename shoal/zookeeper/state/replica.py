@@ -19,8 +19,8 @@ from kvstore.dialects.zookeeper import CONFIG, Zookeeper
 from kvstore.dialects.zookeeper.nodes import session_id
 from kvstore.dialects.zookeeper.values import Code, ErrorResult, ZookeeperError
 from kvstore.results import TickOk
-from shoal.facade.replica import REQUEST, FacadeReplica
-from shoal.node.replica import CannotRestore
+from shoal.frontend.replica import REQUEST, FacadeReplica
+from shoal.node.state.replica import CannotRestore
 from shoal.zookeeper.state.access import AccessLists, Identities, Permits
 from shoal.zookeeper.state.loading import Row, load
 from shoal.zookeeper.wire.jute import JuteError, Reader, pack_stat

@@ -11,7 +11,7 @@ import pytest
 
 import shoal.etcd
 import shoal.zookeeper
-from shoal.facade.testing import RunningServer
+from shoal.frontend.testing import RunningServer
 from tests.interop.agents import until
 from tests.interop.programs.running import answers, end, find, started
 from tests.interop.programs.test_patroni import DEBIAN, USER, configuration, directory

@@ -37,7 +37,7 @@ from shoal.consul.errors import ConsulError
 from shoal.consul.rules.definitions import read_service
 from shoal.consul.state import catalog, coordinates, health, keys, snapshots, tokens
 from shoal.consul.web.request import Reading
-from shoal.durations import SECOND
+from shoal.parsing.durations import SECOND
 
 LOGGER = logging.getLogger("shoal")
 

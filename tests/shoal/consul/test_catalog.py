@@ -8,7 +8,7 @@ import pytest
 
 from shoal.consul.errors import ConsulError
 from shoal.consul.state import catalog, health, keys, members, sessions
-from shoal.durations import SECOND
+from shoal.parsing.durations import SECOND
 from tests.shoal.consul.replica import State
 from tests.shoal.consul.test_state import put
 

@@ -22,7 +22,7 @@ from shoal.consul.agent.state_client import StateClient
 from shoal.consul.checks import docker, grpc, http, runner, script, tcp
 from shoal.consul.checks.runner import Checks
 from shoal.consul.rules.checks import Result, Streak, Tail, aliased
-from shoal.durations import SECOND
+from shoal.parsing.durations import SECOND
 
 Respond = Callable[[str, bytes], bytes]
 

@@ -20,7 +20,7 @@ import msgpack
 import pytest
 
 from shoal.consul.testing import Server, server
-from shoal.node.answers import Answer, Refused
+from shoal.node.wire.responses import Answer, Refused
 
 RECORDS = Path(__file__).resolve().parents[3].parent / "shared" / "consul"
 

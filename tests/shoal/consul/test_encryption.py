@@ -18,10 +18,10 @@ from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
 from shoal.consul.command.main import run
 from shoal.consul.testing import Server, server
-from shoal.node.answers import Answer, Done, Refused
-from shoal.node.channel import Channel
-from shoal.node.protocol import Ask, Greeting, encode_greeting
-from shoal.node.watch_codec import Place, encode_wait, encode_watch
+from shoal.node.client.connection import Channel
+from shoal.node.wire.messages import Ask, Greeting, encode_greeting
+from shoal.node.wire.responses import Answer, Done, Refused
+from shoal.node.wire.watch_messages import Place, encode_wait, encode_watch
 from tests.interop.programs.running import ask
 from tests.shoal.handshake import shake_hands
 

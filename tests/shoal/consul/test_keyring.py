@@ -15,7 +15,7 @@ import pytest
 
 from shoal.consul.command.main import run
 from shoal.consul.testing import Server, server
-from shoal.node.answers import Answer, Refused
+from shoal.node.wire.responses import Answer, Refused
 from tests.shoal.consul.test_datacenters import ask
 
 OLD, NEW = (base64.b64encode(bytes([number] * 32)).decode() for number in (1, 2))

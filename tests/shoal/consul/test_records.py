@@ -31,8 +31,8 @@ from shoal.consul.state.draft import Draft
 from shoal.consul.state.reader import Found, Reader
 from shoal.consul.state.replica import CALL, read_answer
 from shoal.consul.state.tree import path
-from shoal.durations import SECOND
-from shoal.node.answers import Done
+from shoal.node.wire.responses import Done
+from shoal.parsing.durations import SECOND
 from tests.shoal.consul.replica import State
 
 SERVERS = "00000000-0000-4000-8000-000000000001"

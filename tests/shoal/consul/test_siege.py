@@ -17,7 +17,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from memberlist.wire.codec import encode_ping
-from shoal.node.protocol import Greeting, encode_greeting
+from shoal.node.wire.messages import Greeting, encode_greeting
 from tests.benchmarks.processor_time import used
 from tests.shoal.consul.processes import PATIENCE, Solo, ask
 

@@ -8,7 +8,7 @@ import pytest
 
 from shoal.consul.errors import ConsulError
 from shoal.consul.state import keys, transactions
-from shoal.node.replica import ANSWER_BYTES_MAX
+from shoal.node.state.replica import ANSWER_BYTES_MAX
 from tests.shoal.consul.replica import State
 
 

@@ -11,7 +11,7 @@ import pytest
 
 import shoal.etcd
 from raft import Persist
-from shoal.disk import LogDirectory
+from shoal.storage.log_directory import LogDirectory
 from tests.shoal.etcd.client import Client
 
 

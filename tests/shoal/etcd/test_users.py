@@ -18,8 +18,8 @@ from shoal.etcd.services.tokens import Tokens
 from shoal.etcd.state.replica import EtcdReplica
 from shoal.etcd.state.requests import encode_request
 from shoal.etcd.state.users import Users
-from shoal.node.answers import Refused
-from shoal.node.protocol import Ask
+from shoal.node.wire.messages import Ask
+from shoal.node.wire.responses import Refused
 from tests.shoal.etcd.client import Client
 
 

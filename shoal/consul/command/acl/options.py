@@ -8,7 +8,7 @@ from typing import Final
 from shoal.consul.command.acl.output import Record
 from shoal.consul.command.line import CommandError, Line
 from shoal.consul.rules.policies import BadRules, translate
-from shoal.text import read_saved
+from shoal.parsing.text import read_saved
 
 #: The lists of the HTTP interface, by what they list.
 PLURALS: Final = {

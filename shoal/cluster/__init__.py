@@ -1,8 +1,0 @@
-"""A demonstration: several members over real sockets, with faults in turn.
-
-`shoal cluster` runs it; `play` has the acts, `member` one member, and `timeline` the output.
-"""
-
-from shoal.cluster.play import Options, run
-
-__all__ = ["Options", "run"]

@@ -1,0 +1,49 @@
+"""How the answers to the short commands of `shoal kv` are printed; each returns the exit code."""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING
+
+from shoal.parsing.text import printable
+from shoal.process.terminal import table, terminal_width
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from kvstore.entry import Entry
+
+
+def print_value(key: str, entry: Entry | None) -> int:
+    """Print the bytes of a value, or that there is none."""
+    if entry is None:
+        print(f"there is no key {key!r}", file=sys.stderr)
+        return 1
+    sys.stdout.buffer.write(entry.value)
+    if sys.stdout.isatty() and not entry.value.endswith(b"\n"):
+        print()
+    return 0
+
+
+def print_revision(entry: Entry) -> int:
+    """Print the revision that a key was written at."""
+    print(f"revision {entry.mod_revision}")
+    return 0
+
+
+def print_deleted(count: int) -> int:
+    """Print how many keys were deleted."""
+    print(f"deleted {count} key{'' if count == 1 else 's'}")
+    return 0 if count else 1
+
+
+def print_entries(entries: Iterable[Entry]) -> int:
+    """Print a table of keys."""
+    rows = [(printable(entry.key), entry.mod_revision, shown(entry.value)) for entry in entries]
+    print(table(("key", "revision", "value"), rows, terminal_width()))
+    return 0
+
+
+def shown(value: bytes) -> str:
+    """Return a value as one line of text."""
+    return printable(value.decode(errors="backslashreplace"))

@@ -1,0 +1,215 @@
+"""`shoal kv`: use the store of a running cluster from the shell."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from shoal.process.arguments import Parser, add_place, choose, natural, seconds, utf8
+
+
+def main(arguments: Sequence[str], program: str) -> int:
+    """Run the command; return the exit code."""
+    stories = {name: command.story for name, command in COMMANDS.items()}
+    about = "Use the store of a running cluster."
+
+    def call(name: str, rest: Sequence[str]) -> int:
+        # Behind `--` there is another command, whose flags are not ours.
+        cut = rest.index("--") if name == "lock" and "--" in rest else len(rest)
+        command = COMMANDS[name]
+        parser = Parser(prog=f"{program} {name}", description=command.about)
+        if command.takes_key:
+            parser.add_argument("name", type=utf8, metavar="KEY")
+        command.add(parser)
+        add_place(parser)
+        # Intermixed, so that flags may stand between the key and the value.
+        options, unknown = parser.parse_known_intermixed_args(rest[:cut])
+        if unknown:
+            advice = ": write -- before a command that has flags" if name == "lock" else ""
+            parser.error(f"unrecognized arguments: {' '.join(unknown)}{advice}")
+        options.line = [*getattr(options, "line", ()), *rest[cut + 1 :]]
+        try:
+            command.read(options)
+        except argparse.ArgumentTypeError as error:
+            parser.error(str(error))
+        # Imported here so that `--help` and usage errors do not wait for asyncio.
+        from shoal.command.kv.actions import work  # noqa: PLC0415
+
+        return work(name, options)
+
+    return choose(arguments, program, about, stories, call)
+
+
+# --- get, put, delete ------------------------------------------------------------------------
+
+
+def add_get(parser: Parser) -> None:
+    """Add the arguments of `get`."""
+    add = parser.add_argument
+    add("--prefix", action="store_true", help="list all keys that begin with KEY, in a table")
+    add("--stale", action="store_true", help="ask any server: quicker, but its copy may be behind")
+
+
+def add_put(parser: Parser) -> None:
+    """Add the arguments of `put`."""
+    add = parser.add_argument
+    add("value", metavar="VALUE", nargs="?", help="the value (default: standard input)")
+    add("--file", metavar="FILE", help="read the value from a file")
+    add("--ttl", type=seconds, metavar="SECONDS", help="delete the key after this long")
+    add_if_revision(parser)
+
+
+def read_value(options: argparse.Namespace) -> None:
+    """Set `options.value` to the bytes of the value, from the file or standard input if need be."""
+    if options.file is not None:
+        if options.value is not None:
+            raise argparse.ArgumentTypeError("either VALUE or --file, not both")
+        with open(options.file, "rb") as file:  # noqa: PTH123 - `pathlib` takes a while to load
+            options.value = file.read()
+    elif options.value is None:
+        options.value = sys.stdin.buffer.read()
+    else:
+        options.value = os.fsencode(options.value)
+
+
+def add_delete(parser: Parser) -> None:
+    """Add the arguments of `delete`."""
+    only = parser.add_mutually_exclusive_group()  # a revision is that of one key
+    only.add_argument("--prefix", action="store_true", help="delete all keys that begin with KEY")
+    add_if_revision(only)
+
+
+def add_if_revision(parser: argparse._ActionsContainer) -> None:
+    """Add the flag for the key's present revision."""
+    parser.add_argument(
+        "--if-revision",
+        type=natural,
+        metavar="N",
+        help="only if the key's revision is N; 0 if the key must not exist",
+    )
+
+
+# --- watch -----------------------------------------------------------------------------------
+
+
+def add_watch(parser: Parser) -> None:
+    """Add the arguments of `watch`."""
+    parser.add_argument("--prefix", action="store_true", help="watch all keys that begin with KEY")
+
+
+# --- lock ------------------------------------------------------------------------------------
+
+
+def add_lock(parser: Parser) -> None:
+    """Add the arguments of `lock`."""
+    parser.usage = "%(prog)s [options] KEY [-- COMMAND ...]"
+    add = parser.add_argument
+    add("line", metavar="COMMAND", nargs="*", help="run this (default: wait for Ctrl-C)")
+    add(
+        "--ttl",
+        type=life,
+        default=10.0,
+        metavar="SECONDS",
+        help="free the lock this long after we were last heard (default 10)",
+    )
+
+
+def life(text: str) -> float:
+    """Read the ttl of a lock."""
+    from shoal.coordination.lock import TTL_MIN  # noqa: PLC0415 - only for locks
+
+    if (value := seconds(text)) < TTL_MIN:
+        raise argparse.ArgumentTypeError(f"must be at least {TTL_MIN:g} second, not {text}")
+    return value
+
+
+# --- export, import --------------------------------------------------------------------------
+
+
+def add_export(parser: Parser) -> None:
+    """Add the arguments of `export`."""
+    about = "only keys that begin with this (default: all)"
+    parser.add_argument("name", type=utf8, nargs="?", default="", metavar="PREFIX", help=about)
+
+
+def add_import(parser: Parser) -> None:
+    """Add the arguments of `import`."""
+    about = "the output of `export` (default: standard input)"
+    parser.add_argument("name", nargs="?", metavar="FILE", help=about)
+
+
+def read_import(options: argparse.Namespace) -> None:
+    """Read all keys first, so that nothing is written if one is malformed."""
+    from shoal.command.kv.backup import read_backup  # noqa: PLC0415 - only for imports
+
+    options.puts = read_backup(None if options.name == "-" else options.name)
+
+
+# --- the commands ----------------------------------------------------------------------------
+
+
+class Command(NamedTuple):
+    """One of the commands; `kv_work` has what each does.
+
+    Attributes:
+        story: Its purpose, in one line.
+        about: The description for `--help`.
+        add: Adds its arguments, except for the key and the cluster.
+        read: Reads files and standard input. This is done before the event loop begins, which
+            would keep Ctrl-C from ending a read.
+        takes_key: Whether the first argument is a key.
+    """
+
+    story: str
+    about: str
+    add: Callable[[Parser], None]
+    read: Callable[[argparse.Namespace], None] = lambda _: None
+    takes_key: bool = True
+
+
+COMMANDS = {
+    "get": Command(
+        "print the value of a key",
+        "Print the value of a key, byte for byte; in a terminal with an end of line.",
+        add_get,
+    ),
+    "put": Command(
+        "write a key",
+        "Write a key, and print its new revision.",
+        add_put,
+        read_value,
+    ),
+    "delete": Command(
+        "delete a key",
+        "Delete a key. The exit code is 1 if there was none.",
+        add_delete,
+    ),
+    "watch": Command(
+        "print a key now and whenever it changes",
+        "Print a key with its revision and value, now and at each change. All changes come, in "
+        "order, whichever servers fail meanwhile.",
+        add_watch,
+    ),
+    "lock": Command(
+        "run a command while holding a lock",
+        "Acquire a lock, run a command, and free the lock. If the lock is lost, the command is "
+        "ended. Its variable SHOAL_FENCING is a number that is greater for each later holder.",
+        add_lock,
+    ),
+    "export": Command(
+        "print keys as JSON, as a backup",
+        "Print all keys at one revision as JSON, which `consul kv import` reads too.",
+        add_export,
+        takes_key=False,
+    ),
+    "import": Command(
+        "write the keys that export printed",
+        "Write the keys that `export` printed, or `consul kv export`. Other keys are not changed.",
+        add_import,
+        read_import,
+        takes_key=False,
+    ),
+}

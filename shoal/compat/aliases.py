@@ -1,0 +1,92 @@
+"""The table of moved modules, and the import hook that serves it.
+
+The hook is the last entry of `sys.meta_path`, so Python consults it only for a module that has no
+file. Type checkers and the documentation see the current names only.
+"""
+
+from __future__ import annotations
+
+import sys
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+
+_DRIVERS = "asyncio_driver selectors_driver shared threads_driver"
+_SERF = (
+    "agent commands coordinates files handlers journal narration options records requests rpc "
+    "service session settings snapshots"
+)
+_STORE: dict[str, str | tuple[str, ...]] = {
+    "client": "shoal.compat.store_client",
+    "machine": "shoal.node.state.replicated_store",
+    "many_groups": "shoal.drivers.many_groups",
+    "narration": "shoal.node.server.log_messages",
+    "replica": "shoal.node.state.replica",
+    "wire": ("shoal.node.wire.responses", "shoal.node.wire.framing"),
+}
+
+#: Old module name -> the module that it now is, or the modules over which its names are spread.
+MODULES: dict[str, str | tuple[str, ...]] = {
+    **{f"examples.drivers.{name}": f"shoal.drivers.{name}" for name in _DRIVERS.split()},
+    **{f"examples.serf.{name}": f"shoal.serf.{name}" for name in _SERF.split()},
+    **{f"examples.replicated.{name}": new for name, new in _STORE.items()},
+    **{f"shoal.store.{name}": new for name, new in _STORE.items()},
+    "examples.replicated.disk": "shoal.disk",
+    "examples.serf.happenings": "shoal.serf.event_filters",
+    "shoal.command.arguments": "shoal.process.arguments",
+    "shoal.command.exit_codes": ("shoal.process.exit_codes",),
+    "shoal.coordinates.study": "shoal.demos.coordinates.study",
+    "shoal.node.answers": ("shoal.node.wire.responses",),
+    "shoal.node.errors": "shoal.coordination.errors",
+    "shoal.node.locks": "shoal.coordination.lock",
+    "shoal.node.protocol": ("shoal.node.wire.messages",),
+    "shoal.node.replica": "shoal.node.state.replica",
+    "shoal.node.replicated_store": "shoal.node.state.replicated_store",
+    "shoal.node.snapshots": "shoal.node.state.snapshots",
+    "shoal.serf.values": ("shoal.parsing.values", "shoal.parsing.text"),
+    "shoal.text": ("shoal.parsing.text", "shoal.net.addresses"),
+}
+
+#: Old name -> current name, in the modules that `MODULES` maps to a tuple.
+NAMES = {
+    "Ask": "RequestKind",
+    "Gone": "SessionExpired",
+    "end_well": "run_and_report",
+    "place": "format_address",
+    "read_saved": "read_text_file",
+}
+
+#: Packages that exist only as the parents of old module names.
+_PACKAGES = frozenset(
+    {"examples.drivers", "examples.replicated", "examples.serf", "shoal.coordinates", "shoal.store"}
+)
+
+
+class AliasImporter:
+    """A meta path finder and loader for the names in `MODULES`."""
+
+    def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
+        """Return the spec of an old module name, or None for any other name."""
+        if name in MODULES or name in _PACKAGES:
+            return ModuleSpec(name, self, is_package=name in _PACKAGES)  # type: ignore[arg-type]
+        return None
+
+    def create_module(self, _spec: ModuleSpec) -> None:
+        """Let Python create an empty module."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        """Replace the empty module with the current one, or fill it with the current names."""
+        target = MODULES.get(module.__name__, ())
+        if isinstance(target, str):
+            sys.modules[module.__name__] = import_module(target)
+            return
+        names = vars(module)
+        for source in map(import_module, target):
+            names.update(item for item in vars(source).items() if not item[0].startswith("_"))
+        names.update({old: names[new] for old, new in NAMES.items() if new in names})
+
+
+def install() -> None:
+    """Make the old module names importable."""
+    if not any(isinstance(finder, AliasImporter) for finder in sys.meta_path):
+        sys.meta_path.append(AliasImporter())  # type: ignore[arg-type]

@@ -1,0 +1,118 @@
+"""The client of earlier releases for `examples/replicated_kv.py`; new programs use `shoal.Node`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from random import Random
+from typing import Any
+
+import msgpack
+
+from kvstore.commands import Command, Operation
+from kvstore.results import Result
+from memberlist import Address
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown
+from shoal.coordination.errors import StoreRefused as RequestRefused
+from shoal.net.addresses import place
+from shoal.node.client.connection import Channel
+from shoal.node.core import NodeCore
+from shoal.node.wire.messages import Ask, Greeting, encode_greeting
+from shoal.node.wire.responses import Done
+
+__all__ = ["Client", "OutcomeUnknown", "RequestRefused"]
+
+#: Seconds that a server has to tell its status.
+ATTEMPT = 1.0
+
+
+class Client:
+    """A member that uses the store.
+
+    Args:
+        name: The client's name, which no other member has.
+        servers: The servers' addresses by name.
+        rng: No longer needed.
+        patience: Seconds after which a command or a read fails.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        servers: Mapping[str, Address],
+        *,
+        rng: Random | None = None,  # noqa: ARG002 - see above
+        patience: float = 15.0,
+    ) -> None:
+        is_here = all(host in {"127.0.0.1", "localhost"} for host, _ in servers.values())
+        self._node = NodeCore(
+            name,
+            bind="127.0.0.1:0" if is_here else "0.0.0.0:0",
+            join=[place(address) for address in servers.values()],
+            profile="local",
+            patience=patience,
+        )
+        self._starting = asyncio.Lock()
+        self._is_started = False
+
+    @property
+    def repeated(self) -> int:
+        """How often a request was repeated."""
+        if not self._is_started:
+            return 0
+        return self._node._requests().repeated  # noqa: SLF001 - of no interest to others
+
+    async def execute(self, command: Command) -> Result:
+        """Execute a command exactly once, and return its result, which may be a refusal.
+
+        Raises:
+            OutcomeUnknown: The command may have been executed, or not.
+            RequestRefused: It was not executed, and will not be.
+        """
+        await self._start()
+        try:
+            return await self._node.execute(command)
+        except NoAnswer as error:
+            raise OutcomeUnknown(str(error)) from error
+
+    async def query(self, command: Operation, *, at: str | None = None) -> Result:  # noqa: ARG002
+        """Read linearizably; errors are those of `execute`. The node chooses the server."""
+        await self._start()
+        try:
+            return await self._node.read(command)
+        except NoAnswer as error:
+            raise OutcomeUnknown(str(error)) from error
+
+    async def status(self, server: str) -> dict[str, Any] | None:
+        """Return a server's status, or None if the server can't be reached."""
+        await self._start()
+        for known in self._node.machine.servers.values():
+            if known.name == server:
+                return await status(known.address)
+        return None
+
+    async def close(self) -> None:
+        """Leave the cluster."""
+        if self._is_started:
+            self._is_started = False
+            await self._node.leave()
+
+    async def _start(self) -> None:
+        async with self._starting:
+            if not self._is_started:
+                await self._node.start()
+                self._is_started = True
+
+
+async def status(address: Address) -> dict[str, Any] | None:
+    """Return what a server of `examples/replicated_kv.py` says of itself, or None."""
+    channel = Channel(encode_greeting(Greeting("client", "status")), address, lambda: None)
+    try:
+        async with asyncio.timeout(ATTEMPT):
+            await channel.open()
+            answer = await channel.ask(Ask.RELAY, b"status")
+    except OSError:  # as are `ConnectionError` and `TimeoutError`
+        return None
+    finally:
+        channel.close()
+    return msgpack.unpackb(answer.result) if isinstance(answer, Done) else None

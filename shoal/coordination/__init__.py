@@ -1,0 +1,1 @@
+"""The key-value API, watches and locks, written once for every kind of store."""

@@ -1,0 +1,1 @@
+"""The demonstrations behind `shoal cluster` and `shoal coordinates`."""

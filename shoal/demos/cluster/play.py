@@ -1,0 +1,272 @@
+"""The acts of the demonstration: members are frozen, killed, restarted and leave, in turn."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from random import Random
+
+from attrs import frozen
+
+from memberlist import Address
+from shoal.demos.cluster.member import NEVER, Member
+from shoal.demos.cluster.serf_protocol import SERF_VERSIONS
+from shoal.demos.cluster.timeline import Timeline
+from shoal.net.addresses import place
+from shoal.process.terminal import table, terminal_width
+from shoal.serf.settings import PROFILES
+
+#: Seconds between two acts, so that a reader can follow.
+BREATH = 1.0
+
+
+@frozen(kw_only=True)
+class Options:
+    """The options of the demonstration.
+
+    Attributes:
+        members: How many members to run.
+        join: Addresses of members of an existing pool.
+        pool: What the members of that pool run: `serf`, or plain `memberlist`.
+        key: Encrypts everything; None sends plain packets.
+        bind: Our host and the first port; 0 stands for free ports.
+        name: Members are called NAME-1, NAME-2, ...
+        profile: The timing, a key of `PROFILES`.
+        seed: Chooses the members for the faults; None chooses others each time.
+        duration: Seconds after which all members leave.
+    """
+
+    members: int = 5
+    join: tuple[Address, ...] = ()
+    pool: str = "serf"
+    key: bytes | None = None
+    bind: Address = ("127.0.0.1", 0)
+    name: str = "shoal"
+    profile: str = "local"
+    seed: int | None = None
+    duration: float = 20.0
+
+
+class CantStart(Exception):
+    """The cluster can't start; the text says why, in one line.
+
+    Attributes:
+        code: The exit code.
+    """
+
+    def __init__(self, reason: str, code: int) -> None:
+        super().__init__(reason)
+        self.code = code
+
+
+class Cluster:
+    """All our members, and the acts."""
+
+    def __init__(self, options: Options) -> None:
+        self.bind: Address = options.bind
+        self.seeds = options.join
+        self.key: bytes | None = options.key
+        self.rng = Random(options.seed)
+        is_guest = bool(self.seeds) and options.pool == "serf"
+        versions = SERF_VERSIONS if is_guest else (0, 0, 0)
+        self.config = PROFILES[options.profile](app_versions=versions)
+        self.members = [Member(f"{options.name}-{i + 1}", self) for i in range(options.members)]
+        self.numbers: list[tuple[object, ...]] = []
+        self.others = ""
+        self.loop = asyncio.get_running_loop()
+        self.began = self.loop.time()
+        self.timeline = Timeline(
+            lambda: self.loop.time() - self.began,
+            lambda: [member.name for member in self.up()],
+        )
+
+    def up(self) -> list[Member]:
+        """Return the members that run, and are not frozen."""
+        return [member for member in self.members if member.is_up]
+
+    async def run(self) -> None:
+        """Start all members, join, and run the acts until cancelled.
+
+        Raises:
+            CantStart: An address can't be bound, or no seed answers.
+        """
+        for index, member in enumerate(self.members):
+            if self.bind[1]:  # a fixed port is the first one's; others follow
+                member.address = (self.bind[0], self.bind[1] + index)
+            try:
+                await member.start()
+            except OSError as error:
+                where = place(member.address) if self.bind[1] else self.bind[0]
+                raise CantStart(f"can't bind to {where}: {error.strerror}", 2) from None
+        for member in self.members:
+            self.timeline.say(f"{member.name} listens on {place(member.address)}")
+        first, *others = self.members
+        if self.seeds:
+            finished = await first.join(self.seeds)
+            reasons = [f"{place(seed.seed)}: {seed.reason}" for seed in finished.seeds]
+            if finished.contacted == 0:
+                raise CantStart(f"can't join {'; '.join(reasons)}", 1)
+        for member in others:
+            await member.join([*self.seeds, first.address])
+        await self._play()
+
+    async def until(self, condition: Callable[[], bool], within: float) -> bool:
+        """Wait until a condition holds; return False when it does not in time."""
+        deadline = self.loop.time() + within
+        while not condition():
+            if self.loop.time() > deadline:
+                return False
+            await asyncio.sleep(0.02)
+        return True
+
+    async def _play(self) -> None:
+        """Run the acts in turn, for ever."""
+        await self._agree("everybody knows everybody")
+        acts = [self._freeze_shortly, self._kill_and_restart, self._leave_and_return]
+        while len(self.members) > 1:
+            for act in acts:
+                await asyncio.sleep(BREATH)
+                if len(self.up()) > 1:
+                    await act(self.rng.choice(self.up()))
+        await asyncio.Event().wait()
+
+    async def _freeze_shortly(self, victim: Member) -> None:
+        self.timeline.act(f"freezing {victim.name} until it is suspected (as SIGSTOP would)")
+        victim.freeze()
+        await self._wait_for_state(victim, "suspect", everybody=False)
+        self.timeline.act(f"letting {victim.name} go on (as SIGCONT would)")
+        victim.thaw()
+        await self._wait_for_state(victim, "alive", everybody=True)
+
+    async def _kill_and_restart(self, victim: Member) -> None:
+        self.timeline.act(f"killing {victim.name} (as kill -9 would)")
+        await victim.kill()
+        await self._wait_for_state(victim, "dead", everybody=True)
+        await asyncio.sleep(BREATH)
+        self.timeline.act(f"starting {victim.name} again on its old port; it remembers nothing")
+        await self._come_back(victim)
+
+    async def _leave_and_return(self, victim: Member) -> None:
+        self.timeline.act(f"letting {victim.name} leave properly")
+        await victim.leave()
+        await self._wait_for_state(victim, "left", everybody=True)
+        await asyncio.sleep(BREATH)
+        self.timeline.act(f"starting {victim.name} again")
+        await self._come_back(victim)
+
+    async def _come_back(self, victim: Member) -> None:
+        try:
+            await victim.start()
+        except OSError as error:
+            self.timeline.say(f"{victim.name} stays away: {error.strerror}")
+            return
+        helper = self.rng.choice([member for member in self.up() if member is not victim])
+        await victim.join([helper.address])
+        await self._agree("everybody knows everybody again")
+
+    async def _agree(self, words: str) -> None:
+        """Wait until all our running members consider each other alive."""
+        for member in self.up():
+            await self._wait_for_state(member, "alive", everybody=True)
+        self.timeline.say(words)
+
+    async def _wait_for_state(self, victim: Member, state: str, *, everybody: bool) -> None:
+        """Wait until all others (or one, without `everybody`) have a member in the given state."""
+        goals = {"dead": ("dead", "gone")}.get(state, (state,))
+
+        def is_seen() -> bool:
+            views = [view(other, victim.name) in goals for other in self.up() if other != victim]
+            return all(views) if everybody else any(views)
+
+        if not await self.until(is_seen, 60.0 * self.config.probe_interval):
+            self.timeline.say(f"(gave up waiting for {victim.name} to be {state})")
+
+    async def leave(self) -> None:
+        """Have all members leave."""
+        for member in self.members:
+            if member.fate == "frozen":
+                member.thaw()
+        self.timeline.act("everybody leaves")
+        self.timeline.is_over = True
+        self.others = self._others()
+        self.numbers = [numbers(member) for member in self.members if member.fate != NEVER]
+        await asyncio.gather(*(member.leave() for member in self.up()))
+        self.timeline.say("done")
+
+    async def close(self) -> None:
+        """End all members without notice to others."""
+        for member in self.members:
+            if member.fate != NEVER:
+                await member.kill()
+
+    def summary(self) -> str:
+        """Return the final table: each member's numbers from before the leave, and its fate."""
+        heads = ("member", "incarnation", "knows", "health", "probes", "unanswered", "suspicions")
+        more = ("refutations", "packets out", "kB out", "rejected", "fate")
+        fates = {member.name: member.fate for member in self.members}
+        rows = [(*row, fates[str(row[0])]) for row in self.numbers]
+        note = "\n\n(before the leave; each member counts from its last start)"
+        return table((*heads, *more), rows, terminal_width()) + note + self.others
+
+    def _others(self) -> str:
+        """Return a line about the members that are not ours, or "" if there are none."""
+        ours = {member.name for member in self.members}
+        nodes = self.up()[0].machine.nodes if self.up() else ()
+        seen = [f"{n.name} ({n.state.name.lower()})" for n in nodes if n.name not in ours]
+        return f"\nothers in the pool: {', '.join(seen)}" if seen else ""
+
+
+def view(observer: Member, name: str) -> str:
+    """Return the state of a member as `observer` knows it; `gone` if it doesn't know the name."""
+    node = observer.machine.member(name)
+    return "gone" if node is None else str(node.state.name.lower())
+
+
+def numbers(member: Member) -> tuple[object, ...]:
+    """Return a member's line of the summary; it counts from the member's last start."""
+    machine, stats = member.machine, member.machine.stats
+    return (
+        member.name,
+        machine.incarnation,
+        len(machine.members),
+        machine.health,
+        stats.probes,
+        stats.probes_failed,
+        stats.suspicions,
+        stats.refutations,
+        stats.packets_sent,
+        round(stats.bytes_sent / 1000, 1),
+        sum(stats.rejected.values()),
+    )
+
+
+async def run(options: Options, program: str = "shoal cluster") -> int:
+    """Run until the time is up or a signal comes, then leave; return the exit code."""
+    stop = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    with suppress(NotImplementedError):  # Windows has no signal handlers in its loop
+        for number in (signal.SIGINT, signal.SIGTERM):
+            loop.add_signal_handler(number, stop.set)
+    cluster = Cluster(options)
+    work, stopped = asyncio.ensure_future(cluster.run()), asyncio.ensure_future(stop.wait())
+    await asyncio.wait(
+        (work, stopped), timeout=options.duration, return_when=asyncio.FIRST_COMPLETED
+    )
+    work.cancel()
+    stopped.cancel()
+    outcome, _ = await asyncio.gather(work, stopped, return_exceptions=True)
+    if isinstance(outcome, CantStart):
+        await cluster.close()
+        print(f"{program}: {outcome}", file=sys.stderr)
+        return outcome.code
+    if isinstance(outcome, Exception):
+        raise outcome
+    with suppress(NotImplementedError):  # so that a second signal ends us at once
+        for number in (signal.SIGINT, signal.SIGTERM):
+            loop.remove_signal_handler(number)
+    await cluster.leave()
+    print(f"\n{cluster.summary()}")
+    return 0

@@ -1,0 +1,137 @@
+"""Combine the events of many members into one timeline.
+
+Each member reports the same change at its own time: the first report prints a line, and the last
+one how long it took until all knew. Knows nothing of sockets.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from memberlist import (
+    AccusationRefuted,
+    Evidence,
+    HealthChanged,
+    MemberFailed,
+    MemberJoined,
+    MemberLeft,
+    MemberRefuted,
+    MemberSuspected,
+    MemberUpdated,
+    MergeRefused,
+    NameConflict,
+    NodeRefused,
+    PacketRejected,
+    StreamRejected,
+    SuspicionConfirmed,
+)
+from shoal.net.addresses import place
+from shoal.process.terminal import say
+
+
+class Timeline:
+    """Prints the events of all members, each change once.
+
+    Args:
+        clock: Returns the seconds since the beginning.
+        audience: Returns the names of our running members, to see when all of them know.
+    """
+
+    def __init__(self, clock: Callable[[], float], audience: Callable[[], Iterable[str]]) -> None:
+        self._clock = clock
+        self._audience = audience
+        self.is_over = False  # when all leave, only acts are printed
+        self._news: dict[tuple[str, str, int], tuple[float, set[str]]] = {}
+
+    def say(self, text: str) -> None:
+        """Print one line with its time."""
+        say(f"{self._clock():7.2f}  {text}")
+
+    def act(self, text: str) -> None:
+        """Print an act, marked to stand out from the reports of members."""
+        self.say(f"--- {text}")
+
+    def note(self, observer: str, event: object) -> None:
+        """Print an event of one member, if it is new."""
+        if self.is_over:
+            return
+        match event:
+            case MemberJoined(node):
+                self._show(observer, "joined", node.name, node.incarnation, f"seen by {observer}")
+            case MemberSuspected(node, evidence):
+                why = suspicion(observer, evidence)
+                self._show(observer, "SUSPECTED", node.name, node.incarnation, why)
+            case SuspicionConfirmed(node, evidence):
+                confirmed = f"by {evidence.confirmed_by[-1]}, says {observer}"
+                self._show(observer, "suspicion confirmed", node.name, node.incarnation, confirmed)
+            case MemberRefuted(node, suspected_for):
+                heard = f"alive after all, {observer} hears ({suspected_for:.1f} s under suspicion)"
+                self._show(observer, "refuted", node.name, node.incarnation, heard)
+            case MemberFailed(node, declared_by, evidence):
+                why = failure(declared_by, evidence)
+                self._show(observer, "FAILED", node.name, node.incarnation, why)
+            case MemberLeft(node):
+                self._show(observer, "left", node.name, node.incarnation, "on purpose")
+            case MemberUpdated(node):
+                self._show(observer, "updated", node.name, node.incarnation, f"seen by {observer}")
+            case _:
+                self._note_other(observer, event)
+
+    def _note_other(self, observer: str, event: object) -> None:
+        match event:
+            case AccusationRefuted(accuser, claim, incarnation):
+                words = f"refutes {accuser}: not {claim}; now in incarnation {incarnation}"
+                self.say(f"{observer} {words}")
+            case HealthChanged(score, previous, cause) if score > previous:
+                self.say(f"{observer} doubts itself: health score {score} ({cause})")
+            case NameConflict(existing, other):
+                claim = f"{place(other.address)} claims it too; members need different names"
+                self._show(observer, "name conflict", existing.name, 0, claim)
+            case NodeRefused(node, reason):
+                self._show(observer, "refused", node.name, 0, reason)
+            case MergeRefused(source, reason):
+                self.say(f"{observer} did not merge the state of {place(source)}: {reason}")
+            case PacketRejected(source, reason):
+                self._show(observer, "rejected", f"a packet from {source[0]}", 0, reason)
+            case StreamRejected(_, source, reason):
+                self._show(observer, "failed", f"a stream with {place(source)}", 0, reason)
+
+    def _show(self, observer: str, news: str, name: str, incarnation: int, why: str) -> None:
+        """Print a change at its first report, and later how long it took until all others knew."""
+        key = (news, name, incarnation)
+        now = self._clock()
+        if key not in self._news:
+            self._news[key] = (now, set())
+            self.say(f"{name} {news}: {why}")
+        since, informed = self._news[key]
+        informed.add(observer)
+        audience = set(self._audience()) - {name}
+        if news in ("FAILED", "left") and len(audience) > 1 and informed >= audience:
+            self.say(
+                f"    all {len(audience)} others know that {name} {news} ({now - since:.2f} s)"
+            )
+            self._news[key] = (since, set())  # so that it is printed once
+
+
+def suspicion(observer: str, evidence: Evidence) -> str:
+    """Return why a member is suspected."""
+    limit = f"{evidence.timeout:.0f} s to refute"
+    probe = evidence.probe
+    if probe is None:
+        return f"{evidence.suspected_by} says so; {observer} gives it {limit}"
+    ways = ["a ping"]
+    if probe.helpers:
+        ways.append(f"pings through {', '.join(probe.helpers)}")
+    if probe.stream != "off":
+        ways.append("a stream ping")
+    *first, last = ways
+    tried = f"{', '.join(first)} and {last}" if first else last
+    return f"{observer} sent {tried} without an answer; {limit}"
+
+
+def failure(declared_by: str, evidence: Evidence | None) -> str:
+    """Return why a member was declared dead."""
+    if evidence is None:
+        return f"declared by {declared_by}"
+    others = f", confirmed by {', '.join(evidence.confirmed_by)}" if evidence.confirmed_by else ""
+    return f"declared by {declared_by}; suspected by {evidence.suspected_by}{others}"

@@ -1,0 +1,131 @@
+"""`FacadeNode`: the node of a server that speaks another product's protocol."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar, cast
+
+from memberlist import Address
+from raft import Raft, Role
+from shoal.frontend.replica import FacadeReplica
+from shoal.node.client.pending import Read, plain
+from shoal.node.cluster.machine import NodeMachine
+from shoal.node.core import NodeCore
+from shoal.node.server.inline_log_writer import FacadeService
+from shoal.node.server.metrics import Timings
+from shoal.node.server.server import Answering
+from shoal.node.state.replicated_store import ReplicatedStore
+
+#: Seconds between two looks whether another server leads.
+TRANSFER_PAUSE: Final = 0.01
+
+T = TypeVar("T")
+
+
+class FacadeNode(NodeCore):
+    """A member of the cluster with a copy of the state.
+
+    Attributes:
+        copy: Our own copy, which may be behind.
+        on_change: Called once in a turn of the event loop in which our copy may have changed.
+    """
+
+    replica = FacadeReplica
+    service = FacadeService
+    copy: FacadeReplica
+
+    on_change: Callable[[], None] | None = None
+    _will_report = False
+    _store: ReplicatedStore  # kept for those who still ask while the node ends
+
+    def _make(self, bound: Address, now: float) -> NodeMachine:
+        machine = super()._make(bound, now)
+        assert machine.store is not None, "a server has a directory"
+        self._store = machine.store
+        self.copy = cast("FacadeReplica", machine.store.replica)
+        self.copy.changed = self._copy_changed
+        self._moved = asyncio.Event()
+        return machine
+
+    def _copy_changed(self) -> None:
+        if not self._will_report:
+            self._will_report = True
+            asyncio.get_running_loop().call_soon(self._report_change)
+
+    def _report_change(self) -> None:
+        self._will_report = False
+        moved, self._moved = self._moved, asyncio.Event()
+        moved.set()
+        if self.on_change is not None:
+            self.on_change()
+
+    @property
+    def raft(self) -> Raft:
+        """Our Raft: for queries only."""
+        return self._store.raft
+
+    @property
+    def leads(self) -> bool:
+        """Whether our server leads."""
+        return self.raft.role is Role.LEADER
+
+    @property
+    def timings(self) -> Timings:
+        """How long our disk, our writes and our elections took."""
+        assert self._service is not None
+        return self._service.timings
+
+    def force_leave(self, name: str) -> None:
+        """Declare that a failed member has left; nothing happens to one that runs."""
+        known = [each for each in self.machine.servers.values() if each.name == name]
+        if known and not known[0].is_alive:
+            self._call(self.machine.force_leave, name)
+
+    async def transfer(self, raft_id: str) -> None:
+        """As the leader, have another server lead; wait until one does."""
+        self._store.transfer(raft_id, asyncio.get_running_loop().time())
+        while self.leads:  # noqa: ASYNC110 - it is over within milliseconds
+            await asyncio.sleep(TRANSFER_PAUSE)
+
+    def begin_change(self, request: bytes, read: Read[T]) -> Awaitable[T]:
+        """Have a request run once, by all servers.
+
+        Args:
+            request: The request.
+            read: Makes the result of the answer, or of an error of `Requests.change`.
+        """
+        return self.direct.change(request, read)
+
+    def begin_read(self, request: bytes, read: Read[T]) -> Awaitable[T]:
+        """Have a read answered that sees everything that was acknowledged before.
+
+        The arguments are those of `begin_change`.
+        """
+        return self.direct.ask(request, read)
+
+    def answer_soon(self, client: Answering) -> None:
+        """Have a client's answers written with those of others, before other servers get any."""
+        if self._service is None or self._service.is_over:
+            asyncio.get_running_loop().call_soon(client.write_frames)
+        else:
+            self._service.answered(client)
+
+    async def change(self, request: bytes) -> bytes:
+        """Have a request run once, by all servers; errors are those of `Requests.change`."""
+        return await self.begin_change(request, plain)
+
+    async def ask_servers(self, request: bytes) -> bytes:
+        """Return the answer to a read, which has everything that was acknowledged before."""
+        return await self.begin_read(request, plain)
+
+    async def catch_up(self) -> None:
+        """Wait until our own copy has everything that was acknowledged before."""
+        # Another server may answer, if ours knows no leader at the moment.
+        index = int.from_bytes(await self.ask_servers(b""), "big")
+        await self.until(lambda: self.copy.index >= index)
+
+    async def until(self, holds: Callable[[], bool]) -> None:
+        """Wait until something holds for our own copy."""
+        while not holds():
+            await self._moved.wait()

@@ -1,0 +1,95 @@
+"""A server of another product, from its start to its end."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import AsyncExitStack, contextmanager
+from typing import Any, Self
+
+from memberlist import Address
+from shoal.drivers.shared import find_own
+from shoal.errors import CannotStart, reason
+from shoal.frontend.faults import Faults, FaultyProtocol
+from shoal.frontend.node import FacadeNode
+
+
+class FacadeServer(ABC):
+    """One server, for `async with`. A subclass starts its parts, and has `_stack` end them.
+
+    Args:
+        faults: Faults between it and its clients, for tests.
+
+    Attributes:
+        node: Its node.
+    """
+
+    node: FacadeNode
+
+    def __init__(self, faults: Faults | None) -> None:
+        self._faults = faults
+        self._stack = AsyncExitStack()
+
+    async def __aenter__(self) -> Self:
+        async with self._stack as stack:
+            await self._start()
+            self._stack = stack.pop_all()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._stack.aclose()
+
+    @property
+    @abstractmethod
+    def place(self) -> Address:
+        """Where it serves clients first."""
+
+    async def ready(self) -> None:
+        """Wait until the cluster has a leader, and our copy has all that was acknowledged."""
+        await self.node.catch_up()
+
+    @abstractmethod
+    async def _start(self) -> None:
+        """Start all parts."""
+
+    def _begin(self, work: Coroutine[Any, Any, None]) -> None:
+        """Run a task until the server stops."""
+        self._stack.callback(asyncio.create_task(work).cancel)
+
+    async def _listen(
+        self, make: Callable[[], asyncio.Protocol], bound: socket.socket, tls: ssl.SSLContext | None
+    ) -> None:
+        """Serve clients at a socket until the server stops."""
+
+        def connect() -> Any:
+            return make() if self._faults is None else FaultyProtocol(make(), self._faults)
+
+        loop = asyncio.get_running_loop()
+        self._stack.callback((await loop.create_server(connect, sock=bound, ssl=tls)).close)
+
+
+@contextmanager
+def listening(place: str) -> Iterator[None]:
+    """Say where we can't listen: the setting, and its value.
+
+    Raises:
+        CannotStart: The block raised an `OSError`.
+    """
+    try:
+        yield
+    except OSError as error:
+        raise CannotStart(f"can't listen on {place}: {reason(error)}") from error
+
+
+def bind(address: Address, place: str) -> socket.socket:
+    """Return a socket that is bound to an address.
+
+    Raises:
+        CannotStart: It can't be; see `listening`.
+    """
+    with listening(place):
+        family, own = find_own(*address)
+        return socket.create_server(own, family=family, backlog=1024)

@@ -1,0 +1,124 @@
+"""Servers for tests: real ones, in the test's process, that fail when they are told to."""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+import threading
+from collections.abc import Callable, Coroutine, Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+from memberlist import Address
+from shoal.frontend.faults import Faults
+from shoal.frontend.server import FacadeServer
+from shoal.net.addresses import place
+
+#: A file system in memory, where there is one: the data of a test needs no disk.
+_MEMORY: Final = Path("/dev/shm")
+
+
+#: Makes a server for a directory, an address and the faults between it and its clients.
+Make = Callable[[Path, Address, Faults], FacadeServer]
+
+
+class RunningServer:
+    """A server on the loopback.
+
+    Attributes:
+        host: Its host.
+        port: Its port, which it keeps when it is started again.
+    """
+
+    def __init__(self, make: Make, directory: Path, loop: asyncio.AbstractEventLoop) -> None:
+        self.host, self.port = "127.0.0.1", 0
+        self._make = make
+        self._directory = directory
+        self._loop = loop
+        self._faults = Faults()
+        self._server: FacadeServer | None = None
+
+    def __str__(self) -> str:
+        return place((self.host, self.port))
+
+    @property
+    def url(self) -> str:
+        """Its URL, such as `http://127.0.0.1:40123`."""
+        return f"http://{self}"
+
+    def stop(self) -> None:
+        """Stop the server: clients are refused until `start`."""
+        self._wait_for(self._stop())
+
+    def start(self) -> None:
+        """Start it again, with the same data."""
+        self._wait_for(self._start())
+
+    def cut(self) -> None:
+        """Let nothing pass between the server and its clients until `heal`."""
+        self._loop.call_soon_threadsafe(self._faults.cut)
+
+    def slow(self, seconds: float) -> None:
+        """Delay every request and every answer by so many seconds until `heal`."""
+        self._loop.call_soon_threadsafe(self._faults.slow, seconds)
+
+    def heal(self) -> None:
+        """End `cut` and `slow`; what was held back arrives now."""
+        self._loop.call_soon_threadsafe(self._faults.heal)
+
+    async def _start(self) -> None:
+        server = self._make(self._directory, (self.host, self.port), self._faults)
+        self._server = await server.__aenter__()
+        self.host, self.port = server.place
+        await server.ready()
+
+    async def _stop(self) -> None:
+        server, self._server = self._server, None
+        if server is not None:
+            await server.__aexit__()
+
+    def _wait_for(self, work: Coroutine[Any, Any, None]) -> None:
+        asyncio.run_coroutine_threadsafe(work, self._loop).result()
+
+
+@contextmanager
+def run_server(make: Make, name: str) -> Iterator[RunningServer]:
+    """Run a server during the block. It is ready when the block begins, and forgets all at its end.
+
+    Args:
+        make: See `Make`.
+        name: For its thread and its directory.
+    """
+    memory = _MEMORY if _MEMORY.is_dir() else None
+    with (
+        tempfile.TemporaryDirectory(prefix=f"shoal-{name}-", dir=memory) as directory,
+        _looping(name) as loop,
+    ):
+        server = RunningServer(make, Path(directory), loop)
+        try:
+            server.start()
+            yield server
+        finally:
+            server.stop()
+
+
+@contextmanager
+def _looping(name: str) -> Iterator[asyncio.AbstractEventLoop]:
+    """Run an event loop in a thread of its own during the block."""
+    started: Future[tuple[asyncio.AbstractEventLoop, asyncio.Event]] = Future()
+
+    async def live() -> None:
+        over = asyncio.Event()
+        started.set_result((asyncio.get_running_loop(), over))
+        await over.wait()
+
+    thread = threading.Thread(target=lambda: asyncio.run(live()), name=name, daemon=True)
+    thread.start()
+    loop, over = started.result()
+    try:
+        yield loop
+    finally:
+        loop.call_soon_threadsafe(over.set)
+        thread.join()

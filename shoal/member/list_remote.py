@@ -1,0 +1,148 @@
+"""What comes of asking a member for the others: the members, or the reason why there are none."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from memberlist.errors import DecodeError
+from memberlist.node import Address, Node
+from memberlist.wire.messages import ErrorReply, PushPull, StreamMessage
+from memberlist.wire.security import Keyring
+from memberlist.wire.streams import (
+    StreamDecoder,
+    StreamLimits,
+    encode_push_pull,
+    seal_stream,
+)
+from shoal.drivers.shared import CHUNK
+from shoal.errors import Unreachable, reason
+from shoal.net.addresses import place
+
+#: What an answer may be: as a member accepts it by default. Its `Config` takes longer to load than
+#: the exchange.
+LIMITS: Final = StreamLimits(
+    frame_size=20 << 20,
+    decompressed_size=40 << 20,
+    nodes=1 << 20,
+    user_state_size=20 << 20,
+    user_message_size=20 << 20,
+)
+
+
+class Question:
+    """One exchange with a member.
+
+    Args:
+        key: The cluster's key, if it encrypts.
+        entropy: Returns random bytes, for encryption.
+
+    Attributes:
+        data: The bytes to send.
+    """
+
+    def __init__(self, key: bytes | None, entropy: Callable[[int], bytes]) -> None:
+        keyring = None if key is None else Keyring([key])
+        self.data = seal_stream(
+            encode_push_pull(False, (), b""),
+            label=b"",
+            keyring=keyring,
+            verify_outgoing=True,
+            encryption_version=1,
+            compression=False,
+            entropy=entropy,
+            reply=False,
+        )
+        self._decoder = StreamDecoder(
+            label=b"",
+            label_check_skipped=False,
+            keyring=keyring,
+            verify_incoming=True,
+            reply=True,
+            limits=LIMITS,
+        )
+
+    def feed(self, data: bytes) -> StreamMessage | None:
+        """Receive bytes; return the answer when it is complete.
+
+        Raises:
+            memberlist.DecodeError: It can't be read.
+        """
+        return self._decoder.feed(data)
+
+
+def members_in(answer: object, address: Address, key: bytes | None) -> tuple[Node, ...]:
+    """Return the members in the answer of an address; None stands for an end without one.
+
+    Raises:
+        Unreachable: It has none.
+    """
+    match answer:
+        case PushPull():
+            return tuple(answer.nodes)
+        case ErrorReply():
+            raise Unreachable(f"{place(address)} refuses: {answer.text}")
+        case _:
+            raise Unreachable(f"{place(address)} ends without an answer: {_guess(key)}")
+
+
+@contextmanager
+def explained(address: Address, key: bytes | None, patience: float) -> Iterator[None]:
+    """Raise `Unreachable` for whatever goes wrong while a member is asked.
+
+    Args:
+        address: The member's address.
+        key: The cluster's key, if it encrypts.
+        patience: The seconds after which the block raises `TimeoutError`.
+    """
+    try:
+        yield
+    except TimeoutError:
+        raise Unreachable(f"no answer from {place(address)} within {patience:g} s") from None
+    except DecodeError as error:
+        text = f"can't read what {place(address)} answers: {_guess(key)}"
+        raise Unreachable(text) from error
+    except (OSError, UnicodeError) as error:
+        raise Unreachable(f"can't reach {place(address)}: {reason(error)}") from error
+
+
+def _guess(key: bytes | None) -> str:
+    other = "a key" if key is None else "another key, or none"
+    return f"it is no member, or its cluster has {other}"
+
+
+async def ask_for_members(
+    address: Address, *, key: bytes | None = None, patience: float = 5.0
+) -> tuple[Node, ...]:
+    """Return all members that the member at an address knows, also failed ones and those that left.
+
+    The other members don't notice it. It works with Serf, Consul and plain memberlist.
+
+    Args:
+        address: The member's address.
+        key: The cluster's key, if it encrypts.
+        patience: Seconds to wait.
+
+    Raises:
+        Unreachable: No member answered there, or its answer could not be read.
+    """
+    with explained(address, key, patience):
+        async with asyncio.timeout(patience):
+            return members_in(await _exchange(address, key), address, key)
+
+
+async def _exchange(address: Address, key: bytes | None) -> object:
+    """Return the answer, or None if the other side only closes."""
+    question = Question(key, os.urandom)
+    reader, writer = await asyncio.open_connection(*address)
+    try:
+        writer.write(question.data)
+        while data := await reader.read(CHUNK):
+            if (answer := question.feed(data)) is not None:
+                return answer
+        return None
+    finally:
+        writer.transport.abort()

@@ -1,0 +1,140 @@
+"""The log lines of a member: standard `logging`, under `shoal.member`.
+
+Lines that any host can cause are logged once for each host and reason, so that no host can fill
+the disk.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from memberlist import (
+    AccusationRefuted,
+    AddressUnreachable,
+    DatagramsBlocked,
+    MemberRefuted,
+    MemberSuspected,
+    MergeRefused,
+    NodeRefused,
+    PacketRejected,
+    StreamRejected,
+)
+from serfevents import (
+    Change,
+    MembersChanged,
+    NameConflictDecided,
+    NameConflictSeen,
+    PayloadRejected,
+)
+from shoal.net.addresses import place
+from shoal.parsing.text import printable
+from shoal.serf.agent import WrongPool
+from shoal.serf.journal import Journal
+
+#: How many complaints about other hosts are remembered, so as not to repeat them.
+COMPLAINTS_MAX = 256
+
+LEVELS = {
+    Change.JOIN: logging.INFO,
+    Change.LEAVE: logging.INFO,
+    Change.FAILED: logging.WARNING,
+    Change.UPDATE: logging.DEBUG,
+    Change.REAP: logging.DEBUG,
+}
+
+WORDS = {
+    Change.JOIN: "has joined",
+    Change.LEAVE: "has left",
+    Change.FAILED: "has failed",
+    Change.UPDATE: "has new tags",
+    Change.REAP: "is forgotten",
+}
+
+
+class Narrator(Journal):
+    """Writes the events of one member to its log.
+
+    It is a `Journal` too, because the files of the Serf agent report to one.
+
+    Args:
+        name: The member's name.
+        logger: The log.
+    """
+
+    def __init__(self, name: str, logger: logging.Logger) -> None:
+        super().__init__()
+        self._name = printable(name)
+        self._logger = logger
+        self._complaints: dict[tuple[str, str], None] = {}
+        self._was_gone = False
+
+    def log(self, level: int, text: str) -> None:
+        """Write one line; characters that can't be printed are escaped."""
+        if self._logger.isEnabledFor(level):
+            self._logger.log(level, "%s: %s", self._name, printable(text))
+
+    def debug(self, source: str, text: str) -> None:  # noqa: ARG002 - a journal names its source
+        """Log details for debugging."""
+        self.log(logging.DEBUG, text)
+
+    def warn(self, source: str, text: str) -> None:  # noqa: ARG002
+        """Log a problem that an operator should know."""
+        self.log(logging.WARNING, text)
+
+    def error(self, source: str, text: str) -> None:  # noqa: ARG002
+        """Log an error."""
+        self.log(logging.ERROR, text)
+
+    def complain(self, about: str, reason: str, text: str, level: int = logging.WARNING) -> None:
+        """Log a complaint about another host; a repeated one only at the level `DEBUG`."""
+        known = (about, reason) in self._complaints
+        if not known:
+            self._complaints[about, reason] = None
+            if len(self._complaints) > COMPLAINTS_MAX:
+                del self._complaints[next(iter(self._complaints))]
+        self.log(logging.DEBUG if known else level, text)
+
+    def narrate(self, event: object) -> None:  # noqa: C901, PLR0912 - a table
+        """Log an event, if it is worth a line."""
+        match event:
+            case MembersChanged(change, members):
+                for member in members:
+                    who = f"{member.name} ({place(member.address)})"
+                    self.log(LEVELS[change], f"{who} {WORDS[change]}")
+            case MemberSuspected(node, evidence):
+                text = f"{node.name} is suspected by {evidence.suspected_by}: no answer"
+                self.log(logging.INFO, text)
+            case MemberRefuted(node):
+                self.log(logging.INFO, f"{node.name} is alive after all")
+            case DatagramsBlocked(probe):
+                text = f"{probe.node} is reached by TCP only: something drops UDP between us"
+                self.complain(probe.node, "udp", text)
+            case AddressUnreachable(address):
+                # Once is normal: after a restart the others had believed us gone until now.
+                if self._was_gone:
+                    text = f"nobody reaches us at {place(address)}, the address that we announce"
+                    self.complain("", "address", f"{text}: is UDP and TCP let through to it?")
+                self._was_gone = True
+            case AccusationRefuted(accuser, claim):
+                self.log(logging.INFO, f"{accuser} said that we are {claim}; we refuted it")
+            case NodeRefused(node, reason):
+                self.complain(node.name, reason, f"{node.name} was refused as a member: {reason}")
+            case StreamRejected(_, source, "unreachable" | "timeout" | "closed" as reason):
+                # A member that failed, or a seed: other lines report those at a higher level.
+                text = f"no exchange of states with {place(source)}: {reason}"
+                self.complain(source[0], reason, text, logging.INFO)
+            case PacketRejected(source, reason, detail) | StreamRejected(_, source, reason, detail):
+                why = detail if detail.startswith(reason) else f"{reason} {detail}".rstrip()
+                self.complain(source[0], reason, f"dropped what {place(source)} sent: {why}")
+            case MergeRefused(source, reason):
+                text = f"did not merge the members that {place(source)} knows: {reason}"
+                self.complain(source[0], reason, text)
+            case WrongPool(reason):
+                self.complain("", reason, f"not joined: {reason}")
+            case PayloadRejected(source, reason, detail):
+                self.complain(str(source), reason, f"dropped a payload: {reason} {detail}")
+            case NameConflictSeen(name, address, other):
+                text = f"{place(address)} and {place(other)} both call themselves {name}"
+                self.complain(name, "conflict", f"{text}: give each member its own name")
+            case NameConflictDecided(kept=False):
+                self.log(logging.ERROR, "most members know another member by this name")

@@ -1,0 +1,156 @@
+"""Checks of a member's arguments, before anything is opened; each error names the argument."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from ipaddress import ip_address
+from os import PathLike
+from pathlib import Path
+from typing import Literal, TypeAlias
+
+import memberlist
+import serfevents
+from memberlist import Address, parse_address
+from shoal.member.seeds import DEFAULT_PORT
+from shoal.parsing.text import parse_key
+from shoal.serf.settings import PROFILES
+
+#: Bytes of a member's name. Source: memberlist's limit here.
+NAME_MAX = 128
+
+
+def check_name(name: str) -> str:
+    """Return a valid member's name."""
+    if not isinstance(name, str):
+        raise TypeError(f"name must be a text, not {type(name).__name__}")
+    try:
+        size = len(name.encode())
+    except UnicodeEncodeError:
+        raise ValueError(f"name must be text that can be encoded as UTF-8, not {name!r}") from None
+    if not 1 <= size <= NAME_MAX:
+        raise ValueError(f"name must have 1 to {NAME_MAX} bytes, not {name!r}")
+    return name
+
+
+def read_address(argument: str, text: str, port: int = DEFAULT_PORT) -> Address:
+    """Read `HOST` or `HOST:PORT`; port 0 stands for a free port.
+
+    >>> read_address("bind", "10.0.0.5"), read_address("bind", "127.0.0.1:0")
+    (('10.0.0.5', 7946), ('127.0.0.1', 0))
+    """
+    if not isinstance(text, str):
+        raise TypeError(f"{argument} must be a text such as '10.0.0.5:7946', not {text!r}")
+    try:
+        if text.endswith(":0") and text != "::0":
+            return parse_address(text.removesuffix(":0"), port)[0], 0
+        return parse_address(text, port)
+    except ValueError as error:
+        raise ValueError(f"{argument}={text!r}: {error}") from None
+
+
+def read_advertised(text: str | None, port: int = DEFAULT_PORT) -> Address | None:
+    """Read the address to announce: an IP address, as gossip carries no host names."""
+    if text is None:
+        return None
+    host, port = read_address("advertise", text, port)
+    try:
+        ip_address(host)
+    except ValueError:
+        raise ValueError(f"advertise={text!r}: must be an IP address, not a name") from None
+    return host, port
+
+
+def check_tags(tags: Mapping[str, str]) -> Mapping[str, str]:
+    """Return valid tags; the machine checks their size."""
+    if not isinstance(tags, Mapping):
+        raise TypeError(f"tags must be texts by name, such as {{'role': 'web'}}, not {tags!r}")
+    for name, value in tags.items():
+        if not isinstance(name, str) or not isinstance(value, str):
+            raise TypeError(f"tags must be texts by name, not {name!r}: {value!r}")
+    return tags
+
+
+def read_key(key: str | bytes | None) -> bytes | None:
+    """Return the bytes of a valid key."""
+    if key is None:
+        return None
+    if not isinstance(key, (str, bytes)):
+        raise TypeError(f"key must be bytes, or a text in base64, not {type(key).__name__}")
+    return parse_key(key)
+
+
+def read_directory(directory: str | PathLike[str] | None) -> Path | None:
+    """Return a valid path."""
+    if directory is None:
+        return None
+    if not isinstance(directory, (str, PathLike)):
+        raise TypeError(f"directory must be a path, not {type(directory).__name__}")
+    if not str(directory):
+        raise ValueError("directory is empty: is it a variable that is not set?")
+    return Path(directory)
+
+
+def check_limits(limits: serfevents.Config | None) -> None:
+    """Refuse an object that is not a configuration."""
+    if limits is not None and not isinstance(limits, serfevents.Config):
+        raise TypeError(f"limits must be a serfevents.Config, not {type(limits).__name__}")
+
+
+def check_count(argument: str, count: int, least: int) -> int:
+    """Return a whole number that is not below `least`."""
+    if type(count) is not int:
+        raise TypeError(f"{argument} must be a whole number, not {count!r}")
+    if count < least:
+        raise ValueError(f"{argument} must be {least} or more, not {count}")
+    return count
+
+
+def check_port(argument: str, port: int) -> int:
+    """Return a valid port to listen on; 0 stands for a free port."""
+    if type(port) is not int:
+        raise TypeError(f"{argument} must be a whole number, not {port!r}")
+    if not 0 <= port < 65536:
+        raise ValueError(f"choose {argument}= from 0 to 65535, not {port}")
+    return port
+
+
+def check_patience(seconds: float) -> float:
+    """Return a valid number of seconds to wait."""
+    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
+        raise TypeError(f"patience must be a number of seconds, not {seconds!r}")
+    if not seconds > 0:
+        raise ValueError(f"patience must be more than 0 seconds, not {seconds}")
+    return seconds
+
+
+def check_timeout(seconds: float | None) -> None:
+    """Refuse an object that is not a duration."""
+    if seconds is not None and (isinstance(seconds, bool) or not isinstance(seconds, (int, float))):
+        raise TypeError(f"timeout must be a number of seconds, not {seconds!r}")
+
+
+Profile: TypeAlias = Literal["lan", "local", "wan"]
+
+#: Versions of Serf's protocol: the lowest and the highest that we support, and the one in use.
+SERF_VERSIONS = (2, 5, 5)
+
+#: Rounds of gossip for a leave to spread. Source: Serf waits 1 s, with rounds of 0.2 s.
+LEAVE_ROUNDS = 5
+
+
+def gossip_config(profile: Profile | memberlist.Config) -> memberlist.Config:
+    """Return the configuration of `memberlist`."""
+    if isinstance(profile, memberlist.Config):
+        return profile.changed(app_versions=SERF_VERSIONS)
+    if profile not in PROFILES:
+        raise ValueError(f"profile must be one of {', '.join(PROFILES)}, not {profile!r}")
+    return PROFILES[profile](app_versions=SERF_VERSIONS)
+
+
+def limits_config(
+    gossip: memberlist.Config, limits: serfevents.Config | None, *, remembers: bool
+) -> serfevents.Config:
+    """Return the configuration of `serfevents`, at the pace of the gossip underneath."""
+    if limits is None:
+        limits = serfevents.Config(leave_propagate_delay=LEAVE_ROUNDS * gossip.gossip_interval)
+    return limits.changed(gossip_interval=gossip.gossip_interval or 0.2, snapshot=remembers)

@@ -1,0 +1,37 @@
+"""A member as another member reports it: a `memberlist` node with its Serf tags decoded."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from memberlist.node import Address, Node, NodeState
+from serfevents.errors import DecodeError
+from serfevents.status import Status
+from serfevents.tags import decode_tags
+
+#: The states of `memberlist` as those of `serfevents`.
+STATES = {
+    NodeState.ALIVE: Status.ALIVE,
+    NodeState.SUSPECT: Status.ALIVE,
+    NodeState.DEAD: Status.FAILED,
+    NodeState.LEFT: Status.LEFT,
+}
+
+
+class Described(NamedTuple):
+    """A member as another one describes it; the fields are those of `serfevents.Member`."""
+
+    name: str
+    address: Address
+    tags: Mapping[str, str]
+    status: Status
+
+
+def described(node: Node) -> Described:
+    """Return a node of `memberlist` with its tags, if it has any."""
+    try:
+        tags = decode_tags(node.meta) if node.meta else {}
+    except DecodeError:  # the application doesn't use Serf's tags
+        tags = {}
+    return Described(node.name, node.address, tags, STATES[node.state])

@@ -1,0 +1,1 @@
+"""Local addresses and address formatting."""

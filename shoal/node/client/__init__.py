@@ -1,0 +1,1 @@
+"""The client side of a node: finding the leader, retries and sessions."""

@@ -1,0 +1,333 @@
+"""Sends requests to the servers, for many callers at once, until they are answered.
+
+Owns the session, and repeats what was not answered. A caller notices a change of leader only by the
+wait: a command is executed once however often it is sent, because its session numbers it, and a
+read changes nothing. If a caller is cancelled, its command is executed before any later one of this
+node, or never.
+
+Source: Raft dissertation 6.3 (sessions).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from math import inf
+from random import Random
+from typing import TYPE_CHECKING, Final
+
+from raft.sessions import Close, Register, Session, SessionFull
+from raft.sessions import encode_request as encode_session_request
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown, StoreRefused
+from shoal.engine.deadlines import Patience
+from shoal.errors import reason
+from shoal.net.addresses import place
+from shoal.node.client.connection import Channels, Unsent, resolve
+from shoal.node.client.leader import Search
+from shoal.node.client.watch_failover import NO_HISTORY, find_history
+from shoal.node.cluster.server_tag import Known
+from shoal.node.wire.framing import ENTRY_BYTES_MAX, ENTRY_HEAD_MAX, WireError
+from shoal.node.wire.messages import Ask, Greeting, encode_greeting
+from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused, Retry
+from shoal.node.wire.tls import Session as Encryption
+
+if TYPE_CHECKING:
+    from shoal.node.server.server import StoreService
+
+#: Least and greatest seconds between two attempts.
+PAUSE: Final = (0.01, 0.1)
+
+#: Seconds after which the log tells what a request waits for, and seconds between two such lines.
+TOLD_AFTER, TOLD_EVERY = 3.0, 30.0
+
+LOGGER = logging.getLogger("shoal.node")
+
+
+class Requests:
+    """Sends this node's requests to the store.
+
+    Args:
+        name: The node's name, for the servers' logs.
+        servers: Returns the known servers by their ids.
+        local: The id and the service of our own server, or None.
+        rng: Chooses the server to ask first, and the length of pauses.
+        patience: Seconds after which a request fails, by default.
+        entry_size_max: The most bytes of an entry.
+        encrypt: Returns what encrypts a connection to a server; None for a plain one.
+
+    Attributes:
+        patience: The same.
+        clock: Says until when requests wait.
+        repeated: How often a request was sent again.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        servers: Callable[[], Mapping[str, Known]],
+        local: tuple[str, StoreService] | None,
+        *,
+        rng: Random,
+        patience: float,
+        entry_size_max: int = ENTRY_BYTES_MAX,
+        encrypt: Callable[[Known], Encryption | None] = lambda _: None,
+    ) -> None:
+        self._name = name
+        self._servers = servers
+        self._local_id = "" if local is None else local[0]
+        self._local = None if local is None else local[1]
+        self._rng = rng
+        self.clock = Patience()
+        self.patience = patience
+        self.repeated = 0
+        self._size_max = entry_size_max - ENTRY_HEAD_MAX
+        self._search = Search(servers, self._local_id, rng, self.clock)
+        self._channels = Channels(encode_greeting(Greeting("client", name)), encrypt, self.clock)
+        self._session: Session | None = None
+        self._told_at = -inf  # when the log last told what a request waits for
+        self._opening = asyncio.Lock()
+        self._room = asyncio.Event()
+        # Requests that our own server has not answered yet.
+        self._asked_here: set[asyncio.Future[Answer]] = set()
+        # Why every request fails from now on; "" until then.
+        self._over = ""
+
+    async def change(self, request: bytes, *, patience: float | None = None) -> bytes:
+        """Have a request applied exactly once, and return the answer.
+
+        Raises:
+            OutcomeUnknown: It may have been applied, or may still be.
+            NoAnswer: It was not applied.
+            StoreRefused: The store refused it.
+        """
+        self.check_size(request)
+        until = self._until(patience)
+        while True:
+            session = self._session or await self._open(until)
+            try:
+                serial, entry = session.command(request)
+            except SessionFull:
+                self._room.clear()
+                await self._wait_for_room(until)
+                continue
+            answer = await self._execute(session, serial, entry, until)
+            if not isinstance(answer, Gone):
+                return data_of(answer)
+
+    async def register(self, until: float | None = None) -> Session:
+        """Open one more session, for a caller who numbers commands by itself."""
+        request = encode_session_request(Register())
+        answer, _ = await self._ask(Ask.EXECUTE, request, until or self._until(None))
+        if not isinstance(answer, Opened):
+            raise StoreRefused(f"no session was opened: {data_of(answer)!r}")
+        return Session(answer.session)
+
+    async def repeat(self, session: Session, serial: int, entry: bytes, until: float) -> bytes:
+        """Send a command again of which a server may have executed an earlier copy.
+
+        Args:
+            session: The command's session.
+            serial: Its number there.
+            entry: The command, as its session made it.
+            until: When it fails. The errors are those of `change`.
+        """
+        return data_of(await self._execute(session, serial, entry, until, was_lost=True))
+
+    async def _execute(
+        self, session: Session, serial: int, entry: bytes, until: float, *, was_lost: bool = False
+    ) -> Answer:
+        """Return the answer to a command; `Gone` only if it was not executed."""
+        try:
+            answer, is_lost = await self._ask(Ask.EXECUTE, entry, until)
+        except NoAnswer as error:
+            if error.sent or was_lost:
+                raise OutcomeUnknown(f"{error}; it may have been executed") from error
+            raise
+        finally:
+            session.answered(serial)
+            self._room.set()
+        if isinstance(answer, Gone):
+            if self._session is session:
+                self._session = None
+            if is_lost or was_lost:
+                raise OutcomeUnknown("the session is over; it may have been executed")
+        return answer
+
+    async def ask(
+        self,
+        question: bytes,
+        *,
+        kind: Ask = Ask.READ,
+        patience: float | None = None,
+    ) -> bytes:
+        """Return the answer to an encoded read.
+
+        Raises:
+            NoAnswer: No answer came in time.
+            StoreRefused: The answer would be too large, or the read is malformed.
+        """
+        self.check_size(question)
+        until = self._until(patience)
+        answer, _ = await self._ask(kind, question, until)
+        if kind is Ask.WATCH and answer == NO_HISTORY:
+            ask = partial(self._attempt, kind=kind, data=question)
+            try:
+                with self.clock.limit(until):
+                    answer = await find_history(lambda: () if self._over else self._servers(), ask)
+            except TimeoutError:
+                raise NoAnswer("no server that has the changes answered", sent=True) from None
+            if self._over:
+                raise NoAnswer(self._over, sent=True)
+        return data_of(answer)
+
+    async def ask_once(self, kind: Ask, data: bytes) -> Answer:
+        """Ask one server, once, and return its answer; the caller asks again if need be.
+
+        Raises:
+            ConnectionError: The server may have executed the request or not.
+        """
+        server = self._choose(kind, "")
+        if not server:
+            raise Unsent("no server is known")
+        try:
+            answer = await self._attempt(server, kind, data)
+        except ConnectionError:
+            self._search.leader = ""
+            raise
+        if kind is Ask.EXECUTE:
+            self._search.leader = (answer.leader or "") if isinstance(answer, Retry) else server
+        return answer
+
+    def check_size(self, request: bytes) -> None:
+        """Refuse what servers could not replicate, before anything is sent."""
+        if len(request) > self._size_max:
+            text = f"the request has {len(request)} bytes, and at most {self._size_max} are allowed"
+            raise StoreRefused(text)
+
+    async def close(self) -> None:
+        """Close the session, if the leader answers at once, and all connections."""
+        session, self._session = self._session, None
+        if session is not None and self._search.leader and not self._over:
+            request = encode_session_request(Close(session.id))
+            with suppress(OSError):  # it expires by itself
+                async with asyncio.timeout(0.5):
+                    await self._attempt(self._search.leader, Ask.EXECUTE, request)
+        self.end("the node has left")
+
+    def end(self, why: str) -> None:
+        """End all requests, with `why` as their error."""
+        self._over = self._over or why
+        for future in self._asked_here:
+            if not future.done():
+                future.set_exception(ConnectionError(why))
+        self._channels.close()
+
+    # --- internals
+
+    def _until(self, patience: float | None) -> float:
+        return self.clock.time() + (self.patience if patience is None else patience)
+
+    async def _wait_for_room(self, until: float) -> None:
+        try:
+            with self.clock.limit(until):
+                await self._room.wait()
+        except TimeoutError:
+            raise NoAnswer("too many commands are under way", sent=False) from None
+
+    async def _open(self, until: float) -> Session:
+        """Return the session, opened if need be; if two were opened, the unused one expires."""
+        async with self._opening:
+            if self._session is None:
+                self._session = await self.register(until)
+            return self._session
+
+    async def _ask(self, kind: Ask, data: bytes, until: float) -> tuple[Answer, bool]:
+        """Ask until a server answers; return the answer, and whether an earlier one was lost."""
+        why, was_lost, server, since = "no server is known", False, "", inf
+        # A request that is under way by then may still arrive.
+        with suppress(TimeoutError), self.clock.limit(until):
+            while not self._over:
+                server = self._choose(kind, server)
+                began = self.clock.time()
+                try:
+                    if server:
+                        answer = await self._attempt(server, kind, data)
+                        if not isinstance(answer, Retry):
+                            if kind is Ask.EXECUTE:
+                                self._search.leader = server
+                            return answer, was_lost
+                        why = answer.reason
+                        self._search.leader = answer.leader or ""
+                        # A deposed leader doesn't know whether its entries get committed.
+                        was_lost = was_lost or kind is Ask.EXECUTE
+                except Unsent as error:
+                    why = self._unreached(server, reason(error.__cause__ or error))
+                    self._search.lose(server, began)
+                except ConnectionError as error:
+                    why, was_lost = str(error), True
+                    self._search.lose(server, began)
+                since = min(since, began)
+                self._tell(why, since)
+                await asyncio.sleep(self._rng.uniform(*PAUSE))
+                self.repeated += 1
+        raise NoAnswer(self._over or why, sent=was_lost or bool(server))
+
+    def _unreached(self, server: str, reason: str) -> str:
+        known = self._servers().get(server)
+        where = "" if known is None else f" at {place(known.address)}"
+        return f"{server} can't be reached{where}: {reason or 'no answer'}"
+
+    def _tell(self, why: str, since: float) -> None:
+        """Log why a request waits, if it has waited for long."""
+        now = self.clock.time()
+        if now - since > TOLD_AFTER and now - self._told_at > TOLD_EVERY:
+            self._told_at = now
+            LOGGER.warning("%s: a call waits for the store: %s", self._name, why)
+
+    def _choose(self, kind: Ask, last: str) -> str:
+        """Return the server to ask; "" if none is known."""
+        return self._search.choose(kind, last)
+
+    async def _attempt(self, server: str, kind: Ask, data: bytes) -> Answer:
+        """Ask a server once.
+
+        Raises:
+            Unsent: The request was not sent.
+            ConnectionError: It was sent, and may have been executed or not.
+        """
+        if self._local is not None and server == self._local_id:
+            return await self._ask_local(self._local, kind, data)
+        return await self._channels.ask(server, self._servers().get(server), kind, data)
+
+    async def _ask_local(self, local: StoreService, kind: Ask, data: bytes) -> Answer:
+        """Ask the server in this process."""
+        future: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
+        number = local.ask(kind, data, lambda answer: resolve(future, answer))
+        self._asked_here.add(future)
+        try:
+            return await future
+        except asyncio.CancelledError:
+            local.forget(number)
+            raise
+        finally:
+            self._asked_here.discard(future)
+
+
+def data_of(answer: Answer) -> bytes:
+    """Return the bytes of an answer.
+
+    Raises:
+        StoreRefused: The answer is a refusal, or was too large.
+    """
+    match answer:
+        case Done(data):
+            return data
+        case Oversized():
+            raise StoreRefused("it was executed, but the answer is too large: ask for less")
+        case Refused(reason):
+            raise StoreRefused(reason)
+        case _:
+            raise WireError(f"an answer of an unexpected kind: {answer}")

@@ -1,0 +1,1 @@
+"""Pure decisions about the cluster: bootstrap, autopilot and clone detection."""

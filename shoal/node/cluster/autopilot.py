@@ -1,0 +1,163 @@
+"""Which servers vote: the changes that a leader makes to Raft's configuration, one at a time.
+
+Owns the rules. From the state of Raft and of gossip it returns the next change, or None.
+
+- A living server that is not in the configuration becomes a learner.
+- A learner that keeps up gets a vote, if the state lets it: that of a dead server, if there is one,
+  and rather that of its own earlier disk than another's.
+- A server whose disk has lost entries, as when an old copy was put back, becomes a learner: the log
+  that its vote was given for is gone. It gets its vote again with the whole log.
+- A server that has left is removed, and so are a dead learner and a lost disk whose member votes
+  with another one.
+
+A server is a disk, not a name: its id has the random number of its log. So a member that lost its
+disk is a new server, which has never voted, and what the old one promised stays with the old id:
+until a majority of the old voters has agreed to the change, the old vote counts as that of a
+server that is down. So each committed entry stays on a disk of every majority that can elect, as if
+the old server had never come back, and the new one brings no vote before it has the log.
+
+Nobody announces a lost disk any more: it is dead if gossip doesn't know it and Raft doesn't hear
+it. That goes for servers that gossip has forgotten, too.
+
+A dead server without a successor keeps its vote: it may come back, and with a vote less the
+cluster would survive a failure less. If the number of votes is even, a dead server loses its vote:
+with one vote less the cluster survives as many failures. That happens when its successor got a vote
+before the server was known to be dead.
+
+Source: Raft dissertation 4.2; Consul's autopilot, which removes dead servers at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from raft import AddLearner, Change, DemoteVoter, PromoteLearner, RemoveMember, Role, Status
+from raft.promotion import CatchUp, Readiness
+from serfevents.members import Status as MemberStatus
+from shoal.node.cluster.server_tag import Known, Stage, name_in
+
+#: Election timeouts after which a server that gossip doesn't know is dead if Raft hasn't heard it.
+#: After a restart of all, gossip may know it later than Raft does.
+FORGOTTEN_AFTER: Final = 5
+
+
+class Autopilot:
+    """Decides the changes to the configuration of a cluster while its server leads.
+
+    Args:
+        cluster: The cluster's name.
+        election_timeout: Raft's, in seconds.
+        may_vote: As `Replica.may_vote`.
+    """
+
+    def __init__(
+        self, cluster: str, election_timeout: float, may_vote: Callable[..., bool]
+    ) -> None:
+        self._cluster = cluster
+        self._may_vote = may_vote
+        self._election_timeout = election_timeout
+        self._rounds: dict[str, CatchUp] = {}
+
+    def next_change(
+        self, status: Status, servers: Mapping[str, Known], now: float
+    ) -> Change | None:
+        """Return the change to make now, or None.
+
+        Args:
+            status: Raft's status at the leader.
+            servers: All servers that gossip knows, by id.
+            now: The present time.
+        """
+        configuration = status.configuration
+        if status.role is not Role.LEADER or configuration.is_joint:
+            self._rounds.clear()
+            return None
+        voters, learners = set(configuration.voters), set(configuration.learners)
+        dead = self._dead(status, servers)
+        gone = self._gone(servers, voters, learners, dead - {status.id})
+        if gone is not None:
+            return Change([RemoveMember(gone)])
+        regressed = self._regressed(status, servers)
+        if regressed is not None:
+            return Change([DemoteVoter(regressed)])
+        for id_, known in servers.items():
+            if id_ not in voters | learners and self._may_join(known):
+                return Change([AddLearner(id_)])
+        return self._promotion(status, servers, dead, now)
+
+    def _may_join(self, known: Known) -> bool:
+        """Return whether a server is alive, takes part, and belongs to no other cluster."""
+        server = known.server
+        is_ours = server.stage in (Stage.NEW, Stage.PLEDGED) or server.cluster == self._cluster
+        return known.is_alive and server.stage is not Stage.LOOKING and is_ours
+
+    def _dead(self, status: Status, servers: Mapping[str, Known]) -> set[str]:
+        """Return the members of the configuration whose disks are down or lost."""
+        here = {known.name for known in servers.values() if known.is_alive}
+        dead = set()
+        for peer in status.peers:
+            if peer.id in servers:
+                if servers[peer.id].status is MemberStatus.FAILED:
+                    dead.add(peer.id)
+                continue
+            patience = 1 if name_in(peer.id) in here else FORGOTTEN_AFTER
+            if peer.silent_for >= patience * self._election_timeout:
+                dead.add(peer.id)
+        return dead
+
+    @staticmethod
+    def _gone(
+        servers: Mapping[str, Known], voters: set[str], learners: set[str], dead: set[str]
+    ) -> str | None:
+        """Return a server that has left, or is dead and not needed as a voter; None without one."""
+        is_one_too_many = len(voters) > 2 and len(voters) % 2 == 0
+        voting = {servers[id_].name for id_ in voters if id_ in servers}
+        for id_ in sorted(voters | learners):
+            if id_ in voters and len(voters) == 1:
+                continue
+            has_left = id_ in servers and servers[id_].status is MemberStatus.LEFT
+            is_replaced = id_ not in servers and name_in(id_) in voting
+            is_useless = id_ in learners or is_one_too_many or is_replaced
+            if has_left or (id_ in dead and is_useless):
+                return id_
+        return None
+
+    def _regressed(self, status: Status, servers: Mapping[str, Known]) -> str | None:
+        """Return a voter that has to copy the log again first, if the others can do without it."""
+        voters = set(status.configuration.voters)
+        heard = {peer.id for peer in status.peers if peer.silent_for < self._election_timeout}
+        for id_ in sorted(heard & voters & servers.keys()):
+            others = voters - {id_}
+            is_enough = 2 * len((heard | {status.id}) & others) > len(others)
+            if servers[id_].server.stage is Stage.REGRESSED and is_enough:
+                return id_
+        return None
+
+    def _promotion(
+        self, status: Status, servers: Mapping[str, Known], dead: set[str], now: float
+    ) -> Change | None:
+        """Return the change that gives a vote to a learner that is ready for it, or None."""
+        configuration = status.configuration
+        learners = sorted(configuration.learners)
+        self._rounds = {id_: rounds for id_, rounds in self._rounds.items() if id_ in learners}
+        for id_ in learners:
+            rounds = self._rounds.setdefault(id_, CatchUp(id_, self._election_timeout))
+            readiness = rounds.observe(status, now)
+            if readiness is Readiness.TOO_SLOW:
+                del self._rounds[id_]  # it tries again
+            is_behind = id_ in servers and servers[id_].server.stage is Stage.REGRESSED
+            if readiness is not Readiness.READY or is_behind:
+                continue
+            name = name_in(id_)
+            former = {voter for voter in configuration.voters if name_in(voter) == name}
+            if former - dead - servers.keys():
+                continue  # the vote of its lost disk is free in a moment
+            if not self._may_vote(id_, replaces=bool(former)):
+                continue
+            replaced = sorted(
+                dead.intersection(configuration.voters),
+                key=lambda voter: (voter not in former, voter),
+            )
+            return Change([PromoteLearner(id_), *map(RemoveMember, replaced[:1])])
+        return None

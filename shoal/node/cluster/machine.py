@@ -1,0 +1,444 @@
+"""The composite: a member and its replicated store as one machine.
+
+`NodeMachine` is a `SerfAgent` and owns a `ReplicatedStore` besides. It decides what neither can
+decide alone: when servers that have met found a cluster, whose messages are accepted, which server
+gets a vote, and where each is reached. It follows the contract of both, so that a driver or a
+simulator runs it like either: outputs of both come from one queue, and inputs of the store may go
+to `store` directly, as the next `handle_timeout` does the rest soon enough.
+
+Source: Consul's server_serf.go, leader.go and autopilot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from random import Random
+from typing import Any, Final
+
+from attrs import field, frozen
+
+import memberlist
+import raft
+import serfevents
+from memberlist import Address, JoinFinished, PingCompleted
+from raft import (
+    AlreadyBootstrapped,
+    Configuration,
+    Message,
+    Stored,
+)
+from serfevents import MembersChanged, NameConflictDecided, NameConflictSeen
+from shoal.node.cluster.bootstrap import Memory, is_stuck, next_memory
+from shoal.node.cluster.clone_detection import LOOKING_MAX, Lookout
+from shoal.node.cluster.outputs import (
+    ClusterEntered,
+    DirectoryCopied,
+    FoundingStuck,
+    StoreMemory,
+)
+from shoal.node.cluster.reconciler import Caretaker
+from shoal.node.cluster.server_tag import TAG, Known, Stage, find_twin, known_servers
+from shoal.node.state.replica import Replica
+from shoal.node.state.replicated_store import ReplicatedStore
+from shoal.node.state.snapshots import COMPACT_EVERY
+from shoal.serf.agent import SerfAgent
+
+
+@frozen(kw_only=True)
+class Keeping:
+    """What a member needs to be a server.
+
+    Attributes:
+        memory: The cluster and the pledges that are on its disk.
+        port: The TCP port that serves the store.
+        expect: How many servers found a cluster; 0 if it only joins one.
+        config: The configuration of Raft.
+        stored: The log on its disk.
+        compact_every: The fewest entries between two snapshots.
+        replica: Creates the state; another class may execute more than the store's commands.
+        looks: Whether to look first if another member runs on a copy of the disk; see `copies`.
+        takes_tls: Whether the port takes encrypted connections.
+    """
+
+    memory: Memory
+    port: int
+    expect: int
+    config: raft.Config = field(factory=raft.Config)
+    stored: Stored = field(factory=Stored)
+    compact_every: int = COMPACT_EVERY
+    replica: Callable[[], Replica] = Replica
+    looks: bool = False
+    takes_tls: bool = False
+
+
+class Announcing(SerfAgent):
+    """The part of a `NodeMachine` that knows the servers' tags."""
+
+    servers: dict[str, Known]
+    _tags: dict[str, str]
+    _keeping: Keeping | None
+    _memory: Memory | None
+    _lookout: Lookout
+    _is_led: bool
+    _has_regressed: bool
+
+    @property
+    def takes_part(self) -> bool:
+        """Whether our server may act in the store: not while another may run on the same disk."""
+        return self._lookout.is_clear
+
+    @property
+    def copy_of(self) -> str:
+        """The name of the member that runs on a copy of our disk; "" if there is none."""
+        return self._lookout.twin if self._lookout.has_answered else ""
+
+    def set_tags(self, tags: Mapping[str, str], now: float) -> None:
+        """Replace the application's tags; see `SerfEvents.set_tags`. The tag `shoal` is ours."""
+        before, self._tags = self._tags, check_tags(tags)
+        try:
+            super().set_tags(self._all_tags(), now)
+        except Exception:
+            self._tags = before
+            raise
+
+    def _members_changed(self) -> None:
+        members = self.events.members
+        self.servers = known_servers(members)
+        if self._memory is not None:
+            self._lookout.members_changed(find_twin(members, self._memory.id, self.name))
+
+    def _all_tags(self) -> dict[str, str]:
+        """Return the application's tags and ours, which has only what is on the disk."""
+        if self._memory is None or self._keeping is None:
+            return dict(self._tags)
+        keeping = self._keeping
+        server = self._memory.describe(keeping.port, keeping.expect, is_led=self._is_led)
+        server = server._replace(takes_tls=keeping.takes_tls)
+        if self._has_regressed:
+            server = server._replace(stage=Stage.REGRESSED)
+        if not self.takes_part:
+            server = server._replace(stage=Stage.LOOKING, cluster=self._memory.cluster)
+        return self._tags | {TAG: server.encode()}
+
+    def _announce(self) -> None:
+        if not self.events.is_leaving:
+            super().set_tags(self._all_tags(), self._now)
+            self._members_changed()
+
+
+def check_tags(tags: Mapping[str, str]) -> dict[str, str]:
+    """Return the application's tags.
+
+    Raises:
+        ValueError: One of them is called `shoal`.
+    """
+    if TAG in tags:
+        raise ValueError(f"the tag {TAG!r} is taken: servers announce the store in it")
+    return dict(tags)
+
+
+#: Seconds between two comparisons of the members with Raft's configuration.
+CARE_INTERVAL: Final = 0.2
+#: The same while a founder writes its first configuration to the disk.
+HURRY_INTERVAL: Final = 0.01
+
+
+class NodeMachine(Announcing):
+    """A member of a cluster that may keep the replicated store.
+
+    Args:
+        name: Unique in the cluster.
+        address: Where gossip reaches us.
+        config: The configuration of `memberlist`.
+        events: The configuration of `serfevents`.
+        rng: The only source of randomness.
+        now: The present time.
+        tags: The application's tags; `shoal` is ours.
+        keeping: What it needs as a server; None for a member without a store.
+        options: Further arguments of `SerfAgent`.
+
+    Attributes:
+        store: The replicated store; None for a member without one.
+        servers: All known servers of the store, by their ids.
+        care_interval: Seconds between two looks at the servers, and at the voters among them.
+
+    Raises:
+        ValueError: `tags` has the name `shoal`.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        address: Address,
+        config: memberlist.Config,
+        events: serfevents.Config,
+        *,
+        rng: Random,
+        now: float,
+        tags: Mapping[str, str] | None = None,
+        keeping: Keeping | None = None,
+        **options: Any,
+    ) -> None:
+        self._tags = check_tags(tags or {})
+        self._keeping = keeping
+        self._memory = None if keeping is None else keeping.memory
+        self._memory_count = self._memory_written = 0
+        self._is_led = False
+        self._reported: set[str] = set()
+        self._care_at = now
+        self.care_interval = CARE_INTERVAL
+        looks = keeping is not None and keeping.looks
+        self._took_part = self._has_regressed = False
+        self._may_found = True
+        self._lookout = Lookout(now + LOOKING_MAX if looks else None)
+        self.store: ReplicatedStore | None = None
+        self._caretaker: Caretaker | None = None
+        if keeping is not None:
+            self.store = ReplicatedStore(
+                keeping.memory.id,
+                keeping.config,
+                rng=Random(rng.getrandbits(64)),
+                now=now,
+                stored=keeping.stored,
+                compact_every=keeping.compact_every,
+                replica=keeping.replica(),
+            )
+            self._is_led = self.store.raft.commit_index > 1
+        self.servers: dict[str, Known] = {}
+        super().__init__(
+            name, address, config, events, rng=rng, now=now, tags=self._all_tags(), **options
+        )
+        self._members_changed()
+        if self._memory is not None and self._memory.cluster:
+            self._enter(now)
+
+    # --- queries
+
+    @property
+    def cluster(self) -> str:
+        """The cluster that our server belongs to; "" if there is none yet."""
+        return "" if self._memory is None or not self._is_written else self._memory.cluster
+
+    @property
+    def is_led(self) -> bool:
+        """Whether our server's cluster has had a leader."""
+        return self._is_led
+
+    def check_invariants(self) -> None:
+        """Assert everything that must always hold; for tests and simulations."""
+        super().check_invariants()
+        if self.store is not None:
+            self.store.raft.check_invariants()
+            assert self.cluster or not self.store.raft.term, "Raft began outside any cluster"
+
+    # --- the contract
+
+    def poll(self) -> object | None:
+        """Return the oldest output not yet fetched, or None."""
+        output = super().poll()
+        return self.store.poll() if output is None and self.store is not None else output
+
+    def next_timeout(self) -> float | None:
+        """Return when `handle_timeout` is due, or None."""
+        due = super().next_timeout()
+        if self.store is None or self._over:
+            return due
+        if due is None or self._care_at < due:
+            due = self._care_at
+        own = self.store.next_timeout() if self._lookout.is_clear else None
+        return due if own is None or due < own else own
+
+    def handle_timeout(self, now: float) -> None:
+        """Do what is due at `now`; earlier calls change nothing."""
+        super().handle_timeout(now)
+        if self.store is None or self._over:
+            return
+        is_due = self._care_at <= now
+        if is_due:
+            self._look()
+        if self.takes_part:
+            self.store.handle_timeout(now)
+        if is_due:
+            if self.takes_part:
+                self._care()
+            # After `_care`, as a change of our own tag has just set it to `now`.
+            hurries = self._caretaker is not None and self._caretaker.hurries
+            self._care_at = now + (HURRY_INTERVAL if hurries else self.care_interval)
+
+    # --- inputs of the store, as of `ReplicatedStore`
+
+    def admit(self, server: str, cluster: str, now: float) -> bool:
+        """Return whether messages of a server of this cluster are for our Raft.
+
+        If ours belongs to no cluster yet, it enters that one if it has a leader: first on the disk,
+        so that only later messages are accepted.
+        """
+        self._advance(now)
+        memory, known = self._memory, self.servers.get(server)
+        if memory is None or self._over or not self.takes_part:
+            return False
+        if memory.cluster:
+            return self._is_written and memory.cluster == cluster
+        if known is not None and (known.server.stage, known.server.cluster) == (
+            Stage.MEMBER,
+            cluster,
+        ):
+            self._remember(Memory(memory.id, memory.pledges, cluster))
+        return False
+
+    def connected(self, server: str, now: float) -> None:
+        """Note that another server has connected: if gossip has lost it, they meet again."""
+        known = self.servers.get(server)
+        if not self._advance(now) or known is None or known.is_alive:
+            return
+        for member in self.events.members:
+            if member.name == known.name:
+                with suppress(memberlist.MemberlistError):  # gossip looks for it by itself, later
+                    self.membership.look_for(member.name, member.address, self._now)
+        self._route()
+
+    def receive(self, message: Message, now: float) -> None:
+        """Receive a message of another server that `admit` accepted."""
+        assert self.store is not None, "a member without a store has no Raft"
+        self.store.receive(message, now)
+
+    def persisted(self, seq: int, now: float) -> None:
+        """Note that everything up to `Persist(seq)` is durable."""
+        assert self.store is not None, "a member without a store has no disk"
+        self.store.persisted(seq, now)
+
+    def memory_stored(self, number: int, now: float) -> None:
+        """Note that the memory of `StoreMemory(number)` is durable."""
+        if not self._advance(now) or number <= self._memory_written:
+            return
+        self._memory_written = number
+        if self._is_written:
+            if self._memory is not None and self._memory.cluster:
+                self._enter(self._now)
+            self._announce()
+
+    def allow_founding(self, allowed: bool, now: float) -> None:
+        """Set whether we may found a cluster: not while an attempt to join one is under way."""
+        self._may_found = allowed
+        self._advance(now)
+
+    def searched(self, now: float) -> None:
+        """Note that the first search for others has ended, whether it found any or not."""
+        if self._advance(now):
+            self._lookout.ended()
+            self._care_at = self._now
+
+    def hand_over(self, now: float) -> None:
+        """Have another server lead if ours does, because it is about to stop.
+
+        Otherwise the others would wait for an election timeout, and of two servers the last could
+        never be elected.
+        """
+        store = self.store
+        if (
+            self._advance(now)
+            and store is not None
+            and store.raft.role is raft.Role.LEADER
+            and len(store.raft.configuration.voters) > 1
+        ):
+            store.step_down(self._now)
+
+    # --- inputs of the member
+
+    def leave(self, now: float) -> None:
+        """Leave the cluster; the next leader removes our server."""
+        self.hand_over(now)
+        super().leave(now)
+
+    # --- internals
+
+    def _from_events(self, output: serfevents.Output) -> None:
+        """Update `servers` as soon as the members change."""
+        if isinstance(output, MembersChanged):
+            self._members_changed()
+            self._care_at = self._now
+        elif isinstance(output, (NameConflictSeen, NameConflictDecided)):
+            self._lookout.name_conflict(output)
+        super()._from_events(output)
+
+    def _from_membership(self, output: memberlist.Output) -> None:
+        """Note the end of a join, and answers of a member with our id."""
+        match output:
+            case JoinFinished():
+                self._lookout.ended()
+                self._care_at = self._now
+            case PingCompleted(node=name) if self._lookout.answered(name):
+                self._outputs.append(DirectoryCopied(name, self._took_part))
+        super()._from_membership(output)
+
+    def _look(self) -> None:
+        """Begin or cease to take part in the store, as `copies` says."""
+        store, lookout, took_part = self.store, self._lookout, self.takes_part
+        assert store is not None
+        lookout.look(self._now, is_disputed=self.membership.is_disputed)
+        if lookout.twin and not lookout.has_answered:
+            with suppress(memberlist.MemberlistError):  # it is asked again
+                self.membership.ping(lookout.twin, self._now)
+            self._route()
+        if self.takes_part != took_part:
+            if store.raft.role is raft.Role.LEADER:
+                store.step_down(self._now)
+            self._announce()
+        self._took_part = self._took_part or self.takes_part
+
+    @property
+    def _is_written(self) -> bool:
+        return self._memory_written == self._memory_count
+
+    def _remember(self, memory: Memory) -> None:
+        self._memory = memory
+        self._memory_count += 1
+        self._outputs.append(StoreMemory(self._memory_count, memory))
+
+    def _enter(self, now: float) -> None:
+        """Start Raft: as a founder, or by waiting for the leader."""
+        memory, store = self._memory, self.store
+        assert memory is not None
+        assert store is not None
+        self._caretaker = Caretaker(store, memory)
+        is_new = not store.raft.last_index
+        founders = memory.founders if is_new else ()
+        self._outputs.append(ClusterEntered(memory.cluster, founders))
+        if founders:
+            with suppress(AlreadyBootstrapped):  # it has voted, and the leader will send the log
+                store.bootstrap(Configuration(voters=founders), now)
+
+    def _care(self) -> None:
+        """Do what needs both Raft and membership: found a cluster, elect, change the voters."""
+        memory, store, keeping = self._memory, self.store, self._keeping
+        assert memory is not None
+        assert store is not None
+        assert keeping is not None
+        if not self._is_written or self.events.is_leaving:
+            return
+        if not memory.cluster:
+            if self._may_found:
+                self._found(memory, keeping.expect)
+            return
+        is_led = self._is_led or store.raft.leader is not None or store.raft.commit_index > 1
+        has_regressed = store.raft.status().regressed
+        if (is_led, has_regressed) != (self._is_led, self._has_regressed):
+            self._is_led, self._has_regressed = is_led, has_regressed
+            self._announce()
+        assert self._caretaker is not None
+        self._outputs.extend(self._caretaker.care(self.servers, self._now))
+
+    def _found(self, memory: Memory, expect: int) -> None:
+        """Take the next step to found a cluster, or report whom it needs."""
+        following = next_memory(memory, expect, self.servers)
+        if following is not None:
+            self._remember(following)
+        if following is not None or not is_stuck(memory, expect, self.servers):
+            return
+        here = {id_ for id_, known in self.servers.items() if known.is_alive}
+        needed = {id_ for pledge in memory.pledges for id_ in pledge.servers}
+        missing = tuple(sorted(needed - here))
+        if (ids := " ".join(missing)) not in self._reported:
+            self._reported.add(ids)
+            self._outputs.append(FoundingStuck(missing))

@@ -1,0 +1,91 @@
+"""What a server does for its cluster besides Raft: it knows the members, which Raft doesn't.
+
+Owns the election when a cluster begins or comes back, the changes of membership that `autopilot`
+wants, and the reports of foreign clusters.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+
+import raft
+from raft import CampaignRefused, ChangePending, ChangeRefused, ProposalDropped
+from shoal.node.cluster.autopilot import Autopilot
+from shoal.node.cluster.bootstrap import Memory
+from shoal.node.cluster.outputs import ClusterForeign
+from shoal.node.cluster.server_tag import Known, Stage
+from shoal.node.state.replicated_store import ReplicatedStore
+
+
+class Caretaker:
+    """The care of one server for its cluster.
+
+    Args:
+        store: The server's store.
+        memory: The cluster that it belongs to.
+
+    Attributes:
+        hurries: Whether `care` is due again at once.
+    """
+
+    def __init__(self, store: ReplicatedStore, memory: Memory) -> None:
+        self._store = store
+        self._memory = memory
+        timeout = store.raft.config.election_timeout
+        self._autopilot = Autopilot(memory.cluster, timeout, store.replica.may_vote)
+        self._knew_leader = False  # since the start
+        # The last configuration that all were told to be committed. None is before the first one.
+        self._confirmed = 1
+        self._reported: set[str] = set()
+        self.hurries = False
+
+    def care(self, servers: Mapping[str, Known], now: float) -> Iterator[ClusterForeign]:
+        """Do what is needed now, and return which servers of other clusters are new."""
+        self.hurries = False
+        self._knew_leader = self._knew_leader or self._store.raft.leader is not None
+        if not self._knew_leader:
+            self._hurry_election(servers, now)
+        if self._store.raft.role is raft.Role.LEADER:
+            self._change_membership(servers, now)
+        for id_, known in servers.items():
+            server = known.server
+            foreign = server.stage is Stage.MEMBER and server.cluster != self._memory.cluster
+            if foreign and known.is_alive and id_ not in self._reported:
+                self._reported.add(id_)
+                yield ClusterForeign(known.name, server.cluster)
+
+    def _hurry_election(self, servers: Mapping[str, Known], now: float) -> None:
+        """Have the first of the living voters elected at once when a cluster begins or comes back.
+
+        Gossip knows the living servers before Raft's election timers run out. If this election
+        fails, the timers start the next.
+        """
+        store = self._store
+        if store.raft.role is not raft.Role.FOLLOWER:
+            return
+        voters = store.raft.configuration.voters
+        if not voters and self._memory.founders:
+            self.hurries = True  # the first configuration is on its way to the disk
+            return
+        here = [
+            id_
+            for id_ in sorted(voters)
+            if (known := servers.get(id_)) is not None
+            and known.is_alive
+            and known.server.cluster == self._memory.cluster
+        ]
+        if 2 * len(here) > len(voters) and here[0] == store.raft.id:
+            with suppress(CampaignRefused):
+                store.campaign(now)
+
+    def _change_membership(self, servers: Mapping[str, Known], now: float) -> None:
+        """Propose the next change that the autopilot wants; it is wanted again if that fails."""
+        status = self._store.raft.status()
+        changed_at = status.configuration_index
+        if changed_at > self._confirmed and self._store.confirm_change(now):
+            self._confirmed = changed_at
+        change = self._autopilot.next_change(status, servers, now)
+        if change is not None:
+            with suppress(ChangePending, ChangeRefused, ProposalDropped):
+                self._store.change(change, now)

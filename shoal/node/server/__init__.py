@@ -1,0 +1,1 @@
+"""The server side of a node: the listener, peer connections and the log writer."""

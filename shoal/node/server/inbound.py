@@ -1,0 +1,223 @@
+"""A connection that a server or a client has opened to us, and the limits of what it may cost.
+
+A stranger is who has not greeted yet: it has a short time for that. With a key only members can
+greet. `crowd` has the limits of all connections together.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final, Protocol
+
+from shoal.node.server.tls_policy import Security
+from shoal.node.wire.connection import BACKLOG_MAX, GREETING_TIME, Connection
+from shoal.node.wire.framing import FRAME_BYTES_MAX, FrameParser, WireError
+from shoal.node.wire.messages import Ask, Greeting, decode_greeting, decode_request, encode_reply
+from shoal.node.wire.responses import Answer, Done, Retry
+
+#: The most requests that one client may have under way.
+REQUESTS_MAX: Final = 4096
+
+#: The most bytes of a greeting.
+GREETING_BYTES_MAX: Final = 1024
+
+#: Seconds in which a frame has to be complete once it has begun.
+FRAME_TIME: Final = 60.0
+
+
+class Host(Protocol):
+    """What a connection needs of its server; `StoreService` is one."""
+
+    security: Security
+
+    def take_in(self, receive: Callable[[bytes], None], data: bytes) -> None:
+        """Have bytes received, and what follows from them done."""
+
+    def connected(self, served: Served) -> None:
+        """Note a connection."""
+
+    def greeted(self, served: Served) -> None:
+        """Note that a connection has said whose it is."""
+
+    def holds(self, served: Served, size: int) -> None:
+        """Note how many bytes of an incomplete frame a connection has sent."""
+
+    def disconnected(self, served: Served) -> None:
+        """Forget a connection."""
+
+    def answered(self, served: Served) -> None:
+        """Have a connection's answers sent soon."""
+
+    def complain(self, reason: str) -> None:
+        """Log why a connection was closed."""
+
+    def admit(self, greeting: Greeting) -> bool:
+        """Return whether a server's messages are for us."""
+
+    def receive(self, server: str, body: bytes) -> None:
+        """Receive a server's message."""
+
+    def refuse(self, kind: int, data: bytes) -> Answer | None:
+        """Return why a request is not answered; None if it is."""
+
+    def cover(self, kind: int, answer: Answer) -> Answer:
+        """Return an answer without what a connection may not see."""
+
+    def ask(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
+        """Begin a request; `reply` is called once. Return the number for `forget`."""
+
+    def forget(self, number: int) -> None:
+        """Drop a request."""
+
+
+class Served(Connection):
+    """A connection that a server or a client opened to us."""
+
+    def __init__(self, service: Host) -> None:
+        super().__init__()
+        self._parser = FrameParser(GREETING_BYTES_MAX)
+        self._service = service
+        self._greeting: Greeting | None = None
+        self._has_begun = False
+        self._epoch = 0  # see `Security`
+        # The client's requests under way: our numbers by the client's.
+        self._requests: dict[int, int] = {}
+        # Closes the connection if its greeting, or a frame, is not complete in time.
+        self._deadline: asyncio.TimerHandle | None = None
+        self._gathered = 0  # that of the parser when the incomplete frame began
+
+    @property
+    def host(self) -> str:
+        """Where the connection comes from."""
+        assert self.transport is not None
+        peer = self.transport.get_extra_info("peername")
+        return str(peer[0]).removeprefix("::ffff:") if peer else ""
+
+    @property
+    def number(self) -> int:
+        """The number of its open file; -1 without one."""
+        own = None if self.transport is None else self.transport.get_extra_info("socket")
+        return -1 if own is None else int(own.fileno())
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether it is a client's that asks nothing at the moment."""
+        is_client = self._greeting is not None and self._greeting.role == "client"
+        return is_client and not self._requests and not self._parser.waiting
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Wait for the greeting (asyncio calls this)."""
+        super().connection_made(transport)
+        self._service.connected(self)
+        self._close_in(GREETING_TIME)
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
+        """Forget all requests (asyncio calls this)."""
+        self._close_in(None)
+        self._service.disconnected(self)
+        for number in self._requests.values():
+            self._service.forget(number)
+        self._requests.clear()
+        self.transport = None
+
+    def _close_in(self, seconds: float | None) -> None:
+        if self._deadline is not None:
+            self._deadline.cancel()
+        loop = asyncio.get_running_loop()
+        self._deadline = None if seconds is None else loop.call_later(seconds, self.close)
+
+    def data_received(self, data: bytes) -> None:
+        """Receive bytes; the first ones say whether they are encrypted (asyncio calls this)."""
+        if not self._has_begun:
+            self._has_begun = True
+            try:
+                self.session = self._service.security.accepting(data)
+                self._epoch = self._service.security.epoch if self.session else 0
+            except WireError as error:
+                self.malformed(error)
+                self.close()
+                return
+        elif self._is_outdated():
+            self.close()  # who has a present key connects again
+            return
+        self._service.take_in(super().data_received, data)
+        if self._greeting is not None and (self._parser.waiting or self._deadline is not None):
+            self._limit_frame()
+
+    def _limit_frame(self) -> None:
+        """Have an incomplete frame end in time, and count it; the next one has its own time."""
+        size, gathered = self._parser.waiting, self._parser.gathered
+        if not size:
+            self._close_in(None)
+        elif self._deadline is None or gathered != self._gathered:
+            self._close_in(FRAME_TIME)
+        self._gathered = gathered
+        self._service.holds(self, size)
+
+    def _is_outdated(self) -> bool:
+        return self.session is not None and self._epoch != self._service.security.epoch
+
+    def check(self) -> None:
+        """End a plain connection that would no longer be taken."""
+        greeting, security = self._greeting, self._service.security
+        if self.session is None and greeting and not security.admits_plain(greeting, self.host):
+            self.close()
+
+    def want_to_write(self) -> None:
+        """Have the answers sent with those of others."""
+        self._service.answered(self)
+
+    def malformed(self, error: WireError) -> None:
+        """Log why the connection is closed."""
+        self._service.complain(str(error))
+
+    def received(self, body: bytes) -> None:
+        """Handle a greeting, a server's message or a client's request."""
+        greeting = self._greeting
+        if greeting is None:
+            self._greet(decode_greeting(body))
+        elif greeting.role == "server":
+            self._service.receive(greeting.id, body)
+        else:
+            self._request(*decode_request(body))
+
+    def _greet(self, greeting: Greeting) -> None:
+        if self.session is None and not self._service.security.admits_plain(greeting, self.host):
+            raise WireError("it is not encrypted, and not from a member of the earlier release")
+        self._close_in(None)
+        self._greeting = greeting
+        self._parser.limit = FRAME_BYTES_MAX
+        self._service.greeted(self)
+        if greeting.role == "server" and not self._service.admit(greeting):
+            self.close()  # it connects again, and by then we may belong to its cluster
+
+    def _request(self, kind: int, number: int, data: bytes) -> None:
+        requests = self._requests
+        if kind == Ask.CANCEL:
+            if number in requests:
+                self._service.forget(requests.pop(number))
+        elif kind == Ask.PING:  # several have one number after a pause of the network
+            self._reply_now(number, Done(b""))
+        elif number in requests:
+            raise WireError("two requests have one number")
+        elif len(requests) >= REQUESTS_MAX:
+            self._reply_now(number, Retry("too many requests of this client are under way"))
+        elif refusal := self._service.refuse(kind, data):
+            self._reply_now(number, refusal)
+        else:
+            requests[number] = 0
+            requests[number] = self._service.ask(
+                kind, data, lambda answer: self._reply(number, self._service.cover(kind, answer))
+            )
+
+    def _reply(self, number: int, answer: Answer) -> None:
+        if self._is_outdated():
+            self.close()
+        elif self._requests.pop(number, None) is not None:
+            if self.unread > BACKLOG_MAX:
+                answer = Retry("earlier answers of this connection are still unread")
+            self._reply_now(number, answer)
+
+    def _reply_now(self, number: int, answer: Answer) -> None:
+        self.write_soon(encode_reply(number, answer))

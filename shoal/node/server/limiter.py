@@ -1,0 +1,111 @@
+"""Which connections to a server give way when there are too many, or when they hold too much.
+
+| connections | |
+|---|---|
+| that have not greeted | are at most `strangers_max`: the oldest gives way to a further one |
+| of clients that ask nothing at the moment | end, the oldest first, while few files are left |
+| whose frames are incomplete | hold at most `PARTS_BYTES_MAX`: the most silent one gives way |
+
+A client connects again with its next request, and repeats one that was cut off.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from shoal.node.wire.framing import FRAME_BYTES_MAX
+
+try:
+    import resource
+except ImportError:  # on Windows, where nobody keeps a store
+    resource = None  # type: ignore[assignment]
+
+if TYPE_CHECKING:
+    from shoal.node.server.inbound import Served
+
+#: The most connections that have not greeted: a thousand members may come at once after a restart.
+STRANGERS_MAX: Final = 1000
+
+#: The most bytes of incomplete frames of all connections together.
+PARTS_BYTES_MAX: Final = 4 * FRAME_BYTES_MAX
+
+#: Open files that are left to the rest of the process: its log, its own clients.
+FILES_KEPT: Final = 500
+
+
+class Crowd:
+    """The connections to one server."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._is_relieving = False
+        # Those that have not greeted, with the time since when; and those that have.
+        self._strangers: dict[Served, float] = {}
+        self._guests: dict[Served, None] = {}
+        # How much of an incomplete frame each has sent; who sent something last is the last one.
+        self._parts: dict[Served, int] = {}
+        self._parts_size = 0
+
+    def entered(self, served: Served) -> None:
+        """Give a new connection a place."""
+        self._strangers[served] = self._loop.time()
+        self._relieve_soon()
+        files = files_max()
+        kept = min(FILES_KEPT, files // 2)
+        if served.number < files - kept:  # a new file gets the lowest number that is free
+            return
+        idle = [*islice((guest for guest in self._guests if guest.is_idle), 2)]
+        if not idle and served.number >= files - kept // 4:
+            idle = [served]
+        for each in idle:
+            self._end(each)
+
+    def greeted(self, served: Served) -> None:
+        """Note that a connection has said whose it is."""
+        self._strangers.pop(served, None)
+        self._guests[served] = None
+
+    def holds(self, served: Served, size: int) -> None:
+        """Note how many bytes of an incomplete frame a connection has sent."""
+        self._parts_size += size - self._parts.pop(served, 0)
+        if size:
+            self._parts[served] = size
+        while self._parts_size > PARTS_BYTES_MAX:
+            self._end(next(iter(self._parts)))
+
+    def left(self, served: Served) -> None:
+        """Forget a connection."""
+        self._strangers.pop(served, None)
+        self._guests.pop(served, None)
+        self.holds(served, 0)
+
+    def _end(self, served: Served) -> None:
+        self.left(served)
+        served.close()
+
+    def _relieve_soon(self) -> None:
+        if len(self._strangers) > strangers_max() and not self._is_relieving:
+            self._is_relieving = True
+            # A timer runs after the loop has read what has come: it may be a greeting.
+            self._loop.call_later(0, self._relieve, self._loop.time())
+
+    def _relieve(self, until: float) -> None:
+        """End the oldest strangers, as far as they came before `until`."""
+        self._is_relieving = False
+        surplus = max(0, len(self._strangers) - strangers_max())
+        for served, since in [*islice(self._strangers.items(), surplus)]:
+            if since <= until:
+                self._end(served)
+        self._relieve_soon()
+
+
+def strangers_max() -> int:
+    """Return how many connections that have not greeted there may be at once."""
+    return min(STRANGERS_MAX, files_max() // 4)
+
+
+def files_max() -> int:
+    """Return how many files this process may have open."""
+    return 1 << 30 if resource is None else resource.getrlimit(resource.RLIMIT_NOFILE)[0]

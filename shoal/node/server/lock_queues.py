@@ -1,0 +1,122 @@
+"""Who waits for a lock, in order: when it is free, one of them is told, not all.
+
+Without this each release makes every waiter write to the log, and all but one of them in vain.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable
+from itertools import count
+from typing import Final
+
+from attrs import define
+
+from kvstore.codec.codec import encode_result
+from kvstore.commands import Get
+from kvstore.results import GetOk
+from kvstore.watches.values import WaitDone
+from kvstore.watches.watches import Watches
+from shoal.node.wire.responses import Answer, Done
+
+#: Seconds that the first in line has to take a free lock, before the next is told as well.
+TURN: Final = 0.5
+
+#: Where the numbers of waiting clients begin: no wait or watch gets there.
+_NUMBERS: Final = 1 << 48
+
+
+@define(eq=False)
+class _Queue:
+    """The clients that wait for one lock, by their numbers, in order of arrival.
+
+    An ordered dict finds its first entry at once; a plain one passes all that were removed before.
+    """
+
+    look: Get
+    actor: str | None
+    replies: OrderedDict[int, Callable[[Answer], None]]
+    #: The wait for the next change, which they share.
+    wait: int = 0
+
+
+class LockQueues:
+    """The queues for locks at one server.
+
+    Args:
+        watches: The watches of the server's copy.
+        clock: Returns the time in seconds.
+    """
+
+    def __init__(self, watches: Watches, clock: Callable[[], float]) -> None:
+        self._watches = watches
+        self._clock = clock
+        self._numbers = count(_NUMBERS)
+        self._by_lock: dict[tuple[str, str | None], _Queue] = {}
+        self._by_wait: dict[int, _Queue] = {}
+        self._by_client: dict[int, _Queue] = {}
+
+    def join(
+        self, look: Get, index: int, actor: str | None, reply: Callable[[Answer], None]
+    ) -> int:
+        """Tell a client when it is its turn to take a lock; return its number.
+
+        Args:
+            look: The read of the lock's key.
+            index: The `index` of an answer that showed the lock taken.
+            actor: Who asks.
+            reply: Gets the key as it is then.
+
+        Raises:
+            TypeError, ValueError: The read or the index is malformed.
+        """
+        lock = look.key, actor
+        queue = self._by_lock.get(lock)
+        if queue is None:
+            queue = _Queue(look, actor, OrderedDict())
+            self._wait(queue, index, None)
+            self._by_lock[lock] = queue
+        number = next(self._numbers)
+        queue.replies[number] = reply
+        self._by_client[number] = queue
+        return number
+
+    def leave(self, number: int) -> bool:
+        """Forget a client; return whether it was waiting here."""
+        queue = self._by_client.pop(number, None)
+        if queue is None:
+            return False
+        del queue.replies[number]
+        if not queue.replies:
+            self._watches.cancel(queue.wait)
+            self._end(queue)
+        return True
+
+    def changed(self, done: WaitDone) -> None:
+        """Take in the end of a wait of ours: tell the next client if its lock is free."""
+        queue = self._by_wait.pop(done.wait)
+        found = done.result
+        if isinstance(found, GetOk):
+            is_free = found.entry is None or not found.entry.lock_session
+            told = [next(iter(queue.replies))] if is_free else []
+        else:  # they may no longer read it, for example
+            told = list(queue.replies)
+        answer = Done(encode_result(found))
+        for number in told:
+            del self._by_client[number]
+            queue.replies.pop(number)(answer)
+        if queue.replies:
+            assert isinstance(found, GetOk)
+            self._wait(queue, found.index, TURN if told else None)
+        else:
+            self._end(queue)
+
+    def _wait(self, queue: _Queue, index: int, timeout: float | None) -> None:
+        queue.wait = self._watches.wait(
+            queue.look, index, self._clock(), timeout=timeout, actor=queue.actor
+        )
+        self._by_wait[queue.wait] = queue
+
+    def _end(self, queue: _Queue) -> None:
+        self._by_wait.pop(queue.wait, None)
+        del self._by_lock[queue.look.key, queue.actor]

@@ -1,0 +1,77 @@
+"""The metrics of a server of the replicated store."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from raft import LeaderChanged, Role
+from shoal.metrics import Distribution, Family, counter, gauge
+from shoal.node.state.replicated_store import ReplicatedStore
+from shoal.node.wire.responses import Answer, Done
+
+
+class Timings:
+    """The times of one server, in seconds.
+
+    Attributes:
+        syncs: Until entries were durable on our disk.
+        commits: From a request to its answer, which needs a majority. One request at a time is
+            measured, as all that come together take as long.
+        elections: From the loss of a leader until the next one was known.
+        request: The request that is measured, or None.
+    """
+
+    def __init__(self, now: float) -> None:
+        self.syncs = Distribution()
+        self.commits = Distribution()
+        self.elections = Distribution()
+        self.request: int | None = None
+        self._requested_at = now
+        # Since when there is no leader; None while there is one.
+        self._leaderless_since: float | None = now
+
+    def requested(self, request: int, now: float) -> None:
+        """Note that a write began."""
+        if self.request is None:
+            self.request, self._requested_at = request, now
+
+    def answered(self, answer: Answer, now: float) -> None:
+        """Note the answer to `request`."""
+        self.request = None
+        if isinstance(answer, Done):  # else the entry was not committed
+            self.commits.observe(now - self._requested_at)
+
+    def leader_changed(self, event: LeaderChanged, now: float) -> None:
+        """Note that another server leads, or none."""
+        if event.leader is None:
+            self._leaderless_since = now
+        elif self._leaderless_since is not None:
+            self.elections.observe(now - self._leaderless_since)
+            self._leaderless_since = None
+
+
+def store_metrics(store: ReplicatedStore, timings: Timings) -> Iterator[Family]:
+    """Yield the state of a server's Raft and of its copy of the store."""
+    raft, status = store.raft.stats, store.raft.status()
+    yield gauge("shoal_store_leads", "Whether this server leads.", int(status.role is Role.LEADER))
+    yield gauge("shoal_store_has_leader", "Whether it knows a leader.", int(bool(status.leader)))
+    yield gauge("shoal_store_voters", "Servers with a vote.", len(status.configuration.voters))
+    yield gauge("shoal_store_term", "The present term.", status.term)
+    yield gauge("shoal_store_applied_index", "The last applied entry.", status.applied_index)
+    yield gauge("shoal_store_commit_index", "The last committed entry.", status.commit_index)
+    yield gauge("shoal_store_last_index", "The last entry in the log.", status.last_index)
+    yield gauge("shoal_store_keys", "Keys in the store.", store.replica.store.count(""))
+    yield counter("shoal_store_proposals_total", "Writes as the leader.", raft.proposed)
+    yield counter("shoal_store_elections_total", "Elections that it began.", raft.elections)
+    yield counter("shoal_store_elections_won_total", "Those that it won.", raft.elections_won)
+    yield _seconds("shoal_store_sync_seconds", "Writing entries to the disk.", timings.syncs)
+    yield _seconds(
+        "shoal_store_commit_seconds", "Writes as the leader, until their answer.", timings.commits
+    )
+    yield _seconds(
+        "shoal_store_election_seconds", "From the loss of a leader to the next.", timings.elections
+    )
+
+
+def _seconds(name: str, help: str, times: Distribution) -> Family:  # noqa: A002  # as in `gauge`
+    return Family(name, "histogram", help, tuple(times.histogram()))

@@ -1,0 +1,251 @@
+"""Our connections to the other servers, for Raft's messages."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable
+from typing import Final
+
+from memberlist import Address, NodeState
+from shoal.net.addresses import place
+from shoal.node.cluster.machine import NodeMachine
+from shoal.node.server.tls_policy import Security
+from shoal.node.wire.connection import (
+    BACKLOG_MAX,
+    CONNECT_TIME,
+    EARLY_MAX,
+    RECONNECT,
+    Connection,
+)
+from shoal.node.wire.framing import FrameParser, WireError
+from shoal.node.wire.messages import Greeting, encode_greeting
+from shoal.node.wire.tls import Session
+
+#: Seconds after which it is told that a server's store can't be reached. If the server has crashed,
+#: gossip suspects it by then.
+UNREACHED: Final = 5.0
+
+
+class Link(Connection):
+    """Our connection to one server for Raft's messages. A message that can't be sent is dropped.
+
+    Args:
+        greeting: The first frame, as bytes.
+        find: Returns the server's address, or None.
+        on_lost: Called when the connection breaks.
+        encrypt: Returns what encrypts the next connection; None for a plain one.
+        on_failed: Called when the server could not be reached, with its address, the seconds since
+            the first attempt of a row that failed, and the reason.
+
+    Attributes:
+        dropped: Frames that could not be sent.
+    """
+
+    def __init__(
+        self,
+        greeting: bytes,
+        find: Callable[[], Address | None],
+        on_lost: Callable[[], None],
+        encrypt: Callable[[], Session | None] = lambda: None,
+        on_failed: Callable[[Address, float, str], None] = lambda *_: None,
+    ) -> None:
+        super().__init__()
+        self._greeting = greeting
+        self._find = find
+        self._on_lost = on_lost
+        self._encrypt = encrypt
+        self._on_failed = on_failed
+        self._failing_since: float | None = None
+        self._loop = asyncio.get_running_loop()
+        self._attempt: asyncio.Task[None] | None = None
+        self._address: Address | None = None
+        self._next_at = 0.0
+        # Done when the present attempt has succeeded, or its connection is lost.
+        self._begun: asyncio.Future[None] = self._loop.create_future()
+        # Sent once the connection is made: the first request for votes comes before that.
+        self._early: list[bytes] = []
+        self.dropped = 0
+
+    def send(self, frames: list[bytes]) -> None:
+        """Send frames by one write; connect first if need be."""
+        transport = self.transport
+        if transport is None or self._attempt is not None:
+            self._connect()
+            if self._attempt is not None and len(self._early) + len(frames) <= EARLY_MAX:
+                self._early += frames
+            else:
+                self.dropped += len(frames)
+        elif transport.get_write_buffer_size() > BACKLOG_MAX:
+            self.dropped += len(frames)
+        else:
+            self.write(b"".join(frames) if len(frames) > 1 else frames[0])
+
+    def check(self) -> None:
+        """Disconnect if the server has moved; the next message goes to the new address."""
+        if self._find() not in (None, self._address):
+            self.renew()
+
+    def renew(self) -> None:
+        """Disconnect, and connect again with the next message."""
+        self._give_up()
+        self._next_at = 0.0
+        self.close()
+
+    def end(self) -> None:
+        """Never connect again."""
+        self._on_lost = lambda: None
+        self._find = lambda: None
+        self._give_up()
+        self.close()
+
+    def _give_up(self) -> None:
+        """End the present attempt. A task that is cancelled before it begins cleans up nothing."""
+        attempt, self._attempt = self._attempt, None
+        if attempt is not None:
+            attempt.cancel()
+            self._drop_early()
+
+    def _drop_early(self) -> None:
+        self.dropped += len(self._early)
+        self._early.clear()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Begin (asyncio calls this)."""
+        super().connection_made(transport)
+        self.begin()
+
+    def ready(self) -> None:
+        """Greet."""
+        self.write(b"".join((self._greeting, *self._early)))
+        self._early.clear()
+        self._attempt = self._failing_since = None
+        if not self._begun.done():
+            self._begun.set_result(None)
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
+        """Report it (asyncio calls this)."""
+        self.transport = None
+        if not self._begun.done():
+            self._begun.set_result(None)
+        self._on_lost()
+
+    def received(self, body: bytes) -> None:  # noqa: ARG002 - any frame is an error
+        """Refuse: the server sends nothing on this connection."""
+        raise WireError("a server sent a frame on a connection that is only for ours")
+
+    def pause_writing(self) -> None:
+        """Read on: `send` drops messages when too many bytes wait."""
+
+    def _connect(self) -> None:
+        address = self._find()
+        if self._attempt is None and address is not None and self._loop.time() >= self._next_at:
+            self._next_at = self._loop.time() + RECONNECT
+            self._attempt = self._loop.create_task(self._open(address))
+
+    async def _open(self, address: Address) -> None:
+        self._parser = FrameParser()
+        self._address = address
+        self._begun = self._loop.create_future()
+        if self._failing_since is None:
+            self._failing_since = self._loop.time()
+        since = self._failing_since
+        try:
+            self.session = self._encrypt()
+            async with asyncio.timeout(CONNECT_TIME):
+                await self._loop.create_connection(lambda: self, *address)
+                await self._begun
+        except OSError as error:
+            self.close()  # the next message tries again
+            reason = os.strerror(error.errno) if error.errno else str(error) or "no answer"
+            self._on_failed(address, self._loop.time() - since, reason)
+        finally:
+            if self._attempt is asyncio.current_task():  # else there is a later one
+                self._attempt = None
+                self._drop_early()
+
+
+class Links:
+    """The connections of one server to all others.
+
+    Args:
+        machine: The node's machine, which knows the servers.
+        security: Decides which connections are encrypted.
+        logger: Where it is told that a server can't be reached.
+        on_lost: Called with the id of a server whose connection broke.
+    """
+
+    def __init__(
+        self,
+        machine: NodeMachine,
+        security: Security,
+        logger: logging.Logger,
+        on_lost: Callable[[str], None],
+    ) -> None:
+        self._machine = machine
+        self._security = security
+        self._logger = logger
+        self._on_lost = on_lost
+        self._links: dict[str, Link] = {}
+        self._alive: set[str] = set()  # the servers that gossip believes alive
+        self._unreached: set[Address] = set()  # those that were told
+
+    def send(self, server: str, frames: list[bytes]) -> None:
+        """Send messages to a server; connect first if need be."""
+        link = self._links.get(server)
+        if link is None:
+            link = self._links[server] = self._make(server)
+        link.send(frames)
+
+    def end(self) -> None:
+        """Close all for good."""
+        for link in self._links.values():
+            link.end()
+
+    def servers_changed(self) -> None:
+        """Connect again to servers that have moved, or that gossip has found again."""
+        servers = self._machine.servers
+        alive = {id_ for id_, known in servers.items() if known.is_alive}
+        found, self._alive = alive - self._alive, alive
+        for id_, link in self._links.items():
+            if id_ in found:
+                link.renew()
+            else:
+                link.check()
+
+    def end_plain(self) -> None:
+        """Close the connections that are not encrypted."""
+        for link in self._links.values():
+            if link.session is None:
+                link.close()
+
+    def _make(self, server: str) -> Link:
+        assert self._machine.store is not None
+        greeting = Greeting("server", self._machine.store.raft.id, self._machine.cluster)
+        return Link(
+            encode_greeting(greeting),
+            lambda: self._find(server),
+            lambda: self._on_lost(server),
+            lambda: self._security.connecting(self._machine.servers.get(server)),
+            lambda *failure: self._tell_unreached(server, *failure),
+        )
+
+    def _find(self, server: str) -> Address | None:
+        known = self._machine.servers.get(server)
+        return None if known is None else known.address
+
+    def _tell_unreached(self, server: str, at: Address, seconds: float, reason: str) -> None:
+        """Log once that the store of a server can't be reached though gossip reaches it."""
+        known = self._machine.servers.get(server)
+        member = None if known is None else self._machine.membership.member(known.name)
+        if known is None or member is None or member.state is not NodeState.ALIVE:
+            return  # the server is down, or suspected to be
+        if seconds < UNREACHED or at in self._unreached:
+            return
+        self._unreached.add(at)
+        text = (
+            "%s: gossip reaches %s, but its store can't be reached at %s: %s. "
+            "Open that port in the firewall, or let the server announce the one that leads to it"
+        )
+        self._logger.warning(text, self._machine.name, known.name, place(at), reason)

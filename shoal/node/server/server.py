@@ -1,0 +1,350 @@
+"""A server's store on asyncio: its disk, its connections, and the requests under way.
+
+Every decision is the machine's. Its outputs are fetched once a turn of the event loop (`_flush`),
+after any number of inputs, so that what came together is written, sent and answered together. A
+request that comes alone doesn't wait for that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+from collections.abc import Awaitable, Callable
+from itertools import count
+from typing import Final, Protocol
+
+from raft import EntriesCommitted, LeaderChanged, Persist, SendMessage
+from raft.codec import DecodeError, decode, encode
+from shoal.node.cluster.machine import NodeMachine
+from shoal.node.cluster.outputs import StoreMemory
+from shoal.node.server.bootstrap_file import MemoryFile
+from shoal.node.server.inbound import Served
+from shoal.node.server.limiter import Crowd
+from shoal.node.server.log_messages import Complaints, narrate
+from shoal.node.server.log_writer import DiskWriting
+from shoal.node.server.peers import Links
+from shoal.node.server.tls_policy import Security
+from shoal.node.server.watches import Reply, Waiting
+from shoal.node.state.replicated_store import ReplicatedStore
+from shoal.node.wire.connection import BACKLOG
+from shoal.node.wire.framing import WireError, frame
+from shoal.node.wire.messages import Ask, Greeting
+from shoal.node.wire.responses import Answer, Answered, Done, Refused, Retry
+from shoal.storage.log_directory import LogDirectory
+
+#: Where the numbers of relayed requests begin: no other request gets there.
+_RELAYED: Final = 1 << 62
+
+
+class Answering(Protocol):
+    """A connection that has answers to write."""
+
+    def write_frames(self) -> None:
+        """Write them."""
+
+
+class StoreService(DiskWriting):
+    """The part of a node that only servers have.
+
+    Args:
+        machine: The node's machine.
+        disk: The directory of the log.
+        memory: The file with the server's cluster and pledges.
+        pump: Handles the member's outputs, and arms its timer.
+        wake_by: Has `handle_timeout` called at the given time at the latest.
+        logger: Where events of the store are logged.
+        on_failure: Called with the error if a write to the disk fails.
+        relay: Answers requests for another cluster; it never raises.
+        security: Decides which connections are encrypted.
+
+    Attributes:
+        timings: How long its disk, its writes and its elections took.
+        is_over: Whether it has been halted.
+    """
+
+    def __init__(
+        self,
+        machine: NodeMachine,
+        disk: LogDirectory,
+        memory: MemoryFile,
+        pump: Callable[[], None],
+        wake_by: Callable[[float | None], None],
+        logger: logging.Logger,
+        on_failure: Callable[[BaseException], None],
+        relay: Callable[[bytes], Awaitable[Answer]],
+        security: Security,
+    ) -> None:
+        assert machine.store is not None
+        super().__init__(disk, memory, on_failure)
+        self._machine = machine
+        self._store: ReplicatedStore = machine.store
+        self._pump = pump
+        self._wake_by = wake_by
+        self._logger = logger
+        self._relay = relay
+        self.security = security
+        self._is_scheduled = self._is_member_due = False
+        self.is_over = False
+        self._outgoing: dict[str, list[bytes]] = {}
+        self._links = Links(machine, security, logger, self._lost)
+        self._connections: set[Served] = set()
+        self._crowd = Crowd()
+        self._complaints = Complaints(logger, machine.name)
+        self._is_sealed = False  # whether plain connections were closed for good
+        self._answered: list[Answering] = []
+        self._waiting: dict[int, Reply] = {}
+        self._relayed: dict[int, asyncio.Task[None]] = {}
+        self._relay_numbers = count(_RELAYED)
+        self._news = Waiting(self._store.watches, self.schedule_flush)
+        self._server: asyncio.Server | None = None
+
+    async def listen(self, listener: socket.socket) -> None:
+        """Accept connections from now on."""
+        self._server = await self._loop.create_server(lambda: Served(self), sock=listener)
+        # asyncio has just set it to 100, which strangers fill: members would wait for seconds.
+        listener.listen(BACKLOG)
+
+    def hand_over(self) -> None:
+        """Have another server lead from now on."""
+        self._machine.hand_over(self._loop.time())
+        self._is_member_due = True
+        self._flush()
+
+    def halt(self) -> None:
+        """Close all connections, and send and receive nothing from now on."""
+        self.is_over = True
+        self._news.close()
+        for task in self._relayed.values():
+            task.cancel()
+        self._links.end()
+        for served in list(self._connections):
+            served.close()
+        if self._server is not None:
+            self._server.close()
+
+    async def close(self) -> None:
+        """Close everything, after the writes under way. It may be cancelled."""
+        self.halt()
+        # On the thread that writes, behind its last write.
+        self._writer.submit(LogDirectory.close, self._disk)
+        self._writer.end()
+        await asyncio.to_thread(self._writer.join)
+        if self._server is not None:
+            await self._server.wait_closed()
+
+    # --- requests, from connections and from this process
+
+    def ask(self, kind: int, data: bytes, reply: Reply) -> int:
+        """Begin a request; `reply` is called once, later. Return the number for `forget`."""
+        now = self._loop.time()
+        store = self._store
+        if not self._machine.takes_part:
+            self._loop.call_soon(reply, self._absence())
+            return 0
+        self.schedule_flush()
+        if kind == Ask.EXECUTE:
+            number = store.execute(data, now)
+            self.timings.requested(number, now)
+        elif kind == Ask.READ:
+            number = store.query(data, now)
+        elif kind == Ask.WAIT:
+            return -self._news.wait(data, reply)
+        elif kind == Ask.WATCH:
+            return -self._news.watch(data, reply)
+        elif kind == Ask.RELAY:
+            number = next(self._relay_numbers)
+            task = self._relayed[number] = self._loop.create_task(self._pass_on(data, reply))
+            task.add_done_callback(lambda _: self._relayed.pop(number))
+            return number
+        else:
+            answer = store.replica.query(data) if kind == Ask.STALE else Done(b"")
+            self._loop.call_soon(reply, answer)
+            return 0
+        self._waiting[number] = reply
+        return number
+
+    def _absence(self) -> Answer:
+        """Return why our server doesn't take part in the store."""
+        if name := self._machine.copy_of:
+            return Refused(f"{name} runs on a copy of this server's directory")
+        return Retry("this server looks first if another one runs on its disk")
+
+    def forget(self, number: int) -> None:
+        """Drop a request, whose answer is no longer needed."""
+        if number < 0:
+            self._news.forget(-number)
+        elif number in self._relayed:
+            self._relayed[number].cancel()
+        elif number in self._waiting:
+            self._waiting[number] = lambda _: None
+
+    async def _pass_on(self, data: bytes, reply: Reply) -> None:
+        """Have a request answered by another cluster."""
+        reply(await self._relay(data))
+
+    # --- the machine
+
+    def schedule_flush(self) -> None:
+        """Have `_flush` called, once for all inputs of this turn of the loop."""
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._loop.call_soon(self._flush)
+
+    def _schedule_member(self) -> None:
+        """Have the member's outputs handled as well, after an input for both."""
+        self._is_member_due = True
+        self.schedule_flush()
+
+    def take_in(self, receive: Callable[[bytes], None], data: bytes) -> None:
+        """Have a connection's bytes received, and handle the outputs.
+
+        At once if no other request waits: another turn of the loop would gather nothing.
+        """
+        if self._is_scheduled:
+            receive(data)
+            return
+        self._is_scheduled = True
+        try:
+            receive(data)
+        finally:
+            self._is_scheduled = False
+        if len(self._waiting) > 1:
+            self.schedule_flush()
+        else:
+            self._flush()
+
+    def _flush(self) -> None:
+        """Fetch and handle all outputs: answers first, then messages to servers and the disk."""
+        if self.is_over:
+            self._write_answers()
+            return
+        self._is_scheduled = True  # outputs that come meanwhile are handled below
+        try:
+            store = self._store
+            while (output := store.poll()) is not None:
+                self.take(output)
+            if self._is_member_due:
+                self._is_member_due = False
+                self._pump()
+            self._news.answer()
+        finally:
+            self._is_scheduled = False
+        self._write_answers()
+        for to, frames in self._outgoing.items():
+            self._links.send(to, frames)
+        self._outgoing.clear()
+        if self._persists and not self._is_writing:
+            self._write()
+        self._wake_by(store.next_timeout())
+
+    def _write_answers(self) -> None:
+        answered, self._answered = self._answered, []
+        for client in answered:
+            client.write_frames()
+
+    def take(self, output: object) -> None:
+        """Handle one output, or gather it for the end of this turn."""
+        match output:
+            case SendMessage():
+                self._outgoing.setdefault(output.to, []).append(frame(encode(output.message)))
+            case Persist():
+                self._persists.append(output)
+            case Answered(request, answer):
+                if request == self.timings.request:
+                    self.timings.answered(answer, self._loop.time())
+                self._waiting.pop(request)(answer)
+                return
+            case StoreMemory():
+                self._writer.submit(self._store_memory, output)
+                return
+            case EntriesCommitted():
+                return  # the store has applied them
+            case _:
+                if isinstance(output, LeaderChanged):
+                    self.timings.leader_changed(output, self._loop.time())
+                if text := narrate(output):
+                    self._logger.info("%s: %s", self._machine.name, text)
+                return
+        self.schedule_flush()
+
+    def _written(self, seq: int) -> None:
+        self._is_writing = False
+        self._store.persisted(seq, self._loop.time())
+        self._flush()
+
+    def _memory_stored(self, number: int) -> None:
+        self._machine.memory_stored(number, self._loop.time())
+        self._schedule_member()
+
+    # --- other servers
+
+    def _lost(self, server: str) -> None:
+        self._store.unreachable(server, self._loop.time())
+        self.schedule_flush()
+
+    def servers_changed(self) -> None:
+        """Note that other servers are known, or have moved."""
+        if self.security.is_sealed and not self._is_sealed:
+            self._is_sealed = True
+            self._links.end_plain()
+            for served in self._connections:
+                served.check()
+        self._links.servers_changed()
+
+    def admit(self, greeting: Greeting) -> bool:
+        """Return whether a server's messages are for us."""
+        self._machine.connected(greeting.id, self._loop.time())
+        admitted = self._machine.admit(greeting.id, greeting.cluster, self._loop.time())
+        self._schedule_member()
+        return admitted
+
+    def receive(self, server: str, body: bytes) -> None:
+        """Receive a message of a server; its `source` must be that server."""
+        try:
+            message = decode(body)
+        except DecodeError as error:
+            raise WireError(str(error)) from None
+        if message.source != server:
+            raise WireError("a server sent a message in the name of another")
+        self._store.receive(message, self._loop.time())
+        self.schedule_flush()
+
+    def connected(self, served: Served) -> None:
+        """Note a connection, to close it at the end; after `halt` it is closed at once."""
+        self._connections.add(served)
+        if self.is_over:
+            served.close()
+        else:
+            self._crowd.entered(served)
+
+    def greeted(self, served: Served) -> None:
+        """Note that a connection has said whose it is."""
+        self._crowd.greeted(served)
+
+    def holds(self, served: Served, size: int) -> None:
+        """Note how many bytes of an incomplete frame a connection has sent."""
+        self._crowd.holds(served, size)
+
+    def refuse(self, kind: int, data: bytes) -> Answer | None:
+        """Return why the state can't be asked this by a connection; None if it can."""
+        return self._store.replica.refuse(kind, data)
+
+    def cover(self, kind: int, answer: Answer) -> Answer:
+        """Return an answer for a connection, without what it may not show."""
+        is_covered = kind == Ask.WAIT and not self._store.replica.tells_waiting
+        return Done(b"") if is_covered and isinstance(answer, Done) else answer
+
+    def answered(self, client: Answering) -> None:
+        """Have a connection's answers sent at the end of this turn."""
+        self._answered.append(client)
+        self.schedule_flush()
+
+    def disconnected(self, served: Served) -> None:
+        """Forget a connection."""
+        self._connections.discard(served)
+        self._crowd.left(served)
+
+    def complain(self, reason: str) -> None:
+        """Log why a connection was closed; each reason once a minute, as strangers may be many."""
+        self._complaints.tell(reason, self._loop.time())

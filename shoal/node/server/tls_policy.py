@@ -1,0 +1,126 @@
+"""Which connections of the store are encrypted, and for how long plain ones are still taken.
+
+With certificates both sides of a connection prove who they are. Servers of the release before know
+only plain connections. They get and may open those while encrypted gossip shows that one of them
+lives, so that a cluster can be upgraded one server at a time. Once all voters are of this release
+that is over: `is_sealed`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING
+
+from serfevents.members import Member, Status
+from shoal.node.cluster.server_tag import Known
+from shoal.node.wire.certificates import Certificates
+from shoal.node.wire.framing import WireError
+from shoal.node.wire.messages import Greeting
+from shoal.node.wire.tls import HELLO, Session
+
+if TYPE_CHECKING:  # its module takes long to load, and commands only ask
+    from shoal.node.cluster.machine import NodeMachine
+
+
+class Security:
+    """The rules for the connections of one node.
+
+    Args:
+        certificates: None if the cluster has neither a key nor certificates: all may connect.
+        machine: The node's machine, which knows the members.
+        mark: A tag that all members of this release have, if there is one: then clients of the
+            release before are awaited as well, and not only servers.
+        others: Returns the members of other clusters that may connect, too.
+    """
+
+    def __init__(
+        self,
+        certificates: Certificates | None,
+        machine: NodeMachine,
+        mark: str = "",
+        others: Callable[[], Iterable[Member]] = tuple,
+    ) -> None:
+        self._certificates = certificates
+        self._machine = machine
+        self._mark = mark
+        self._others = others
+        self._is_sealed = False
+        self._keys: tuple[bytes, ...] = ()
+        self._epoch = 0
+
+    @property
+    def is_sealed(self) -> bool:
+        """Whether plain connections between servers are over for good."""
+        if not self._is_sealed and self._certificates is not None:
+            store, servers = self._machine.store, self._machine.servers
+            voters = () if store is None else store.raft.configuration.voters
+            # Only encrypted gossip can be believed.
+            self._is_sealed = not self._machine.keys or bool(
+                voters and all(id_ in servers and servers[id_].server.takes_tls for id_ in voters)
+            )
+        return self._is_sealed
+
+    @property
+    def epoch(self) -> int:
+        """A number that grows when a key is removed: earlier connections may be by that key."""
+        keys = self._machine.keys
+        if keys != self._keys:
+            self._epoch += not set(self._keys) <= set(keys)
+            self._keys = keys
+        return self._epoch
+
+    def connecting(self, known: Known | None) -> Session | None:
+        """Return what encrypts a connection to a server; None for a plain one."""
+        if self._certificates is None:
+            return None
+        if known is not None and not known.server.takes_tls and not self.is_sealed:
+            return None
+        return self._certificates.connecting()
+
+    def accepting(self, data: bytes) -> Session | None:
+        """Return what encrypts a connection that begins with these bytes; None for a plain one.
+
+        Raises:
+            WireError: It has to be encrypted, or can't be.
+        """
+        if self._certificates is None:
+            if data[0] == HELLO:
+                raise WireError("it is encrypted, but this node has no key")
+            return None
+        if data[0] == HELLO:
+            return self._certificates.accepting()
+        if not self._certificates.allows_plain and not self._awaits_upgrades():
+            raise WireError("it is not encrypted: does it lack the key?")
+        return None
+
+    def admits_plain(self, greeting: Greeting, host: str) -> bool:
+        """Return whether a plain connection is that of a member of the release before."""
+        if self._certificates is None or self._certificates.allows_plain:
+            return True
+        if greeting.role == "server":
+            known = self._machine.servers.get(greeting.id)
+            is_earlier = known is not None and not known.server.takes_tls and known.host == host
+            return is_earlier and not self.is_sealed
+        members = [self._machine.events.member(greeting.id), *self._others()]
+        return any(
+            member is not None
+            and (member.name, member.address[0]) == (greeting.id, host)
+            and (self._has_earlier_server() or self._is_earlier(member))
+            for member in members
+        )
+
+    def _awaits_upgrades(self) -> bool:
+        """Whether any member may still need plain connections."""
+        return self._has_earlier_server() or any(
+            map(self._is_earlier, (*self._machine.events.members, *self._others()))
+        )
+
+    def _has_earlier_server(self) -> bool:
+        return not self.is_sealed and any(
+            known.is_alive and not known.server.takes_tls
+            for known in self._machine.servers.values()
+        )
+
+    def _is_earlier(self, member: Member) -> bool:
+        has_mark = not self._mark or self._mark in member.tags
+        return member.status is Status.ALIVE and not has_mark and bool(self._machine.keys)

@@ -1,0 +1,185 @@
+"""Requests that wait for changes of a server's copy; the next one may go to another server.
+
+Owns the waiting requests, and how many changes one answer has; `watch_codec` has the bytes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Final, TypeAlias
+
+from kvstore.change import Event
+from kvstore.codec.codec import encode_result, read_command
+from kvstore.commands import Get
+from kvstore.results import GetOk
+from kvstore.watches.values import WaitDone, WatchBatch, WatchSpec
+from kvstore.watches.watches import Watches
+from shoal.node.server.lock_queues import LockQueues
+from shoal.node.state.replica import ANSWER_BYTES_MAX
+from shoal.node.wire.responses import Answer, Done, Oversized, Refused
+from shoal.node.wire.watch_messages import (
+    WAIT_MAX,
+    News,
+    Place,
+    decode_wait,
+    decode_watch,
+    encode_news,
+)
+
+#: The most bytes that an event has beside its key and its value.
+_EVENT_BYTES: Final = 128
+
+Reply: TypeAlias = Callable[[Answer], None]
+
+
+def next_news(watches: Watches, number: int, place: Place) -> News | None:
+    """Return the next changes of a watch, as many as fit into an answer; None if there are none.
+
+    Args:
+        watches: The watches of the copy; this one may have ended afterwards.
+        number: The watch, which begins with the revision of `place`.
+        place: The next change for the client.
+    """
+    known = place.seen
+    while (batch := watches.poll(number)) is not None:
+        assert isinstance(batch, WatchBatch)
+        if batch.final:  # the store no longer keeps the next changes
+            return News((), None)
+        if batch.kind == "progress":
+            if batch.more:
+                continue
+            return News((), Place(max(batch.revision + 1, place.revision)))
+        events = batch.events[known:]
+        known -= min(known, len(batch.events))
+        if events or not batch.fragment:
+            return _cut(events, batch, place)
+    return None
+
+
+def _cut(events: Sequence[Event], batch: WatchBatch, place: Place) -> News:
+    """Return the first events, as many as fit, and the place of the next."""
+    size = 0
+    for at, event in enumerate(events):
+        size += _EVENT_BYTES + len(event.key)
+        size += 0 if event.entry is None else len(event.entry.value)
+        if size > ANSWER_BYTES_MAX and at:
+            return News(tuple(events[:at]), _behind(events[:at], event.revision, place))
+    if batch.fragment:
+        return News(tuple(events), _behind(events, events[-1].revision, place))
+    return News(tuple(events), Place(batch.revision + 1))
+
+
+def _behind(sent: Sequence[Event], revision: int, place: Place) -> Place:
+    """Return the place after the events in `sent`, when the next event is of this revision."""
+    count = sum(event.revision == revision for event in sent)
+    return Place(revision, count + (place.seen if revision == place.revision else 0))
+
+
+# --- waiting requests
+
+
+class Waiting:
+    """The requests that wait for changes of one server's copy.
+
+    Args:
+        watches: The watches of the copy.
+        schedule: Has `answer` called soon.
+    """
+
+    def __init__(self, watches: Watches, schedule: Callable[[], None]) -> None:
+        self._watches = watches
+        self._schedule = schedule
+        self._loop = asyncio.get_running_loop()
+        self._locks = LockQueues(watches, self._loop.time)
+        # By the numbers of `watches`; the place is that of a `WATCH`, None for a `WAIT`.
+        self._replies: dict[int, tuple[Reply, Place | None]] = {}
+        self._timer: asyncio.TimerHandle | None = None
+
+    def wait(self, data: bytes, reply: Reply) -> int:
+        """Begin a read that waits for a change; return its number, or 0 if it is refused."""
+        index, timeout, encoded = decode_wait(data)
+        command, _, actor = read_command(encoded)
+        try:
+            if timeout is None and isinstance(command, Get):
+                return self._locks.join(command, index, actor, reply)
+            number = self._watches.wait(
+                command,  # type: ignore[arg-type]  # it refuses others by itself
+                index,
+                self._loop.time(),
+                timeout=WAIT_MAX if timeout is None else timeout,
+                actor=actor,
+            )
+        except (TypeError, ValueError) as error:
+            self._loop.call_soon(reply, Refused(str(error)))
+            return 0
+        self._replies[number] = reply, None
+        return number
+
+    def watch(self, data: bytes, reply: Reply) -> int:
+        """Begin to wait for the changes after a place; return its number, or 0 if it is refused."""
+        start, end, place, timeout = decode_watch(data)
+        try:
+            spec = WatchSpec(
+                start=start,
+                end=end,
+                from_revision=place.revision,
+                may_lag=True,
+                progress_interval=timeout,
+            )
+        except ValueError as error:
+            self._loop.call_soon(reply, Refused(str(error)))
+            return 0
+        number = self._watches.watch(spec, self._loop.time())
+        self._replies[number] = reply, place
+        return number
+
+    def forget(self, number: int) -> None:
+        """Drop a request, whose answer is no longer needed."""
+        if self._locks.leave(number):
+            return
+        if self._replies.pop(number, None) is not None:
+            self._watches.cancel(number)
+
+    def answer(self) -> None:
+        """Answer the requests that are ready, and set the timer for the next."""
+        watches = self._watches
+        if not len(watches):
+            return
+        watches.handle_timeout(self._loop.time())
+        for number in watches.ready():
+            if number not in self._replies:
+                ended = watches.poll(number)
+                assert isinstance(ended, WaitDone)
+                self._locks.changed(ended)
+                continue
+            reply, place = self._replies[number]
+            if place is not None:
+                news = next_news(watches, number, place)
+                if news is not None:
+                    if news.place is not None:
+                        watches.cancel(number)
+                    del self._replies[number]
+                    reply(Done(encode_news(news)))
+                continue
+            done = watches.poll(number)
+            assert isinstance(done, WaitDone)
+            del self._replies[number]
+            result = encode_result(done.result)
+            fits = len(result) <= ANSWER_BYTES_MAX or isinstance(done.result, GetOk)
+            reply(Done(result) if fits else Oversized())
+        due = watches.next_timeout()
+        if self._timer is not None:
+            if self._timer.when() == due:
+                return
+            self._timer.cancel()
+        self._timer = None if due is None else self._loop.call_at(due, self._wake)
+
+    def _wake(self) -> None:
+        self._timer = None
+        self._schedule()
+
+    def close(self) -> None:
+        """Cancel the timer."""
+        if self._timer is not None:
+            self._timer.cancel()

@@ -1,0 +1,248 @@
+"""The replicated state: a key-value store behind a table of client sessions.
+
+Owns the meaning of the log's entries, and their effects: the same entries lead to the same state
+on all replicas. Knows nothing of consensus: `shoal.node.state.replicated_store` combines the two.
+
+An entry has a client's request and the proposer's time, because no replica may read a clock. Upkeep
+is a command that a leader proposes itself.
+
+    entry      kind (1 byte): REQUEST, with the proposer's milliseconds (8 bytes, big-endian) and
+               what `raft.sessions` encodes; or UPKEEP, with what `kvstore.encode_command` returns
+    snapshot   version (1 byte), index (7 bytes), length of the table of sessions (8 bytes), that
+               table, the store's own snapshot
+
+Both have version 0. The upper half of an entry's first byte is its version; an unknown version or
+kind is refused. The table, the commands and the store's snapshot have their own versions. A server
+writes a new version only when all servers can read it.
+
+Source: Raft dissertation 6.3 (sessions in the replicated state).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import chain
+from typing import Final, TypeAlias, assert_never
+from zlib import crc32
+
+from kvstore.codec.codec import encode_command, encode_result, read_command
+from kvstore.commands import Command
+from kvstore.config import TIME_MAX
+from kvstore.errors import DecodeError
+from kvstore.results import AnswerTooLarge, Result
+from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
+from kvstore.store import Store
+from raft.sessions import (
+    Duplicate,
+    Execute,
+    RequestMalformed,
+    SerialAhead,
+    SerialStale,
+    SessionClosed,
+    SessionExpired,
+    SessionRegistered,
+    Sessions,
+)
+from shoal.errors import ShoalError
+from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused
+
+#: The most bytes of an answer, unless `answer_max` allows more. As answers are kept, one command
+#: could fill the table of sessions otherwise.
+ANSWER_BYTES_MAX: Final = 1 << 20
+
+#: The version of entries and snapshots.
+VERSION: Final = 0
+_REQUEST, _UPKEEP = b"\x00", b"\x01"
+_TIME = 8
+
+
+class CannotRestore(ShoalError, ValueError):
+    """The data is not a snapshot of the store, or only a later release can read it."""
+
+
+_NotExecuted: TypeAlias = (
+    Duplicate
+    | SessionRegistered
+    | SessionClosed
+    | SessionExpired
+    | SerialStale
+    | SerialAhead
+    | RequestMalformed
+)
+
+
+def request_entry(request: bytes, milliseconds: int) -> bytes:
+    """Return the entry for a client's request, at the proposer's time.
+
+    Raises:
+        TypeError: The request is not bytes.
+    """
+    return _REQUEST + milliseconds.to_bytes(_TIME, "big") + request
+
+
+def upkeep_entry(command: Command, milliseconds: int) -> bytes:
+    """Return the entry for a command that a leader proposes itself."""
+    return _UPKEEP + encode_command(command, now=milliseconds)
+
+
+class Replica:
+    """One copy of the state.
+
+    Attributes:
+        store: The keys. Read it; only `apply` may change it.
+        sessions: The clients' sessions, with the answers to their last requests.
+        index: The index of the last applied entry.
+
+    >>> from raft.sessions import Register, encode_request
+    >>> replica = Replica()
+    >>> replica.apply(1, request_entry(encode_request(Register()), 0))
+    Opened(session=1)
+    """
+
+    __slots__ = ("index", "sessions", "store")
+
+    #: Whether another node may be told what it waited for; otherwise only that it has changed.
+    tells_waiting = True
+
+    def __init__(self) -> None:
+        self.store = Store()
+        self.sessions = Sessions()
+        self.index = 0
+
+    def apply(self, index: int, payload: bytes) -> Answer | None:
+        """Apply an entry and return the client's answer, or None for upkeep.
+
+        A malformed entry is answered too, and by all replicas in the same way: no entry can stop a
+        replica.
+        """
+        self.index = index
+        kind = payload[:1]
+        if kind == _UPKEEP:
+            self._change(index, payload[1:], None)
+            return None
+        if kind != _REQUEST or len(payload) <= _TIME:
+            version = payload[0] >> 4 if payload else VERSION
+            known = version == VERSION
+            return Refused(
+                "not an entry of this version" if known else f"an entry of version {version}, not 0"
+            )
+        milliseconds = int.from_bytes(payload[1 : 1 + _TIME], "big")
+        outcome = self.sessions.apply(index, payload[1 + _TIME :])
+        if not isinstance(outcome, Execute):
+            return _answer(outcome)
+        response = self._change(index, outcome.payload, milliseconds)
+        self.sessions.executed(response)
+        return _done(response)
+
+    def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002 - for subclasses
+        """Return whether a server may get a vote once it has caught up.
+
+        Args:
+            server: Its id.
+            replaces: Whether its member has a vote already, with an earlier disk.
+        """
+        return True
+
+    def refuse(self, kind: int, data: bytes) -> Answer | None:  # noqa: ARG002 - for subclasses
+        """Return why another node may not ask this, by the kind of its request, or None."""
+        return None
+
+    def query(self, data: bytes) -> Answer:
+        """Answer a read from the present state."""
+        command, _, actor = read_command(data)
+        # The store refuses commands that change it.
+        largest = answer_max(self.store, data)
+        return _done(_encode(self.store.query(command, actor=actor, answer_max=largest), largest))
+
+    @property
+    def has_grown(self) -> bool:
+        """Whether a snapshot is due before as many entries were applied as usual."""
+        return False
+
+    @property
+    def digest(self) -> int:
+        """A checksum, which is the same on replicas with the same state."""
+        return crc32(self.sessions.export(), self.store.digest() & 0xFFFFFFFF)
+
+    # --- snapshots
+
+    def snapshot_pieces(self) -> Iterator[bytes]:
+        """Return the present state in pieces; entries may be applied meanwhile."""
+        table = self.sessions.export()
+        head = self.index.to_bytes(_TIME, "big") + len(table).to_bytes(_TIME, "big") + table
+        return chain((head,), SnapshotWriter(self.store.view()))
+
+    def snapshot(self) -> bytes:
+        """Return the whole state."""
+        return b"".join(self.snapshot_pieces())
+
+    def restore(self, data: bytes) -> None:
+        """Replace the state by one that `snapshot` returned.
+
+        Raises:
+            CannotRestore: `data` is not such a state, or is of a later release.
+        """
+        if data[:1] != bytes([VERSION]):
+            found = f"of version {data[0]}" if data else "empty"
+            raise CannotRestore(
+                f"the store's snapshot is {found}, and this release reads version {VERSION}: "
+                "install the release that wrote it, or a later one"
+            )
+        behind = 2 * _TIME + int.from_bytes(data[_TIME : 2 * _TIME], "big")
+        reader = SnapshotReader(Store.importer)
+        try:
+            sessions = Sessions.restore(data[2 * _TIME : behind])
+            reader.feed(data[behind:])
+            self.store, self.sessions = reader.finish(), sessions
+        except (ValueError, DecodeError) as error:
+            raise CannotRestore(f"the store's snapshot cannot be read: {error}") from error
+        self.index = int.from_bytes(data[:_TIME], "big")
+
+    # --- internals
+
+    def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
+        """Execute a command at the time of its proposer; return the encoded answer."""
+        command, own_time, actor = read_command(data)
+        now = own_time if milliseconds is None else milliseconds
+        if now is not None and now > TIME_MAX:
+            # No clock of a proposer is so late: leave the logical clock as it is.
+            now = None
+        largest = answer_max(self.store, data)
+        applied = self.store.apply(command, index=index, now=now, actor=actor, answer_max=largest)
+        return _encode(applied.result, largest)
+
+
+def answer_max(store: Store, request: bytes) -> int:
+    """Return the most bytes of an answer: any value can be read, and what is written returned."""
+    return max(ANSWER_BYTES_MAX, 2 * store.config.value_size_max, 2 * len(request))
+
+
+def _encode(result: Result, largest: int) -> bytes:
+    """Return the bytes of an answer, or b"" if it is too large to keep or send."""
+    if isinstance(result, AnswerTooLarge):
+        return b""
+    data = encode_result(result)
+    return data if len(data) <= largest else b""
+
+
+def _answer(outcome: _NotExecuted) -> Answer:
+    """Return the answer to a request that needs no execution."""
+    match outcome:
+        case Duplicate(_, _, response):
+            return _done(response)
+        case SessionRegistered(session):
+            return Opened(session)
+        case SessionClosed():
+            return Done(b"")
+        case SessionExpired():
+            return Gone()
+        case SerialStale() | SerialAhead():
+            return Refused("the serial is out of order")
+        case RequestMalformed():
+            return Refused("not a request of this version")
+        case _:
+            assert_never(outcome)
+
+
+def _done(response: bytes) -> Answer:
+    return Done(response) if response else Oversized()

@@ -1,0 +1,191 @@
+"""The frames between nodes: a greeting, then either Raft's messages or requests and replies.
+
+Owns the bytes; knows no sockets. Every frame is a length (4 bytes, big-endian) and a body, as
+`frames` has them.
+
+    greeting   version, role ("server" or "client"), id, cluster: the first frame of a connection
+    message    of `raft.codec`, from one server to another; nothing comes back
+    request    kind (1 byte), number (8 bytes), data
+    reply      kind (1 byte), number (8 bytes), data; in any order
+
+Requests and replies have a head of fixed size, as a busy server reads ten thousand a second.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Final, NamedTuple, assert_never
+
+import msgpack
+
+from shoal.node.wire.framing import FRAME_BYTES_MAX, WireError, frame
+from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused, Retry
+
+VERSION: Final = 2
+
+_HEAD: Final = 9
+_CLUSTER_MAX: Final = 64
+
+
+class Ask(IntEnum):
+    """The kinds of requests."""
+
+    EXECUTE = 0
+    """A request of a session, as `raft.sessions` encodes it; the leader executes it once."""
+    READ = 1
+    """A read, answered linearizably by any server."""
+    STALE = 2
+    """A read, answered from the server's own copy, which may be behind."""
+    WAIT = 3
+    """A read, answered once the answer may have changed: see `encode_wait` of `watch_codec`."""
+    CANCEL = 4
+    """The client no longer waits for the request of this number. No reply."""
+    PING = 5
+    """Answered at once, as a sign of life."""
+    WATCH = 6
+    """The changes after a place in the history, once there are some: see `encode_watch`."""
+    RELAY = 7
+    """A request for another cluster; the application defines how a server answers it."""
+
+
+class Greeting(NamedTuple):
+    """The first frame of a connection.
+
+    Attributes:
+        role: "server" for Raft's messages, "client" for requests.
+        id: The sender: a server's id, or a member's name.
+        cluster: The server's cluster; "" for a client.
+    """
+
+    role: str
+    id: str
+    cluster: str = ""
+
+
+def encode_greeting(greeting: Greeting) -> bytes:
+    """Return the first frame of a connection.
+
+    >>> decode_greeting(encode_greeting(Greeting("server", "n1.8f03", "c4d2"))[4:])
+    Greeting(role='server', id='n1.8f03', cluster='c4d2')
+    """
+    return frame(msgpack.packb((VERSION, greeting.role, greeting.id, greeting.cluster)))
+
+
+def decode_greeting(body: bytes) -> Greeting:
+    """Return the greeting in a frame.
+
+    Raises:
+        WireError: `body` is not a greeting of this version.
+    """
+    try:
+        parts = msgpack.unpackb(body, use_list=False, max_array_len=8, max_map_len=0)
+    except (ValueError, TypeError):
+        raise WireError("not a greeting") from None
+    match parts:
+        case (2, ("server" | "client") as role, str(id_), str(cluster)) if (
+            0 < len(id_) < 256 and len(cluster) <= _CLUSTER_MAX
+        ):
+            return Greeting(role, id_, cluster)
+    raise WireError(f"not a greeting of version {VERSION}")
+
+
+def encode_request(kind: Ask, number: int, data: bytes = b"") -> bytes:
+    """Return a request as a frame.
+
+    >>> decode_request(encode_request(Ask.READ, 7, b"get a")[4:])
+    (1, 7, b'get a')
+    """
+    return _framed(kind, number, data)
+
+
+def _framed(kind: int, number: int, data: bytes) -> bytes:
+    size = _HEAD + len(data)
+    if size > FRAME_BYTES_MAX:
+        raise ValueError(f"a frame has at most {FRAME_BYTES_MAX} bytes, not {size}")
+    return ((size << 72) | (kind << 64) | number).to_bytes(4 + _HEAD, "big") + data
+
+
+def decode_request(body: bytes) -> tuple[int, int, bytes]:
+    """Return the kind, the number and the data of a request.
+
+    Raises:
+        WireError: `body` is not a request.
+    """
+    if len(body) < _HEAD or body[0] > Ask.RELAY:
+        raise WireError("not a request")
+    return body[0], int.from_bytes(body[1:_HEAD], "big"), body[_HEAD:]
+
+
+_DONE, _OPENED, _OVERSIZED, _GONE, _REFUSED, _RETRY, _PART = range(7)
+
+#: The most bytes of an answer in one frame; longer ones are sent in parts.
+PART_BYTES: Final = 1 << 20
+
+
+def encode_reply(number: int, answer: Answer) -> bytes:
+    """Return a reply as a frame, or as several if it is long.
+
+    >>> decode_reply(encode_reply(7, Retry("this server does not lead", "n2"))[4:])
+    (7, Retry(reason='this server does not lead', leader='n2'))
+    """
+    kind, data = _DONE, b""
+    match answer:
+        case Done(data) if len(data) > PART_BYTES:
+            parts = [data[at : at + PART_BYTES] for at in range(0, len(data), PART_BYTES)]
+            kinds = [_PART] * (len(parts) - 1) + [_DONE]
+            return b"".join(
+                _framed(kind, number, part) for kind, part in zip(kinds, parts, strict=True)
+            )
+        case Done(data):
+            pass
+        case Opened(session):
+            kind, data = _OPENED, session.to_bytes(8, "big")
+        case Oversized():
+            kind = _OVERSIZED
+        case Gone():
+            kind = _GONE
+        case Refused(reason):
+            kind, data = _REFUSED, reason.encode()
+        case Retry(reason, leader):
+            kind, data = _RETRY, f"{leader or ''}\0{reason}".encode()
+        case _:
+            assert_never(answer)
+    return _framed(kind, number, data)
+
+
+def decode_part(body: bytes) -> tuple[int, bytes] | None:
+    """Return the number of a request and a part of its long answer; None for any other frame.
+
+    >>> decode_part(encode_reply(7, Done(b"." * (PART_BYTES + 1)))[4 : 4 + 9 + PART_BYTES])[0]
+    7
+    """
+    if len(body) < _HEAD or body[0] != _PART:
+        return None
+    return int.from_bytes(body[1:_HEAD], "big"), body[_HEAD:]
+
+
+def decode_reply(body: bytes) -> tuple[int, Answer]:
+    """Return the number of a request and its answer, or the last part of a long one.
+
+    Raises:
+        WireError: `body` is not a reply.
+    """
+    if len(body) < _HEAD:
+        raise WireError("not a reply")
+    number, data = int.from_bytes(body[1:_HEAD], "big"), body[_HEAD:]
+    kind = body[0]
+    if kind == _DONE:
+        return number, Done(data)
+    if kind == _OPENED and len(data) == 8:
+        return number, Opened(int.from_bytes(data, "big"))
+    if kind == _OVERSIZED:
+        return number, Oversized()
+    if kind == _GONE:
+        return number, Gone()
+    text = data.decode(errors="replace")
+    if kind == _REFUSED:
+        return number, Refused(text)
+    if kind == _RETRY:
+        leader, _, reason = text.partition("\0")
+        return number, Retry(reason, leader or None)
+    raise WireError("not a reply")

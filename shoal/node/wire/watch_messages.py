@@ -1,0 +1,139 @@
+"""Requests for changes of the store, and their answers, as bytes.
+
+    wait     a read that is answered when its answer may have changed, as Consul's blocking queries
+    watch    every change of a selection from a place in the history on, in order
+
+A server keeps nothing between two requests: each names the place to begin with, and is answered
+once, with all changes since. So any server can continue a watch.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgpack
+from attrs import frozen
+
+from kvstore.change import Cause, Event
+from kvstore.entry import Entry
+from shoal.node.wire.framing import WireError
+
+#: The most seconds that a request may wait.
+WAIT_MAX: Final = 86400.0
+
+#: Marks a wait for a lock in the field of its timeout. A server of an earlier release reads a day
+#: there, and tells all that wait at each change, which is right as well.
+_FOR_LOCK: Final = 1 << 63
+
+
+@frozen
+class Place:
+    """A place in the history: the next change for a client.
+
+    Attributes:
+        revision: The revision of that change.
+        seen: How many changes of this revision the client already has.
+    """
+
+    revision: int
+    seen: int = 0
+
+
+@frozen
+class News:
+    """The answer to a watch.
+
+    Attributes:
+        events: The changes, in order; () if there were none in time.
+        place: Where the next request begins; None if the next changes are no longer kept.
+    """
+
+    events: tuple[Event, ...]
+    place: Place | None
+
+
+def encode_wait(index: int, timeout: float | None, command: bytes) -> bytes:
+    """Return the data of a `WAIT`.
+
+    Args:
+        index: The `index` of an earlier answer: wait for a later change.
+        timeout: Seconds after which it is answered in any case; None to be told when a lock is
+            free and it is our turn to take it.
+        command: The read, encoded.
+
+    >>> decode_wait(encode_wait(7, 2.5, b"get a"))
+    (7, 2.5, b'get a')
+    >>> decode_wait(encode_wait(7, None, b"get a"))
+    (7, None, b'get a')
+    """
+    milliseconds = _FOR_LOCK if timeout is None else int(timeout * 1000)
+    return index.to_bytes(8, "big") + milliseconds.to_bytes(8, "big") + command
+
+
+def decode_wait(data: bytes) -> tuple[int, float | None, bytes]:
+    """Return the arguments of `encode_wait`.
+
+    Raises:
+        WireError: It is too short.
+    """
+    if len(data) < 16:
+        raise WireError("not a read to wait for")
+    milliseconds = int.from_bytes(data[8:16], "big")
+    timeout = None if milliseconds == _FOR_LOCK else min(milliseconds / 1000, WAIT_MAX)
+    return int.from_bytes(data[:8], "big"), timeout, data[16:]
+
+
+def encode_watch(start: str, end: str | None, place: Place, timeout: float) -> bytes:
+    """Return the data of a `WATCH`, for the keys from `start` up to but not including `end`.
+
+    >>> decode_watch(encode_watch("a", None, Place(7, 2), 2.5))
+    ('a', None, Place(revision=7, seen=2), 2.5)
+    """
+    return bytes(msgpack.packb((start, end, place.revision, place.seen, float(timeout))))
+
+
+def decode_watch(data: bytes) -> tuple[str, str | None, Place, float]:
+    """Return the arguments of `encode_watch`.
+
+    Raises:
+        WireError: `data` is not a watch.
+    """
+    try:
+        fields = msgpack.unpackb(data, use_list=False, max_array_len=8, max_map_len=0)
+    except (ValueError, TypeError):
+        raise WireError("not a watch") from None
+    match fields:
+        case (str(start), (str() | None) as end, int(revision), int(seen), float(timeout)) if (
+            revision > 0 and seen >= 0 and timeout > 0
+        ):
+            return start, end, Place(revision, seen), min(timeout, WAIT_MAX)
+    raise WireError("not a watch")
+
+
+def encode_news(news: News) -> bytes:
+    """Return the answer to a `WATCH` as bytes."""
+    place = news.place
+    events = [(event.key, event.revision, event.entry, int(event.cause)) for event in news.events]
+    return bytes(msgpack.packb((events, place and (place.revision, place.seen))))
+
+
+def decode_news(data: bytes) -> News:
+    """Return the argument of `encode_news`.
+
+    >>> news = News((Event("delete", "a", 7, None, None, Cause.TTL),), Place(8))
+    >>> decode_news(encode_news(news)) == news
+    True
+    """
+    rows, place = msgpack.unpackb(data, use_list=False)
+    events = [
+        Event(
+            "delete" if entry is None else "put",
+            key,
+            revision,
+            None if entry is None else Entry(*entry),
+            None,
+            Cause(cause),
+        )
+        for key, revision, entry, cause in rows
+    ]
+    return News(tuple(events), None if place is None else Place(*place))

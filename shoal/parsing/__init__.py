@@ -1,0 +1,1 @@
+"""Durations, text files and configuration values, as people write them."""

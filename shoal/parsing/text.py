@@ -1,0 +1,76 @@
+"""Text for people and from them: addresses, keys, files, and names that other machines chose."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from os import PathLike
+
+
+#: Sizes of keys in bytes: AES-128, AES-192 and AES-256.
+KEY_SIZES: Final = (16, 24, 32)
+
+#: From base64's alphabet for file names and URLs to the common one.
+_PLAIN_ALPHABET: Final = str.maketrans("-_", "+/")
+
+
+def parse_key(key: str | bytes) -> bytes:
+    r"""Return a key's bytes, given as bytes or as `serf keygen` prints it.
+
+    Line ends, spaces and missing padding don't matter, nor the alphabet for URLs.
+
+    Raises:
+        ValueError: It is not base64, or does not have 16, 24 or 32 bytes. The key is not shown.
+
+    >>> parse_key("AAECAwQFBgcICQoLDA0ODw==\n") == bytes(range(16))
+    True
+    """
+    if isinstance(key, str):
+        import base64  # noqa: PLC0415 - few commands have a key
+
+        compact = "".join(key.replace("\ufeff", "").split()).rstrip("=")
+        if compact[:1] in ("'", '"'):
+            raise ValueError("the encryption key is in quotes: leave them out")
+        try:
+            padded = compact + "=" * (-len(compact) % 4)
+            key = base64.b64decode(padded.translate(_PLAIN_ALPHABET), validate=True)
+        except ValueError:  # of which `binascii.Error` is one
+            raise ValueError("the encryption key is not base64: `serf keygen` prints one") from None
+    if len(key) not in KEY_SIZES:
+        raise ValueError(f"the encryption key has {len(key)} bytes instead of 16, 24 or 32")
+    return key
+
+
+def read_saved(path: str | PathLike[str]) -> str:
+    """Return the text of a file, whatever program saved it, with plain line ends.
+
+    Raises:
+        OSError: It can't be read.
+        ValueError: It is not text; the message says why.
+    """
+    with open(path, "rb") as file:  # noqa: PTH123 - `pathlib` takes a while to load
+        return decode_text(file.read())
+
+
+def decode_text(data: bytes) -> str:
+    """Return the text of a file's bytes; see `read_saved`."""
+    import io  # noqa: PLC0415 - few programs read such files
+
+    from vivaldi.saved_text import decode_saved  # noqa: PLC0415
+
+    return io.StringIO(decode_saved(data), newline=None).read()
+
+
+def printable(text: str) -> str:
+    r"""Return the text with every character that can't be printed escaped.
+
+    Names and tags come from other machines: they must not end the line, forge another line, or
+    control the terminal.
+
+    >>> printable("web1"), printable("a\nb"), printable("\x1b[2J")
+    ('web1', 'a\\nb', '\\x1b[2J')
+    """
+    if text.isprintable():
+        return text
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)

@@ -1,0 +1,156 @@
+"""The reading of values of flags and configuration files.
+
+People copy values out of files and terminals. So space around a value is ignored where it has no
+meaning, and each error shows the value and how to write it.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Mapping
+from typing import Any, Final, TypeAlias, TypeVar
+
+from shoal.parsing.durations import SECOND, parse_duration
+from shoal.parsing.text import parse_key
+
+_T = TypeVar("_T")
+
+#: What reads a flag's text or a file's value.
+Read: TypeAlias = Callable[[object], Any]
+
+_KINDS: Final = {
+    str: "a text",
+    int: "a whole number",
+    bool: "true or false",
+    list: "a list",
+    dict: "an object",
+}
+
+
+def read_duration(text: str) -> float:
+    """Read the seconds of a duration as Go writes it: `1m30s`, `250ms`.
+
+    Raises:
+        ValueError: `text` is not a duration, or less than 0.
+
+    >>> read_duration("1m30.5s"), read_duration("1m 30s")
+    (90.5, 90.0)
+    """
+    try:
+        nanoseconds = parse_duration("".join(text.split()))
+    except ValueError:
+        nanoseconds = -1
+    if nanoseconds < 0:
+        raise ValueError(
+            f"{text!r} is not a duration: write a number and its unit, as in 30s, 1m30s"
+        )
+    return nanoseconds / SECOND
+
+
+def read_key(text: str) -> bytes:
+    """Read a key as `serf keygen` prints it; see `parse_key`."""
+    return parse_key(text)
+
+
+def read_text(value: object) -> str:
+    """Read a text, without the space around it."""
+    return typed(value, str).strip()
+
+
+def read_word(value: object) -> str:
+    """Read one of several words, in upper or lower case."""
+    return read_text(value).lower()
+
+
+def read_level(value: object) -> str:
+    """Read a log level; Serf knows `warn` and `err`, others call them `warning` and `error`."""
+    level = read_text(value)
+    return {"warning": "warn", "error": "err"}.get(level.lower(), level)
+
+
+def read_texts(value: object) -> tuple[str, ...]:
+    """Read a list of texts, or one."""
+    values = [value] if isinstance(value, str) else typed(value, list)
+    return tuple(read_text(text) for text in values)
+
+
+def read_addresses(value: object) -> tuple[str, ...]:
+    """Read a list of addresses; one text may hold several, with commas between them.
+
+    An empty text is kept, so that the agent can warn of it.
+    """
+    found = [(text, part.strip()) for text in read_texts(value) for part in text.split(",")]
+    return tuple(part for text, part in found if part or not text)
+
+
+def read_tags(value: object) -> dict[str, str]:
+    """Read an object, or one `key=value` of the command line."""
+    if isinstance(value, str):
+        name, equals, content = value.partition("=")
+        if not (name.strip() and equals):
+            raise ValueError(f"Invalid tag: '{value}': write key=value")
+        return {name.strip(): content.strip()}
+    return {name: typed(content, str, name) for name, content in typed(value, dict).items()}
+
+
+def read_flag(value: object) -> bool:
+    """Read a truth value."""
+    if isinstance(value, str):
+        word = value.strip().lower()
+        if word not in ("true", "false", "1", "0", "t", "f"):
+            raise ValueError(f"{value!r} is neither true nor false")
+        return word in ("true", "1", "t")
+    return typed(value, bool)
+
+
+def read_count(value: object) -> int:
+    """Read a whole number; a file may have it as 5.0 or in quotes, and as `true` for 1."""
+    if isinstance(value, bool):
+        return value
+    if isinstance(value, float) and value.is_integer():
+        return int(value)
+    if isinstance(value, str):
+        if not re.fullmatch(r"\s*[+-]?[0-9]+\s*", value):
+            raise ValueError(f"{value!r} is not a whole number")
+        return int(value)
+    return typed(value, int)
+
+
+def read_seconds(value: object) -> float:
+    """Read a duration."""
+    if isinstance(value, int | float) and not isinstance(value, bool):
+        raise TypeError(f'{value} has no unit: write "{value}s" for seconds')
+    return read_duration(typed(value, str))
+
+
+def typed(value: object, kind: type[_T], name: str = "") -> _T:
+    """Return a value after checking its type; an error begins with `name`."""
+    if isinstance(value, kind):
+        return value
+    shown = json.dumps(value)[:80]
+    advice = f': write "{shown}"' if kind is str and isinstance(value, int | float) else ""
+    where = f"{name}: " if name else ""
+    raise TypeError(f"{where}{shown} is not {_KINDS[kind]}{advice}")
+
+
+def merge(into: dict[str, Any], given: Mapping[str, Any]) -> None:
+    """Add settings to earlier ones: later values win, lists and objects add up."""
+    for name, value in given.items():
+        if isinstance(value, tuple):
+            into[name] = (*into.get(name, ()), *value)
+        elif isinstance(value, dict):
+            into[name] = into.get(name, {}) | value
+        else:
+            into[name] = value
+
+
+#: What reads a setting, by the type that its class declares.
+BY_TYPE: Final[dict[str, Read]] = {
+    "bool": read_flag,
+    "dict[str, str]": read_tags,
+    "float": read_seconds,
+    "int": read_count,
+    "str": read_text,
+    "tuple[str, ...]": read_addresses,
+}

@@ -1,0 +1,1 @@
+"""What commands and servers need as processes: arguments, terminal output, signals, systemd."""

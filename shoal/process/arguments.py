@@ -1,0 +1,180 @@
+"""The types of the commands' arguments; an error is one line."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NoReturn
+
+from memberlist import Address, parse_address
+from shoal.net.addresses import place
+from shoal.parsing.text import parse_key
+from shoal.process.terminal import columns
+
+
+class _Formatter(argparse.HelpFormatter):
+    """Help as wide as the terminal; the original loads all kinds of compression to measure that."""
+
+    def __init__(self, prog: str) -> None:
+        super().__init__(prog, width=columns() - 2)
+
+
+class Parser(argparse.ArgumentParser):
+    """A parser whose errors are one line."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**{"formatter_class": _Formatter, **options})
+
+    def error(self, message: str) -> NoReturn:
+        """Print the error and end with code 2."""
+        self.exit(2, f"{self.prog}: {message} (see --help)\n")
+
+
+def address(text: str) -> Address:
+    """Read `HOST` or `HOST:PORT` of a seed."""
+    try:
+        return parse_address(text, 7946)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+
+
+def bind_address(text: str) -> Address:
+    """Read `HOST` or `HOST:PORT` to listen at; without a port, return 0 for free ports."""
+    host, port = address(text)
+    given = text.rpartition("]")[2].count(":") == 1
+    return host, port if given else 0
+
+
+def secret(text: str) -> bytes:
+    """Read a key as `serf keygen` prints it."""
+    try:
+        return parse_key(text)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+
+
+def text(value: str) -> str:
+    """Read a text that is not empty."""
+    if not value.strip():
+        raise argparse.ArgumentTypeError("it is empty: is it a variable that is not set?")
+    return value
+
+
+def utf8(value: str) -> str:
+    """Read a text whose bytes are UTF-8, as keys must be."""
+    try:
+        value.encode()
+    except UnicodeEncodeError:
+        raise argparse.ArgumentTypeError(f"it is not UTF-8: {os.fsencode(value)!r}") from None
+    return value
+
+
+def add_place(parser: argparse.ArgumentParser) -> None:
+    """Add the flags for the address and the key of a running cluster."""
+    parser.add_argument(
+        "--at",
+        type=address,
+        default=os.environ.get("SHOAL_AT") or "127.0.0.1:7946",
+        metavar="HOST:PORT",
+        help="any member of the cluster (default: $SHOAL_AT, or 127.0.0.1:7946)",
+    )
+    parser.add_argument(
+        "--key",
+        type=secret,
+        default=os.environ.get("SHOAL_KEY") or None,
+        metavar="BASE64",
+        help="the cluster's key, if it encrypts (default: $SHOAL_KEY)",
+    )
+
+
+def natural(text: str) -> int:
+    """Read a whole number from 0 on."""
+    if not text.isdecimal():
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number from 0 on")
+    if len(text) > 18:  # the store has 63 bits for it
+        raise argparse.ArgumentTypeError(f"{text} is too large")
+    return int(text)
+
+
+def count(text: str) -> int:
+    """Read a number of members."""
+    if not text.isdecimal() or not 1 <= int(text) <= 100:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number from 1 to 100")
+    return int(text)
+
+
+def seconds(text: str) -> float:
+    """Read a duration."""
+    try:
+        value = float(text)
+    except ValueError:
+        value = -1.0
+    if not 0 < value < 1e9:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a positive number of seconds")
+    return value
+
+
+def parse_peers(text: str) -> dict[str, Address]:
+    """Return addresses by id from `n1=host:port,n2=host:port`.
+
+    >>> parse_peers("n1=10.0.0.1:7001,n2=10.0.0.2:7001")
+    {'n1': ('10.0.0.1', 7001), 'n2': ('10.0.0.2', 7001)}
+    """
+    peers: dict[str, Address] = {}
+    for part in text.split(","):
+        name, equals, address = part.partition("=")
+        host, _, port = address.rpartition(":")
+        if not (name and equals and host and port.isdecimal() and 0 < int(port) < 65536):
+            raise argparse.ArgumentTypeError(f"not id=host:port: {part!r}")
+        if name in peers:
+            raise argparse.ArgumentTypeError(f"the id {name!r} is given twice")
+        if (where := (host, int(port))) in peers.values():
+            raise argparse.ArgumentTypeError(f"the address {place(where)} is given twice")
+        peers[name] = where
+    return peers
+
+
+def choose(
+    words: Sequence[str],
+    program: str,
+    about: str,
+    commands: Mapping[str, str],
+    call: Callable[[str, Sequence[str]], int],
+) -> int:
+    """Call the command that the first word names with the other words; return the exit code.
+
+    Args:
+        words: The arguments of `program`.
+        program: The beginning of the command line, such as `shoal kv`.
+        about: The purpose of all commands, in one line.
+        commands: The purpose of each command, by name.
+        call: Runs a command, given its name and its arguments.
+    """
+    match words:
+        case ["-h" | "--help" | "-help", *_] | ["help"]:
+            print(usage(program, about, commands))
+            return 0
+        case ["help", name, *rest] if name in commands:
+            return call(name, [*(word for word in rest if word[:1] != "-"), "--help"])
+        case [name, *rest] if name in commands:
+            return call(name, rest)
+        case ["help", name, *_] | [name, *_]:
+            import difflib  # noqa: PLC0415 - nobody else needs it
+
+            close = difflib.get_close_matches(name, commands, 1)
+            complaint = f"no command {name!r}" + (f", but {close[0]!r}" if close else "")
+        case _:
+            complaint = "which command?"
+    print(f"{program}: {complaint} (see {program} --help)", file=sys.stderr)
+    return 2
+
+
+def usage(program: str, about: str, commands: Mapping[str, str]) -> str:
+    """Return the list of commands, as `--help` prints it."""
+    widest = max(map(len, commands))
+    lines = [f"usage: {program} COMMAND ...", "", about, ""]
+    lines += [f"  {name:<{widest}}  {story}" for name, story in commands.items()]
+    lines += ["", f"`{program} COMMAND --help` describes one command."]
+    return "\n".join(lines)

@@ -1,0 +1,69 @@
+"""The end of a command that is interrupted or fails: one line, and the usual exit code."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable
+
+from shoal.errors import ShoalError, Unreachable, reason
+from shoal.parsing.text import printable
+
+#: A shell adds this to the number of the signal that ended a process. So do we.
+SIGNALLED = 128
+
+#: The codes after Ctrl-C, and after writing to a pipe that nobody reads: SIGINT and SIGPIPE.
+INTERRUPTED, UNREAD = SIGNALLED + 2, SIGNALLED + 13
+
+
+def end_well(command: Callable[[], int], program: str) -> int:
+    """Run a command and return its exit code, also after an error or a signal.
+
+    Ctrl-C returns 130, and a closed pipe (`| head`) 141, both without a message. An error of the
+    cluster or the system returns 1, with a message of one line.
+
+    Args:
+        command: Runs the command, and returns its exit code.
+        program: The name for messages.
+    """
+    _open_missing()
+    if hasattr(sys.stdout, "reconfigure"):  # the terminal may lack characters of a cluster's text
+        sys.stdout.reconfigure(errors="backslashreplace")
+    try:
+        code = _code(command)
+        sys.stdout.flush()
+    except KeyboardInterrupt:
+        return INTERRUPTED
+    except BrokenPipeError:
+        # Python flushes once more at its end, and would print an error.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        return UNREAD
+    except Unreachable as error:
+        advice = "pass the address of a member by --at"
+        print(f"{program}: {printable(str(error))}; {advice}", file=sys.stderr)
+        return 1
+    except (ShoalError, OSError) as error:
+        text = reason(error)
+        if isinstance(error, OSError) and error.filename is not None:
+            text = f"can't use {str(error.filename)!r}: {text}"
+        print(f"{program}: {printable(text)}", file=sys.stderr)
+        return 1
+    return code
+
+
+def _open_missing() -> None:
+    """Stand in for standard streams that whoever started us has closed, as some supervisors do.
+
+    Else Python has None for them, and the next socket would get their numbers.
+    """
+    for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
+        if getattr(sys, name) is None:
+            setattr(sys, name, open(os.devnull, mode))  # noqa: PTH123, SIM115 - until we end
+
+
+def _code(command: Callable[[], int]) -> int:
+    """Run a command and return its code, also if it raises `SystemExit`, as `argparse` does."""
+    try:
+        return command()
+    except SystemExit as end:
+        return end.code if isinstance(end.code, int) else int(end.code is not None)

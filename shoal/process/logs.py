@@ -1,0 +1,35 @@
+"""Print the log of `shoal` while a server runs."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from shoal.process.terminal import say
+
+
+@contextmanager
+def printed_log(level: str) -> Iterator[None]:
+    """Print the log of `shoal` during the block."""
+    logger, handler = logging.getLogger("shoal"), Lines()
+    before = logger.level
+    logger.addHandler(handler)
+    logger.setLevel(level)
+    try:
+        yield
+    finally:
+        logger.removeHandler(handler)
+        logger.setLevel(before)
+
+
+class Lines(logging.Handler):
+    """Prints log records, with their time."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.setFormatter(logging.Formatter("%(asctime)s %(levelname)-7s %(message)s"))
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Print one line (logging calls this)."""
+        say(self.format(record))

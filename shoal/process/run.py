@@ -1,0 +1,89 @@
+"""Run a coroutine as a command: end it on signals, and say why it takes long."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import stat
+import sys
+from collections.abc import Coroutine, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from shoal.process.exit_codes import SIGNALLED
+from shoal.process.terminal import PATIENCE
+
+
+def run(work: Coroutine[Any, Any, int]) -> int:
+    """Run a coroutine and return its exit code; SIGTERM and SIGHUP cancel it, as Ctrl-C does."""
+    came: list[int] = []
+    try:
+        return asyncio.run(_cancelled_by_signals(work, came))
+    except asyncio.CancelledError:
+        return SIGNALLED + (came[0] if came else signal.SIGTERM)
+
+
+async def _cancelled_by_signals(work: Coroutine[Any, Any, int], came: list[int]) -> int:
+    loop, task = asyncio.get_running_loop(), asyncio.current_task()
+    assert task is not None
+
+    def end(number: int) -> None:
+        came.append(number)
+        task.cancel()
+
+    for name in ("SIGTERM", "SIGHUP"):
+        number = getattr(signal, name, None)
+        # What is ignored stays so, as with `nohup`.
+        if number is not None and signal.getsignal(number) is not signal.SIG_IGN:
+            with suppress(NotImplementedError):  # Windows has no signal handlers in its loop
+                loop.add_signal_handler(number, end, number)
+    return await work
+
+
+@contextmanager
+def told_if_slow(text: str) -> Iterator[None]:
+    """Print `text` on standard error if the block takes longer than a moment."""
+    loop = asyncio.get_running_loop()
+    timer = loop.call_later(PATIENCE, lambda: print(text, file=sys.stderr, flush=True))
+    try:
+        yield
+    finally:
+        timer.cancel()
+
+
+@contextmanager
+def ended_with_its_reader() -> Iterator[None]:
+    """End the block when the reader of our output has gone, even if there is nothing to print.
+
+    Raises:
+        BrokenPipeError: The reader has gone, as with `| head`.
+    """
+    loop, task = asyncio.get_running_loop(), asyncio.current_task()
+    assert task is not None
+    try:
+        output = sys.stdout.fileno()
+        is_pipe = stat.S_ISFIFO(os.fstat(output).st_mode)
+    except OSError:  # not a file, or closed
+        is_pipe = False
+    if not is_pipe:
+        yield
+        return
+    is_gone = False
+
+    def end() -> None:
+        nonlocal is_gone
+        is_gone = True
+        loop.remove_reader(output)
+        task.cancel()
+
+    # For the writing end of a pipe this reports only that the reader has gone.
+    loop.add_reader(output, end)
+    try:
+        yield
+    except asyncio.CancelledError:
+        if is_gone:
+            raise BrokenPipeError from None
+        raise
+    finally:
+        loop.remove_reader(output)

@@ -1,0 +1,1 @@
+"""Clients that use a store without joining its cluster."""

@@ -1,0 +1,124 @@
+"""The store of a running cluster, used without joining: a member tells where the servers are."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from collections.abc import Callable
+from random import Random, SystemRandom
+from types import TracebackType
+from typing import Self
+
+from memberlist import Address, Node
+from serfevents.status import Status
+from shoal.coordination.kv import StoreCalls
+from shoal.errors import Unreachable
+from shoal.member.list_remote import ask_for_members
+from shoal.member.remote_member import described
+from shoal.net.addresses import place
+from shoal.node.client.client import Requests
+from shoal.node.cluster.server_tag import Known, known_servers
+from shoal.node.wire.tls import Session as Encryption
+
+#: Seconds after which a call fails.
+PATIENCE = 15.0
+
+#: Seconds to wait for a member that is just starting, and between two attempts to reach it.
+START, AGAIN = 10.0, 0.1
+
+#: Seconds between two updates of the list of servers. The first ones come sooner, as servers that
+#: were just started may not have met.
+REFRESH = 5.0
+
+
+class VisitedStore(StoreCalls):
+    """The store for `async with`, without joining the cluster.
+
+    Args:
+        address: The address of any member.
+        key: The cluster's key, if it encrypts.
+    """
+
+    def __init__(self, address: Address, key: bytes | None) -> None:
+        self.name = f"{socket.gethostname()}-{os.getpid()}"
+        self._address = address
+        self._key = key
+        self._servers: dict[str, Known] = {}
+        self._members: list[Address] = []
+        self._asker = Requests(
+            self.name,
+            lambda: self._servers,
+            None,
+            rng=Random(SystemRandom().getrandbits(64)),
+            patience=PATIENCE,
+            encrypt=encrypting_by(key),
+        )
+        self._refreshing: asyncio.Task[None] | None = None
+
+    async def __aenter__(self) -> Self:
+        self._update(await self._find())
+        if not self._servers:
+            raise Unreachable(
+                f"no member that {place(self._address)} knows is a server of a store: start one by "
+                "`shoal serve`, or as a `shoal.Node` with a directory"
+            )
+        self._refreshing = asyncio.create_task(self._refresh())
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        assert self._refreshing is not None
+        self._refreshing.cancel()
+        await self._asker.close()
+
+    async def _find(self) -> tuple[Node, ...]:
+        """Ask the member at our address; try for a while, as a script may have just started it."""
+        now = asyncio.get_running_loop().time
+        until = now() + START
+        while True:
+            try:
+                return await ask_for_members(self._address, key=self._key)
+            except Unreachable as error:
+                if now() > until or not isinstance(error.__cause__, ConnectionRefusedError):
+                    raise
+            await asyncio.sleep(AGAIN)
+
+    def _requests(self) -> Requests:
+        return self._asker
+
+    def _update(self, nodes: tuple[Node, ...]) -> None:
+        members = [described(node) for node in nodes]
+        found = known_servers(members)
+        # A member that was cut off for a while has forgotten others, which may lead again by now.
+        names = {known.name for known in found.values()}
+        lost = {id_: known for id_, known in self._servers.items() if known.name not in names}
+        self._servers = found | {id_: it._replace(status=Status.FAILED) for id_, it in lost.items()}
+        self._members = [member.address for member in members if member.status is Status.ALIVE]
+
+    async def _refresh(self) -> None:
+        """Update the servers and members regularly: in time all of the first ones may have gone."""
+        pause = AGAIN
+        while True:
+            await asyncio.sleep(pause)
+            pause = min(2 * pause, REFRESH)
+            for address in tuple(self._members):
+                try:
+                    self._update(await ask_for_members(address, key=self._key))
+                except Unreachable:
+                    continue
+                break
+
+
+def encrypting_by(key: bytes | None) -> Callable[[Known], Encryption | None]:
+    """Return what encrypts connections to servers by the cluster's key."""
+    if key is None:
+        return lambda _: None
+    # They take longer to load than a short command takes to run.
+    from shoal.node.wire.certificates import KeyCertificates, encrypting  # noqa: PLC0415
+
+    return encrypting(KeyCertificates(lambda: [key]))

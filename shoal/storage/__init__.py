@@ -1,0 +1,1 @@
+"""A server's files: the Raft log directory and its lock."""

@@ -1,0 +1,79 @@
+"""The lock of a directory that one server uses at a time."""
+
+from __future__ import annotations
+
+import errno
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from shoal.engine.fork import let_go_in_children
+
+try:
+    import fcntl
+except ImportError:  # on Windows
+    fcntl = None  # type: ignore[assignment]
+
+_TWICE: Final = (
+    "give each a directory of its own. Flask and Django run a program twice to reload it: start "
+    "the node only where WERKZEUG_RUN_MAIN or RUN_MAIN is in the environment"
+)
+
+#: The lock files that this process holds, by device and number; and who that process was.
+_held: dict[tuple[int, int], int] = {}
+
+
+class DirectoryInUse(Exception):
+    """Another server has its log in this directory; two would destroy it."""
+
+
+class DirectoryLock:
+    """Holds the file `lock` in a directory.
+
+    Args:
+        path: The directory.
+
+    Raises:
+        DirectoryInUse: Somebody holds it.
+        OSError: The file can't be opened, or this system has no such locks.
+    """
+
+    NAME: Final = "lock"
+
+    def __init__(self, path: Path) -> None:
+        if fcntl is None:
+            text = "only Linux, macOS and other kinds of Unix can keep a store; without directory= "
+            raise OSError(errno.ENOTSUP, f"{text}a node uses that of the others")
+        self._file = os.open(path / self.NAME, os.O_RDWR | os.O_CREAT, 0o644)
+        status = os.fstat(self._file)
+        self._key = status.st_dev, status.st_ino
+        try:
+            fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            holder = os.pread(self._file, 20, 0)
+            os.close(self._file)
+            if _held.get(self._key) == os.getpid():
+                text = f"{path} is in use by this process: close the node that has it, then go on"
+                text = f"{text}; if no variable has that any more, as in a notebook, restart"
+            elif holder == b"%d" % os.getppid():
+                text = f"{path} is in use by the process that started this one: {_TWICE}"
+            else:
+                text = f"{path} is in use by another process"
+            raise DirectoryInUse(text) from None
+        _held[self._key] = os.getpid()
+        with suppress(OSError):  # a full disk: it only helps to explain
+            os.ftruncate(self._file, 0)
+            os.pwrite(self._file, b"%d" % os.getpid(), 0)
+        let_go_in_children(self._descriptors)
+
+    def release(self) -> None:
+        """Give the directory free. A second call does nothing."""
+        if self._file >= 0:
+            fcntl.flock(self._file, fcntl.LOCK_UN)  # for copies in other processes, too
+            os.close(self._file)
+            self._file = -1
+            _held.pop(self._key, None)
+
+    def _descriptors(self) -> tuple[int, ...]:
+        return () if self._file < 0 else (self._file,)

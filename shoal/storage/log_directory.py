@@ -1,0 +1,224 @@
+"""The log of one server in a directory: `raft.wal.WalStorage` on real files.
+
+Owns the directory: its lock, and the operations of `raft.wal.Files`. `WalStorage` decides which
+file is written, synced and deleted, and is tested on a simulated disk that loses what was not
+synced. All calls block: run them in a thread of their own.
+
+    00000001.wal ...                  segments of the log
+    00000000000000000042.snapshot     the data of a snapshot, by the number of its record
+    lock                              held while a process uses the directory
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from raft.stored import SnapshotData
+from raft.wal import SEGMENT_BYTES, Files, WalStorage
+from shoal.storage.directory_lock import DirectoryInUse, DirectoryLock
+
+__all__ = [
+    "ROOM_BYTES",
+    "SYNCS_BEFORE_ROOM",
+    "Directory",
+    "DirectoryInUse",
+    "LogDirectory",
+]
+
+#: Syncs of one file after which it gets room: zeros behind its end, which later writes replace. The
+#: file system then need not save a new size or new blocks, which takes most of a sync's time.
+SYNCS_BEFORE_ROOM: Final = 8
+
+#: The bytes of that room.
+ROOM_BYTES: Final = 1 << 20
+
+#: Makes a file's content durable, and only the metadata that reading it needs.
+_sync = getattr(os, "fdatasync", os.fsync)
+
+
+class LogDirectory(WalStorage):
+    """A server's log on disk.
+
+    After the first error it must not be used any more, only opened again, in this process or
+    another: a sync that failed may have lost its data.
+
+    Args:
+        path: A directory for nothing else; created if it doesn't exist.
+        segment_bytes: The size at which a new segment begins.
+        trailing: How many entries before a snapshot are kept.
+
+    Raises:
+        DirectoryInUse: Another process uses the directory.
+        raft.wal.WalCorrupted: Data that was durable can't be read. The server must not start
+            from it.
+        raft.wal.WalForeign: A file belongs to another log or another version.
+        raft.wal.SnapshotMissing: The log names a snapshot that doesn't exist.
+        OSError: The disk failed, or is full; `write` raises it too.
+
+    Attributes:
+        log_id: 16 bytes that no other log has.
+    """
+
+    def __init__(
+        self, path: Path, *, segment_bytes: int = SEGMENT_BYTES, trailing: int = 1024
+    ) -> None:
+        self._directory = Directory(path)
+        log_id = os.urandom(16)
+        try:
+            super().__init__(
+                self._directory,
+                log_id=log_id,
+                segment_bytes=segment_bytes,
+                trailing=trailing,
+            )
+        except BaseException:
+            self.close()
+            raise
+        self.log_id = self.recovered.log_id or log_id
+
+    @property
+    def files(self) -> Directory:
+        """The directory, for other files of the server; use it on the same thread."""
+        return self._directory
+
+    def close(self) -> None:
+        """Unlock the directory; everything that was reported is durable already."""
+        self._directory.close()
+
+
+class Directory(Files):
+    """A directory that one process uses at a time, as `raft.wal.Files`.
+
+    After a crash a file may end with zeros, as after any crash that lost data before its sync.
+    Otherwise files end where their content does.
+
+    Args:
+        path: The directory; created if it doesn't exist.
+
+    Raises:
+        DirectoryInUse: Another process uses it.
+        OSError: It can't be created or opened; every operation may raise it. `filename` names the
+            file.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        # The file that was written last, kept open as the next write is mostly to the same.
+        self._open: _Open | None = None
+        path.mkdir(parents=True, exist_ok=True)
+        self._lock = DirectoryLock(path)
+        try:
+            _sync_path(path.parent)
+        except BaseException:
+            self._lock.release()
+            raise
+        with suppress(PermissionError):  # it belongs to another user, but we may write there
+            path.chmod(0o700)  # the log has all that was ever stored, passwords and tokens too
+
+    def close(self) -> None:
+        """Unlock the directory. A second call does nothing."""
+        self._leave_file()
+        self._lock.release()
+
+    def names(self) -> list[str]:
+        """Return the names of all files, in order."""
+        return sorted(path.name for path in self._path.iterdir() if path.name != DirectoryLock.NAME)
+
+    def read(self, name: str, begin: int = 0, size: int | None = None) -> bytes:
+        """Return a file's content from `begin` on, at most `size` bytes of it."""
+        if self._open is not None and self._open.name == name:
+            self._leave_file()
+        with (self._path / name).open("rb") as file:
+            file.seek(begin)
+            return file.read(size)
+
+    def append(self, name: str, data: SnapshotData) -> None:
+        """Append all of the data to a file, which is created if it doesn't exist."""
+        if self._open is None or self._open.name != name:
+            self._leave_file()
+            self._open = _Open(self._path, name)
+        try:
+            self._open.append(data)
+        except OSError as error:
+            error.filename = str(self._path / name)
+            raise
+
+    def sync(self, name: str) -> None:
+        """Make a file's content durable."""
+        if self._open is None or self._open.name != name:
+            _sync_path(self._path / name)
+            return
+        try:
+            self._open.sync()
+        except OSError as error:
+            error.filename = str(self._path / name)
+            raise
+
+    def sync_directory(self) -> None:
+        """Make the creation and deletion of files durable."""
+        _sync_path(self._path)
+
+    def delete(self, name: str) -> None:
+        """Delete a file."""
+        if self._open is not None and self._open.name == name:
+            self._leave_file()
+        (self._path / name).unlink()
+
+    def _leave_file(self) -> None:
+        """Close the file that was written last."""
+        if self._open is not None:
+            file, self._open = self._open, None
+            file.close()
+
+
+class _Open:
+    """A file that is open for appending."""
+
+    def __init__(self, directory: Path, name: str) -> None:
+        self.name = name
+        self._file = os.open(directory / name, os.O_WRONLY | os.O_CREAT, 0o644)
+        # The end of the content, and the end of the room behind it.
+        self._end = self._room_end = os.fstat(self._file).st_size
+        self._syncs = 0
+
+    def append(self, data: SnapshotData) -> None:
+        """Write all of the data."""
+        left = memoryview(data)
+        end = self._end + left.nbytes
+        if end > self._room_end and self._syncs >= SYNCS_BEFORE_ROOM:
+            self._write(memoryview(bytes(ROOM_BYTES)), end)
+            self._room_end = end + ROOM_BYTES
+        self._write(left, self._end)
+        self._end = end
+
+    def sync(self) -> None:
+        """Make the content durable."""
+        _sync(self._file)
+        self._syncs += 1
+
+    def close(self) -> None:
+        """Close the file, and remove the room that is left."""
+        if self._room_end > self._end:
+            with suppress(OSError):  # zeros may stay
+                os.ftruncate(self._file, self._end)
+        os.close(self._file)
+
+    def _write(self, left: memoryview, position: int) -> None:
+        while left:
+            written = os.pwrite(self._file, left, position)
+            left, position = left[written:], position + written
+
+
+def _sync_path(path: Path) -> None:
+    """Make the content of a file durable, or the list of files in a directory."""
+    file = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(file)
+    except OSError as error:
+        error.filename = str(path)
+        raise
+    finally:
+        os.close(file)
