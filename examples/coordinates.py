@@ -22,7 +22,7 @@ from pathlib import Path
 
 from shoal.command.coordinates import play
 from shoal.demos.coordinates.study import UNITS
-from shoal.process.exit_codes import end_well
+from shoal.process.exit_codes import run_and_report
 
 
 def main() -> int:
@@ -34,7 +34,9 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=300, help="pings per node")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--picture", type=Path, default=Path("coordinates.png"))
-    return end_well(lambda: play(parser.parse_args(), parser, needs_picture=False), parser.prog)
+    return run_and_report(
+        lambda: play(parser.parse_args(), parser, needs_picture=False), parser.prog
+    )
 
 
 if __name__ == "__main__":

@@ -34,12 +34,12 @@ import shoal
 from kvstore import Check, Put
 from kvstore.testing import CompareAndSet, Read, Recorder, Registers, Verdict, Write, check, picture
 from shoal.compat.store_client import status
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 from shoal.node.core import NodeCore
 from shoal.node.state.snapshots import COMPACT_EVERY
 from shoal.node.wire.responses import Answer, Done
 from shoal.process.arguments import parse_peers
-from shoal.process.exit_codes import end_well
+from shoal.process.exit_codes import run_and_report
 
 SERVERS = ("n1", "n2", "n3")
 CLIENTS = 8
@@ -79,7 +79,7 @@ async def serve(options: argparse.Namespace) -> None:
     if any(options.directory.glob("*.wal")):
         text = f"{options.directory} is of an earlier release, and only that one can serve it"
         raise shoal.CannotStart(text)
-    addresses = {name: place(address) for name, address in options.peers.items()}
+    addresses = {name: format_address(address) for name, address in options.peers.items()}
     server = Server(
         options.id,
         directory=options.directory,
@@ -217,7 +217,7 @@ async def demonstrate(directory: Path, seed: int) -> int:
 
     # Bound, so that no other process gets these ports while a server is down.
     reserved = {name: _reserve() for name in SERVERS}
-    places = {name: place(each.getsockname()) for name, each in reserved.items()}
+    places = {name: format_address(each.getsockname()) for name, each in reserved.items()}
     peers = ",".join(f"{name}={address}" for name, address in places.items())
     program = [sys.executable, __file__, "serve", "--with-parent", "--peers", peers]
     processes = {
@@ -347,4 +347,4 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(end_well(main, "replicated_kv.py"))
+    sys.exit(run_and_report(main, "replicated_kv.py"))

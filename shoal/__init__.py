@@ -1,4 +1,4 @@
-"""Clusters that run: the five machines wired to sockets, clocks and files.
+"""The runtime: the five state machines connected to sockets, clocks and files.
 
     async with shoal.Member("web1", join=["db.internal"]) as member:
         await member.fire("deploy", b"v1.2")
@@ -8,20 +8,32 @@
         async with node.lock("cron") as lock:
             print(lock.fencing)
 
-    cluster     a demonstration: several members, with faults in turn
-    command     the `shoal` command
-    disk        a server's log in a directory
-    drivers     run any machine on asyncio, `selectors` or threads
-    engine      the thread on which members and nodes run
-    errors      the exceptions of members and nodes
-    member      a member: membership, events, queries and coordinates
-    node        a member that also keeps the replicated store
-    serf        the Serf agent
-    sync        the same without asyncio
-    store       a replicated key-value store: one machine, its server and its client
+The subpackages, from the top layer down; each imports only those listed below it:
 
-The machines themselves (`memberlist`, `serfevents`, `vivaldi`, `raft`, `kvstore`) import nothing
-from here. Names are loaded when they are first used, so that `import shoal` is quick.
+    command       one module for each subcommand of `shoal`
+    demos         the demonstrations behind `shoal cluster` and `shoal coordinates`
+    consul        the Consul-compatible agent
+    etcd          the etcd-compatible server
+    zookeeper     the ZooKeeper-compatible server
+    frontend      what the etcd and ZooKeeper servers share
+    process       terminal output, signals, child processes and systemd
+    testing       deterministic simulation of programs under faults
+    visualise     HTML replays of traces
+    sync          the blocking API
+    remote        clients that use a store without joining its cluster
+    node          `Node`: a member that also uses the replicated store
+    coordination  the key-value API, watches and locks
+    member        `Member`: membership, events, queries and coordinates
+    serf          the Serf agent
+    storage       the log directory and its lock
+    engine        the background thread, and calls into it
+    drivers       asyncio, selectors and thread drivers for any state machine
+    metrics       Prometheus output
+    net           local addresses and address formatting
+    parsing       durations, text files and configuration values
+
+The five sans-I/O packages (`memberlist`, `serfevents`, `vivaldi`, `raft`, `kvstore`) never import
+`shoal`. Names are loaded on first use, so that `import shoal` is fast.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ The message says what to do, and `__cause__` has the error behind it. Wrong argu
 
 from __future__ import annotations
 
-import os
+from os import strerror
 
 
 class ShoalError(Exception):
@@ -55,7 +55,7 @@ def again(ended: NotRunning) -> NotRunning:
     return error
 
 
-def reason(error: BaseException) -> str:
+def describe_os_error(error: BaseException) -> str:
     """Return the reason alone, without numbers, and without the place if the system names one.
 
     >>> reason(FileNotFoundError(2, "No such file or directory", "x")), reason(OSError("full"))
@@ -68,5 +68,5 @@ def reason(error: BaseException) -> str:
         return str(error) or silent
     is_asyncios = isinstance(error, ConnectionError) or "attempting to bind" in error.strerror
     if error.errno and is_asyncios:  # it names the address, which callers know
-        return os.strerror(error.errno)
+        return strerror(error.errno)
     return error.strerror

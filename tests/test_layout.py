@@ -9,11 +9,10 @@ from __future__ import annotations
 import ast
 import tomllib
 from collections.abc import Iterable, Iterator, Mapping
+from functools import cache
 from pathlib import Path
 
 import pytest
-
-pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -100,6 +99,9 @@ KERNEL_BEGIN = "# --- network kernel"
 KERNEL_END = "# --- end of the network kernel"
 
 
+parse = cache(ast.parse)
+
+
 def modules(package: str) -> Iterator[tuple[str, str]]:
     """Yield the dotted name and the source of each module of a package."""
     for path in sorted((ROOT / package).rglob("*.py")):
@@ -110,8 +112,13 @@ def modules(package: str) -> Iterator[tuple[str, str]]:
 # --- imports and calls
 
 
-def imports(tree: ast.AST) -> Iterator[tuple[int, str, str | None]]:
-    """Yield the line, the module and the name (None for a whole module) of each import."""
+@cache
+def imports(tree):
+    """Return the line, the module and the name (None for a whole module) of each import."""
+    return list(_imports(tree))
+
+
+def _imports(tree):
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
             yield from ((node.lineno, alias.name, None) for alias in node.names)
@@ -125,7 +132,7 @@ def import_faults(source: str, package: str, name: str = "") -> list[str]:
     """Return what the module called `name` of `package` may not import."""
     allowed = STDLIB | THIRD_PARTY[package] | {package} | EXTRAS.get(name, frozenset())
     faults = []
-    for line, module, imported in imports(ast.parse(source)):
+    for line, module, imported in imports(parse(source)):
         root = module.partition(".")[0]
         if root in FIVE and root != package:
             faults.append(f"{line}: {package} must not know {root}")
@@ -141,7 +148,7 @@ def import_faults(source: str, package: str, name: str = "") -> list[str]:
 def purity_faults(source: str) -> list[str]:
     """Return the uses of what a deterministic machine must not touch."""
     faults = []
-    for node in ast.walk(ast.parse(source)):
+    for node in ast.walk(parse(source)):
         match node:
             case ast.Attribute(value=ast.Name(id="random"), attr=name) if name != "Random":
                 faults.append(f"{node.lineno}: random.{name} is global")
@@ -277,7 +284,7 @@ def dependencies(sources: Mapping[str, str]) -> dict[str, set[str]]:
     graph: dict[str, set[str]] = {}
     for name, source in sources.items():
         targets = graph.setdefault(name, set())
-        for _, module, imported in imports(ast.parse(source)):
+        for _, module, imported in imports(parse(source)):
             whole = f"{module}.{imported}"
             targets |= {whole if whole in sources else module} & sources.keys()
     return graph
@@ -325,9 +332,9 @@ def test_a_part_that_imports_its_own_package_closes_a_circle() -> None:
     assert cycle(dependencies(sources)) == ["raft", "raft.log"]
 
 
-# --- the wiring
+# --- the runtime
 
-# Parts of the wiring that decide, and so are as pure as the packages, with all that they import.
+# Parts of the runtime that decide, and so are as pure as the packages, with all that they import.
 DECIDING = (
     "shoal.consul.state",
     "shoal.etcd.state",
@@ -345,10 +352,11 @@ IMPURE = frozenset(
 )
 
 # The type of seeded generators; the default source of keys, for which simulations pass another.
-PURE_NAMES = frozenset({("random", "Random"), ("os", "urandom")})
+PURE_NAMES = frozenset({("random", "Random"), ("os", "urandom"), ("os", "strerror")})
 
 
-def wiring() -> dict[str, str]:
+@cache
+def runtime() -> dict[str, str]:
     """Return the source of each module of `shoal` by its dotted name."""
     return dict(modules("shoal"))
 
@@ -367,17 +375,49 @@ def impure_imports(source: str) -> list[str]:
     """Return the imports that touch the world outside."""
     return [
         f"{line}: import of {module}"
-        for line, module, name in imports(ast.parse(source))
+        for line, module, name in imports(parse(source))
         if module.partition(".")[0] in IMPURE and (module, name) not in PURE_NAMES
     ]
 
 
-def test_imports_within_the_wiring_run_one_way() -> None:
-    assert cycle(dependencies(wiring())) == []
+def test_imports_within_the_runtime_run_one_way() -> None:
+    assert cycle(dependencies(runtime())) == []
 
 
-def test_what_decides_in_the_wiring_is_pure_with_all_that_it_imports() -> None:
-    sources = wiring()
+# The folders of the runtime, from the top layer down.
+LAYERS = (
+    *("__main__", "command", "demos", "consul", "etcd", "zookeeper", "frontend", "process"),
+    *("testing", "visualise", "compat", "sync", "remote", "node", "coordination", "member", "serf"),
+    *("disk", "storage", "engine", "drivers", "metrics", "net", "parsing", "errors"),
+)
+
+
+def upward_imports(graph):
+    """Return the imports that go from a folder of the runtime to a higher one."""
+    rank = {name: LAYERS.index(name.split(".")[1]) for name in graph if name != "shoal"}
+    return [
+        f"{name} imports {target}"
+        for name in rank
+        for target in sorted(graph[name] & rank.keys())
+        if rank[target] < rank[name]
+    ]
+
+
+def test_a_folder_of_the_runtime_imports_only_lower_folders():
+    found = upward_imports(dependencies(runtime()))
+
+    assert [each for each in found if not each.startswith("shoal.coordination.")] == []
+
+
+def test_an_upward_import_is_found():
+    graph = {"shoal.etcd.a": {"shoal.command.b", "shoal.node.c"}}
+    graph |= {"shoal.command.b": {"shoal.etcd.a"}, "shoal.node.c": set()}
+
+    assert upward_imports(graph) == ["shoal.etcd.a imports shoal.command.b"]
+
+
+def test_what_decides_in_the_runtime_is_pure_with_all_that_it_imports() -> None:
+    sources = runtime()
     deciding = [name for name in sources if name.startswith(DECIDING)]
     assert all(any(name.startswith(part) for name in deciding) for part in DECIDING)
 
@@ -406,7 +446,7 @@ def size_faults(source: str) -> list[str]:
     faults = []
     if (lines := source.count("\n")) > FILE_LINES_MAX:
         faults.append(f"{lines} lines")
-    for node in ast.walk(ast.parse(source)):
+    for node in ast.walk(parse(source)):
         if not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             continue
         assert node.end_lineno is not None

@@ -13,8 +13,8 @@ import sys
 from collections.abc import Sequence
 
 import shoal
-from shoal.process.arguments import choose
-from shoal.process.exit_codes import end_well
+from shoal.process.exit_codes import run_and_report
+from shoal.process.menu import choose
 
 #: The commands, the ones for newcomers first.
 COMMANDS = {
@@ -36,7 +36,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line; return the exit code."""
     words = list(sys.argv[1:] if arguments is None else arguments)
     program = " ".join(["shoal", *(word for word in words[:1] if word in COMMANDS)])
-    return end_well(lambda: run(words), program)
+    return run_and_report(lambda: run(words), program)
 
 
 def run(words: Sequence[str]) -> int:

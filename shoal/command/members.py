@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Sequence
 
 from memberlist import Node
-from shoal.member.list_remote import ask_for_members
-from shoal.member.remote_member import described
-from shoal.net.addresses import place
+from shoal.member.list_remote import list_remote_members
+from shoal.member.remote_member import decode_member
+from shoal.net.addresses import format_address
 from shoal.node.cluster.server_tag import TAG, parse_server
 from shoal.parsing.text import printable
 from shoal.process.arguments import Parser, add_place
@@ -24,7 +24,7 @@ def main(arguments: Sequence[str], program: str) -> int:
     )
     add_place(parser)
     options = parser.parse_args(arguments)
-    nodes = asyncio.run(ask_for_members(options.at, key=options.key))
+    nodes = asyncio.run(list_remote_members(options.at, key=options.key))
     rows = [describe(node) for node in sorted(nodes, key=lambda node: node.name)]
     print(table(("name", "address", "state", "store", "tags"), rows, terminal_width()))
     return 0
@@ -32,9 +32,9 @@ def main(arguments: Sequence[str], program: str) -> int:
 
 def describe(node: Node) -> tuple[str, ...]:
     """Return a member's row; the column for the store has the port that serves it."""
-    known = dict(described(node).tags)
+    known = dict(decode_member(node).tags)
     server = parse_server(known.pop(TAG, ""))
     store = "" if server is None else f":{server.port}"
     tags = " ".join(f"{name}={value}" for name, value in known.items())
     state = node.state.name.lower()
-    return printable(node.name), place(node.address), state, store, printable(tags)
+    return printable(node.name), format_address(node.address), state, store, printable(tags)

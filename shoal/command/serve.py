@@ -13,11 +13,11 @@ from collections.abc import Set as AbstractSet
 
 from memberlist import Address
 from shoal import metrics
-from shoal.errors import CannotStart, NotRunning, reason
+from shoal.errors import CannotStart, NotRunning, describe_os_error
 from shoal.member.options import read_address
-from shoal.net.addresses import place
-from shoal.node.cluster.bootstrap import is_founded
-from shoal.node.cluster.server_tag import Known, name_in
+from shoal.net.addresses import format_address
+from shoal.node.cluster.bootstrap import is_bootstrapped
+from shoal.node.cluster.server_tag import ServerInfo, name_in
 from shoal.node.core import FULL, NodeCore
 from shoal.node.node import Node
 from shoal.process.arguments import Parser, natural, secret, text
@@ -167,7 +167,7 @@ async def offer_metrics(node: Node, expect: int, at: Address) -> None:
     try:
         await metrics.serve(node.metrics, *at, missing=missing)
     except OSError as error:
-        raise CannotStart(f"--metrics {place(at)}: {reason(error)}") from error
+        raise CannotStart(f"--metrics {format_address(at)}: {describe_os_error(error)}") from error
 
 
 def with_flags(text: str) -> str:
@@ -202,7 +202,7 @@ def places(node: NodeCore) -> str:
     machine = node.machine
     assert machine.store is not None
     store = machine.servers[machine.store.raft.id].address
-    return f"listens on {place(node.address)}; the store, on {place(store)}"
+    return f"listens on {format_address(node.address)}; the store, on {format_address(store)}"
 
 
 def status(node: NodeCore, expect: int) -> str:
@@ -214,16 +214,18 @@ def status(node: NodeCore, expect: int) -> str:
     here = {id_ for id_, known in machine.servers.items() if known.is_alive}
     if not machine.cluster:
         own = machine.servers.get(raft.id)  # without --expect the node decides
-        return homeless(machine.servers, expect if own is None else own.server.expect)
+        return describe_bootstrap_wait(
+            machine.servers, expect if own is None else own.server.expect
+        )
     if raft.leader is None:
-        return leaderless(set(raft.configuration.voters), names, here)
+        return describe_leader_wait(set(raft.configuration.voters), names, here)
     voters = raft.configuration
     if raft.id not in voters.voters or (voters.is_joint and raft.id not in voters.voters_outgoing):
         return "copies the store, and has no vote yet"
     return f"{READY}, and {names.get(raft.leader, raft.leader)} leads"
 
 
-def homeless(servers: Mapping[str, Known], expect: int) -> str:
+def describe_bootstrap_wait(servers: Mapping[str, ServerInfo], expect: int) -> str:
     """Return what a server waits for that belongs to no cluster yet.
 
     Args:
@@ -233,7 +235,7 @@ def homeless(servers: Mapping[str, Known], expect: int) -> str:
     here = [known for known in servers.values() if known.is_alive]
     if not expect and len(here) < 2:
         return "waits for a server of the cluster that it is to join; none is here"
-    if not expect or is_founded(servers):
+    if not expect or is_bootstrapped(servers):
         return "waits until the cluster's leader adds it"
     others = [known.name for known in here if known.server.expect == expect]
     listed = ", ".join(sorted(others))
@@ -243,7 +245,9 @@ def homeless(servers: Mapping[str, Known], expect: int) -> str:
     return f"waits for {missing} to found a cluster; here: {listed}"
 
 
-def leaderless(voters: AbstractSet[str], names: Mapping[str, str], here: AbstractSet[str]) -> str:
+def describe_leader_wait(
+    voters: AbstractSet[str], names: Mapping[str, str], here: AbstractSet[str]
+) -> str:
     """Return what a store without a leader waits for.
 
     Args:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from shoal.node.recovery import Disk, inspect, recover
-from shoal.process.arguments import Parser, choose
+from shoal.node.recovery import LogSummary, inspect, recover
+from shoal.process.arguments import Parser
+from shoal.process.menu import choose
 
 COMMANDS = {
     "show": "tell how much of the store a server's disk has",
@@ -52,5 +53,5 @@ def bring_back(directory: Path) -> None:
     print("Start it as before. Start the others with empty directories: they copy the store.")
 
 
-def _extent(disk: Disk) -> str:
+def _extent(disk: LogSummary) -> str:
     return f"the entries up to {disk.index}, of term {disk.term}"

@@ -36,7 +36,7 @@ MODULES: dict[str, str | tuple[str, ...]] = {
     "shoal.command.arguments": "shoal.process.arguments",
     "shoal.command.exit_codes": ("shoal.process.exit_codes",),
     "shoal.coordinates.study": "shoal.demos.coordinates.study",
-    "shoal.node.answers": ("shoal.node.wire.responses",),
+    "shoal.node.answers": "shoal.node.wire.responses",
     "shoal.node.errors": "shoal.coordination.errors",
     "shoal.node.locks": "shoal.coordination.lock",
     "shoal.node.protocol": ("shoal.node.wire.messages",),
@@ -50,7 +50,6 @@ MODULES: dict[str, str | tuple[str, ...]] = {
 #: Old name -> current name, in the modules that `MODULES` maps to a tuple.
 NAMES = {
     "Ask": "RequestKind",
-    "Gone": "SessionExpired",
     "end_well": "run_and_report",
     "place": "format_address",
     "read_saved": "read_text_file",
@@ -89,4 +88,4 @@ class AliasImporter:
 def install() -> None:
     """Make the old module names importable."""
     if not any(isinstance(finder, AliasImporter) for finder in sys.meta_path):
-        sys.meta_path.append(AliasImporter())  # type: ignore[arg-type]
+        sys.meta_path.append(AliasImporter())

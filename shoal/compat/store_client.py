@@ -14,10 +14,10 @@ from kvstore.results import Result
 from memberlist import Address
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.coordination.errors import StoreRefused as RequestRefused
-from shoal.net.addresses import place
-from shoal.node.client.connection import Channel
+from shoal.net.addresses import format_address
+from shoal.node.client.connection import ClientConnection
 from shoal.node.core import NodeCore
-from shoal.node.wire.messages import Ask, Greeting, encode_greeting
+from shoal.node.wire.messages import Hello, RequestKind, encode_hello
 from shoal.node.wire.responses import Done
 
 __all__ = ["Client", "OutcomeUnknown", "RequestRefused"]
@@ -48,7 +48,7 @@ class Client:
         self._node = NodeCore(
             name,
             bind="127.0.0.1:0" if is_here else "0.0.0.0:0",
-            join=[place(address) for address in servers.values()],
+            join=[format_address(address) for address in servers.values()],
             profile="local",
             patience=patience,
         )
@@ -60,7 +60,7 @@ class Client:
         """How often a request was repeated."""
         if not self._is_started:
             return 0
-        return self._node._requests().repeated  # noqa: SLF001 - of no interest to others
+        return self._node._store_client().repeated  # noqa: SLF001 - of no interest to others
 
     async def execute(self, command: Command) -> Result:
         """Execute a command exactly once, and return its result, which may be a refusal.
@@ -106,11 +106,11 @@ class Client:
 
 async def status(address: Address) -> dict[str, Any] | None:
     """Return what a server of `examples/replicated_kv.py` says of itself, or None."""
-    channel = Channel(encode_greeting(Greeting("client", "status")), address, lambda: None)
+    channel = ClientConnection(encode_hello(Hello("client", "status")), address, lambda: None)
     try:
         async with asyncio.timeout(ATTEMPT):
             await channel.open()
-            answer = await channel.ask(Ask.RELAY, b"status")
+            answer = await channel.request(RequestKind.RELAY, b"status")
     except OSError:  # as are `ConnectionError` and `TimeoutError`
         return None
     finally:

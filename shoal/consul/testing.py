@@ -21,7 +21,7 @@ from attrs import frozen
 from shoal.consul.agent.agent import Agent
 from shoal.consul.agent.serving import ServingAgent
 from shoal.consul.agent.settings import Settings
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 
 #: Seconds to wait until the server is ready.
 PATIENCE: Final = 30.0
@@ -58,7 +58,7 @@ class Server:
     @property
     def url(self) -> str:
         """The URL of the HTTP interface, such as `http://127.0.0.1:8500`."""
-        return f"http://{place((self.host, self.port))}"
+        return f"http://{format_address((self.host, self.port))}"
 
 
 @contextmanager

@@ -12,11 +12,11 @@ from kvstore.keys import prefix_end
 from kvstore.results import DeleteOk, GetOk, KeysOk, PutOk, TxnOk
 from shoal.coordination.lock import Lock
 from shoal.coordination.store import StoreAccess, expect
-from shoal.coordination.watch import Changes
+from shoal.coordination.watch import Watch
 from shoal.parsing.durations import milliseconds
 
 
-class StoreCalls(StoreAccess):
+class KeyValueAPI(StoreAccess):
     """The replicated store, as an application uses it.
 
     Every call finds the leader by itself, waits while there is none, and is executed once. A call
@@ -122,7 +122,7 @@ class StoreCalls(StoreAccess):
 
     # --- watches
 
-    def watch(self, key: str, *, after: int | None = None) -> Changes:
+    def watch(self, key: str, *, after: int | None = None) -> Watch:
         """Return a key's value and then each change of it, for `async for`.
 
         A key that isn't there has no first value. So to wait until one that you have read is
@@ -135,14 +135,14 @@ class StoreCalls(StoreAccess):
         Raises:
             WatchLost: The store no longer keeps all the changes since then: start a new watch.
         """
-        return Changes(self, Range(start=key, end=f"{key}\0"), after)
+        return Watch(self, Range(start=key, end=f"{key}\0"), after)
 
-    def watch_all(self, prefix: str = "", *, after: int | None = None) -> Changes:
+    def watch_all(self, prefix: str = "", *, after: int | None = None) -> Watch:
         """Watch all keys that begin with a prefix; see `watch`.
 
         Every change comes once and in order, whichever servers fail meanwhile.
         """
-        return Changes(self, Range(start=prefix, end=prefix_end(prefix)), after)
+        return Watch(self, Range(start=prefix, end=prefix_end(prefix)), after)
 
     # --- locks
 

@@ -29,7 +29,7 @@ from shoal.coordination.errors import LockLost, NoAnswer, OutcomeUnknown, StoreR
 from shoal.coordination.store import StoreAccess
 from shoal.engine.mailbox import own_mailbox
 from shoal.errors import ShoalError
-from shoal.node.wire.messages import Ask
+from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.watch_messages import encode_wait
 from shoal.parsing.durations import milliseconds
 
@@ -55,7 +55,7 @@ RENEWALS = 4
 LOCK_DELAY = 0.25
 
 #: Seconds for which a cancelled holder still tries to release the lock.
-FAREWELL = 1.0
+RELEASE_TIMEOUT = 1.0
 
 #: Seconds that one request for our turn waits at a server.
 IN_LINE = 20.0
@@ -126,7 +126,7 @@ class Lock:
             await self._store.run_core(self.take(tell))
         except asyncio.CancelledError:
             if self._tell is tell:  # we got it all the same
-                await self._store.run_core(self.release(FAREWELL))
+                await self._store.run_core(self.release(RELEASE_TIMEOUT))
             raise
         self._cancelling, self._is_cancelled = owner.cancelling(), False
         self._owner = owner
@@ -144,7 +144,9 @@ class Lock:
         assert owner is not None
         is_ours = self._is_cancelled and owner.uncancel() <= self._cancelling
         is_cancelled = kind is not None and issubclass(kind, asyncio.CancelledError)
-        loss = await self._store.run_core(self.release(FAREWELL if is_cancelled else self._ttl))
+        loss = await self._store.run_core(
+            self.release(RELEASE_TIMEOUT if is_cancelled else self._ttl)
+        )
         if loss is not None and (kind is None or (is_ours and is_cancelled)):
             raise LockLost(f"lock {self.name!r}: {loss}") from error
 
@@ -168,7 +170,7 @@ class Lock:
             while not await self._acquire():
                 pass
         except BaseException:
-            await self._free(FAREWELL)
+            await self._free(RELEASE_TIMEOUT)
             raise
         self._loss = None
         self._tell = tell
@@ -265,7 +267,7 @@ class Lock:
         question = encode_wait(index, None, encode_command(Get(self.name)))
         with suppress(NoAnswer, TimeoutError):
             async with asyncio.timeout(IN_LINE):
-                await self._store.ask(question, kind=Ask.WAIT, within=IN_LINE)
+                await self._store.ask(question, kind=RequestKind.WAIT, within=IN_LINE)
 
     async def _renew(self) -> bool:
         """Renew the session; return whether it is still there."""

@@ -13,11 +13,11 @@ from kvstore.entry import Entry
 from kvstore.refusals import CasMismatch, Refusal, TxnFailed, VersionMismatch
 from kvstore.results import RangeOk, Result
 from shoal.coordination.errors import Conflict, StoreRefused
-from shoal.node.wire.messages import Ask
+from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.watch_messages import encode_wait
 
 if TYPE_CHECKING:
-    from shoal.node.client.client import Requests
+    from shoal.node.client.client import StoreClient
 
 #: Bytes of keys and values that one answer of a listing has.
 PAGE_BYTES = 1 << 19
@@ -35,7 +35,7 @@ class StoreAccess:
     #: Set by the subclass.
     name: str
 
-    def _requests(self) -> Requests:
+    def _store_client(self) -> StoreClient:
         """Return the object that asks the servers."""
         raise NotImplementedError
 
@@ -63,7 +63,7 @@ class StoreAccess:
                 has everything that was acknowledged before the call.
             actor: The accessor of a token, where access is controlled.
         """
-        kind = Ask.STALE if stale else Ask.READ
+        kind = RequestKind.STALE if stale else RequestKind.READ
         return decode_result(await self.ask(encode_command(command, actor=actor), kind=kind))
 
     async def wait(self, command: Get | Range | Count | Keys, index: int, within: float) -> Result:
@@ -75,16 +75,16 @@ class StoreAccess:
             within: Seconds after which it is answered in any case.
         """
         question = encode_wait(index, within, encode_command(command))
-        return decode_result(await self.ask(question, kind=Ask.WAIT, within=within))
+        return decode_result(await self.ask(question, kind=RequestKind.WAIT, within=within))
 
-    async def ask(self, question: bytes, *, kind: Ask, within: float = 0.0) -> bytes:
+    async def ask(self, question: bytes, *, kind: RequestKind, within: float = 0.0) -> bytes:
         """Send a server an encoded read; `within` is how many seconds it may wait for a change."""
-        requests = self._requests()
-        return await requests.ask(question, kind=kind, patience=within + requests.patience)
+        client = self._store_client()
+        return await client.read(question, kind=kind, timeout=within + client.timeout)
 
     async def change(self, request: bytes) -> bytes:
         """Have an encoded command executed, once, and return the encoded result."""
-        return await self._requests().change(request)
+        return await self._store_client().write(request)
 
     async def select(self, selection: Range, *, stale: bool = False) -> tuple[Sequence[Entry], int]:
         """Return all selected entries, and the revision that they were read at."""

@@ -10,14 +10,14 @@ from kvstore.commands import Range
 from shoal.coordination.errors import NoAnswer, WatchLost
 from shoal.coordination.store import StoreAccess
 from shoal.member.options import check_count
-from shoal.node.wire.messages import Ask
-from shoal.node.wire.watch_messages import Place, decode_news, encode_watch
+from shoal.node.wire.messages import RequestKind
+from shoal.node.wire.watch_messages import Cursor, decode_watch_response, encode_watch
 
 #: Seconds that one request for changes waits at a server.
 WATCH_TIME = 60.0
 
 
-class Changes:
+class Watch:
     """Every change of some keys, once and in order: see `Node.watch`.
 
     A reader can stop at any time. If it is cancelled while it waits for the next change, it loses
@@ -32,7 +32,7 @@ class Changes:
     def __init__(self, store: StoreAccess, selection: Range, after: int | None) -> None:
         self._store = store
         self._selection = selection
-        self._place = None if after is None else Place(check_count("after", after, 0) + 1)
+        self._place = None if after is None else Cursor(check_count("after", after, 0) + 1)
         self._events: deque[Event] = deque()
 
     def __aiter__(self) -> Self:
@@ -53,18 +53,18 @@ class Changes:
             Event("put", entry.key, entry.mod_revision, entry, None, Cause.COMMAND)
             for entry in entries
         )
-        self._place = Place(revision + 1)
+        self._place = Cursor(revision + 1)
 
-    async def _go_on(self, place: Place) -> None:
+    async def _go_on(self, place: Cursor) -> None:
         """Wait for changes; if no server answers, the caller asks again."""
         start = self._selection.start
         assert start is not None
         question = encode_watch(start, self._selection.end, place, WATCH_TIME)
         try:
-            answer = await self._store.ask(question, kind=Ask.WATCH, within=WATCH_TIME)
+            answer = await self._store.ask(question, kind=RequestKind.WATCH, within=WATCH_TIME)
         except NoAnswer:
             return
-        news = decode_news(answer)
+        news = decode_watch_response(answer)
         if news.place is None:
             raise WatchLost(f"changes after revision {place.revision - 1} are no longer kept")
         self._events.extend(news.events)

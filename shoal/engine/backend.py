@@ -128,23 +128,23 @@ def core(kind: type[_T]) -> type[_T]:
     return kind if engine is None else engine.core(kind)
 
 
-def enter() -> Engine:
-    """Return the engine to start on; give it back by `leave`."""
+def acquire() -> Engine:
+    """Return the engine to start on; give it back by `release`."""
     return CHOSEN.get() or _shared.enter()
 
 
-async def leave(engine: Engine) -> None:
+async def release(engine: Engine) -> None:
     """Give an engine back; its last user waits for the end of its thread."""
     if isinstance(engine, ThreadEngine) and _shared.leave(engine):
         await engine.end()
 
 
-def enter_thread() -> ThreadsEngine:
+def acquire_thread() -> ThreadsEngine:
     """Return the engine to start on, for callers without an event loop."""
     return CHOSEN.get() or _shared.enter()
 
 
-def leave_thread(engine: ThreadsEngine) -> None:
+def release_thread(engine: ThreadsEngine) -> None:
     """Give an engine back; its last user blocks until the thread has ended."""
     if isinstance(engine, ThreadEngine) and _shared.leave(engine):
         engine.end_now()

@@ -90,7 +90,7 @@ class Call(ABC):
         self._engine.calls.discard(self)
 
 
-class Awaited(Call):
+class CoroutineCall(Call):
     """A call from another event loop."""
 
     def __init__(self, engine: Answering, work: Coroutine[Any, Any, Any], caller: Mailbox) -> None:
@@ -108,7 +108,7 @@ class Awaited(Call):
         settle(self.answer, result, error)
 
 
-class Begun:
+class CallbackCall:
     """Something that another event loop has begun on the engine, and that tells its end."""
 
     __slots__ = ("_answer", "_caller", "_engine", "_pending")
@@ -161,7 +161,7 @@ def settle(answer: asyncio.Future[Any], result: Any, error: BaseException | None
         answer.set_exception(error)
 
 
-class Blocking(Call):
+class BlockingCall(Call):
     """A call from a thread that waits for its end."""
 
     def __init__(self, engine: Answering, work: Coroutine[Any, Any, Any]) -> None:

@@ -24,13 +24,13 @@ LATE: Final = 0.05
 READING: Final = 0.25
 
 
-class Patience:
+class DeadlineClock:
     """The clock of the requests on one event loop, and what ends by it."""
 
     def __init__(self) -> None:
         # Seconds for which the loop was held up while something waited.
         self._held_up = 0.0
-        self._waiting: dict[Alarm, None] = {}
+        self._waiting: dict[Timer, None] = {}
         # When the next look is due, by the loop's clock; `inf` if nothing waits.
         self._due = inf
         self._timer: asyncio.TimerHandle | None = None
@@ -47,19 +47,19 @@ class Patience:
         """Return a limit for `with`: at `until` its body ends with a `TimeoutError`."""
         return Limit(self, until)
 
-    def call_later(self, seconds: float, function: Callable[[], None]) -> Alarm:
+    def call_later(self, seconds: float, function: Callable[[], None]) -> Timer:
         """Have a function called, unless its alarm is given to `forget` before."""
-        alarm = Alarm(self.time() + seconds, function)
+        alarm = Timer(self.time() + seconds, function)
         self.begin(alarm)
         return alarm
 
-    def begin(self, alarm: Alarm) -> None:
+    def begin(self, alarm: Timer) -> None:
         """Have `alarm.ring` called when its time has come."""
         self._waiting[alarm] = None
         if alarm.until + self._held_up < self._due:
             self._look_at(alarm.until + self._held_up)
 
-    def forget(self, alarm: Alarm) -> None:
+    def forget(self, alarm: Timer) -> None:
         """Let an alarm not ring."""
         self._waiting.pop(alarm, None)
 
@@ -97,8 +97,8 @@ class Patience:
             self._look_at(min(each.until for each in self._waiting) + self._held_up)
 
 
-class Alarm:
-    """A function that is called at a time of a `Patience`."""
+class Timer:
+    """A function that is called at a time of a `DeadlineClock`."""
 
     __slots__ = ("ring", "until")
 
@@ -107,8 +107,8 @@ class Alarm:
         self.ring = ring
 
 
-class Limit(Alarm):
-    """Limits a `with` block as `asyncio.timeout_at` does, by the clock of a `Patience`.
+class Limit(Timer):
+    """Limits a `with` block as `asyncio.timeout_at` does, by the clock of a `DeadlineClock`.
 
     Args:
         patience: The clock.
@@ -117,7 +117,7 @@ class Limit(Alarm):
 
     __slots__ = ("_cancelling", "_has_ended", "_patience", "_task")
 
-    def __init__(self, patience: Patience, until: float) -> None:
+    def __init__(self, patience: DeadlineClock, until: float) -> None:
         super().__init__(until, self._end)
         self._patience = patience
         self._task: asyncio.Task[object] | None = None

@@ -44,7 +44,7 @@ if hasattr(os, "register_at_fork"):  # not on Windows, where nothing forks
     os.register_at_fork(after_in_child=_let_go)
 
 
-class OfOneProcess:
+class ProcessBound:
     """An object that is no good in another process, where `multiprocessing` would send it."""
 
     def __reduce__(self) -> NoReturn:

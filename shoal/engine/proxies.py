@@ -14,7 +14,7 @@ _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
 
-def like(
+def same_signature(
     original: Callable[_P, Any],
 ) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, _P], None]]:
     """Give a constructor the arguments of another class."""
@@ -30,7 +30,7 @@ def like(
     return give
 
 
-def described(original: type) -> Callable[[type[_T]], type[_T]]:
+def same_docstring(original: type) -> Callable[[type[_T]], type[_T]]:
     """Give a class the descriptions of another one's arguments."""
 
     def give(other: type[_T]) -> type[_T]:
@@ -42,7 +42,7 @@ def described(original: type) -> Callable[[type[_T]], type[_T]]:
     return give
 
 
-def relayed(
+def proxy_async(
     method: Callable[Concatenate[Any, _P], Coroutine[Any, Any, _T]],
 ) -> Callable[Concatenate[Any, _P], Coroutine[Any, Any, _T]]:
     """Return a method that awaits the original on the engine."""
@@ -56,7 +56,7 @@ def relayed(
     return relay
 
 
-def looked(method: Callable[Concatenate[Any, _P], _T]) -> Callable[Concatenate[Any, _P], _T]:
+def proxy_read(method: Callable[Concatenate[Any, _P], _T]) -> Callable[Concatenate[Any, _P], _T]:
     """Return a method that calls the original, which changes nothing."""
     name = method.__name__
 
@@ -68,7 +68,7 @@ def looked(method: Callable[Concatenate[Any, _P], _T]) -> Callable[Concatenate[A
     return look
 
 
-def asked(method: Callable[Concatenate[Any, _P], _T]) -> Callable[Concatenate[Any, _P], _T]:
+def proxy_call(method: Callable[Concatenate[Any, _P], _T]) -> Callable[Concatenate[Any, _P], _T]:
     """Return a method that calls the original on the engine."""
     name = method.__name__
 

@@ -16,8 +16,8 @@ from contextlib import suppress
 from time import monotonic
 from typing import Any, TypeVar
 
-from shoal.engine.calls import Awaited, Begun, Blocking, Call, Pending
-from shoal.engine.deadlines import Patience
+from shoal.engine.calls import BlockingCall, Call, CallbackCall, CoroutineCall, Pending
+from shoal.engine.deadlines import DeadlineClock
 from shoal.engine.executor import Threads
 from shoal.engine.fork import let_go_in_children
 from shoal.engine.mailbox import Mailbox, own_mailbox, resolve
@@ -77,7 +77,7 @@ class ThreadEngine:
         self._lock = threading.RLock()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._over = asyncio.Event()
-        self._clock = Patience()
+        self._clock = DeadlineClock()
         self.calls: set[Call] = set()
         self.answered: set[Mailbox] = set()
         self._started, self._failure = threading.Event(), ""
@@ -107,7 +107,7 @@ class ThreadEngine:
         if caller.loop is self._loop:
             return await work
         self._check(work)
-        call = Awaited(self, work, caller)
+        call = CoroutineCall(self, work, caller)
         self._post_from(caller, call.begin)
         try:
             result: _T = await call.answer
@@ -132,7 +132,7 @@ class ThreadEngine:
             return await begin(*arguments)
         self._check()
         answer: asyncio.Future[_T] = caller.loop.create_future()
-        call = Begun(self, caller, answer)
+        call = CallbackCall(self, caller, answer)
         self._post_from(caller, call.begin, begin, arguments)
         try:
             return await answer
@@ -150,7 +150,7 @@ class ThreadEngine:
             until: When it is cancelled, by `time.monotonic`; then this raises `TimeoutError`.
         """
         self._check(work)
-        call = Blocking(self, work if until is None else self._limited(work, until))
+        call = BlockingCall(self, work if until is None else self._limited(work, until))
         self._post(call.begin)
         try:
             result: _T = call.answer.result()
@@ -181,17 +181,17 @@ class ThreadEngine:
         try:
             return question()
         finally:
-            self.go_on()
+            self.resume()
 
     def pause(self) -> bool:
-        """Have the engine change nothing until `go_on`; return False at once if it is busy.
+        """Have the engine change nothing until `resume`; return False at once if it is busy.
 
         It never has to try for the lock again and again: who comes while it does is refused.
         """
         may_try = not (self.is_forked or self._selector.is_back)
         return may_try and self._lock.acquire(blocking=False)
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Let the engine work again."""
         self._lock.release()
 

@@ -19,7 +19,7 @@ from shoal.etcd.settings import Settings, make_settings
 from shoal.etcd.snapshots.restoring import prepare
 from shoal.process.logs import printed_log
 from shoal.process.run import run
-from shoal.process.systemd import tell_systemd
+from shoal.process.systemd import notify
 
 LOGGER = logging.getLogger("shoal.etcd")
 
@@ -88,7 +88,7 @@ async def _serve(settings: Settings, without: Sequence[str]) -> int:
         async with Server(settings) as server:
             for host, port in server.addresses:
                 LOGGER.info("%s: serves clients at %s:%d", settings.name, host, port)
-            tell_systemd("READY=1")
+            notify("READY=1")
             await server.over.wait()
     except asyncio.CancelledError:  # a signal, which is the normal end of a server
         LOGGER.info("%s: stopped", settings.name)

@@ -22,10 +22,10 @@ from memberlist import Address
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart
 from shoal.etcd.settings import Settings
-from shoal.frontend.node import FacadeNode
-from shoal.net.addresses import place
+from shoal.frontend.node import FrontendNode
+from shoal.net.addresses import format_address
 from shoal.node.wire.certificates import Certificates, FileCertificates
-from shoal.node.wire.tls import HELLO, Session
+from shoal.node.wire.tls import HELLO, TlsStream
 from shoal.serf.files import FileError, read_keyring, write_keyring
 
 LOGGER = logging.getLogger("shoal.etcd")
@@ -109,7 +109,8 @@ class _Asking:
                 async with asyncio.timeout(PATIENCE):
                     return await self._ask(address)
             except (OSError, EOFError) as error:  # a `TimeoutError` or an `SSLError` is one, too
-                text = f"waits for {place(address)}, to encrypt the gossip: {error or 'no answer'}"
+                where = format_address(address)
+                text = f"waits for {where}, to encrypt the gossip: {error or 'no answer'}"
                 if text not in self._reported:
                     self._reported.add(text)
                     LOGGER.info("%s: %s", self._name, text)
@@ -127,7 +128,7 @@ class _Asking:
             writer.transport.abort()
 
 
-class KeyedNode(FacadeNode):
+class KeyedNode(FrontendNode):
     """A node that tells its key to other servers that ask for it."""
 
     async def _drive(self, make: Callable[[Address, float], Any], at: Address) -> None:
@@ -150,7 +151,7 @@ class KeyDriver(Driver[Any]):
 
     def __init__(self, machine: Any, address: Address, on_event: Callable[[Any], None]) -> None:
         super().__init__(machine, address, on_event)
-        self._sessions: dict[int, Session | None] = {}  # None for gossip
+        self._sessions: dict[int, TlsStream | None] = {}  # None for gossip
 
     def received(self, stream: int, data: bytes) -> None:
         """Take the next bytes of a connection."""

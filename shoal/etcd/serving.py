@@ -33,8 +33,8 @@ from shoal.etcd.web.pages import answer_page
 from shoal.etcd.web.port import Port
 from shoal.etcd.web.tls import tls_context
 from shoal.frontend.faults import Faults
-from shoal.frontend.server import FacadeServer, bind
-from shoal.net.addresses import place
+from shoal.frontend.server import FrontendServer, bind
+from shoal.net.addresses import format_address
 from shoal.net.local_address import has
 
 LOGGER = logging.getLogger("shoal.etcd")
@@ -56,7 +56,7 @@ _NO_VERSION_2: Final = (
 )
 
 
-class Server(FacadeServer):
+class Server(FrontendServer):
     """One server of an etcd, for `async with`.
 
     Args:
@@ -214,13 +214,20 @@ def own_place(url: Url) -> str | None:
         return None  # a name that is made when we are ready, as in Kubernetes
     host, port = str(found[0]), int(found[1])
     is_ours = url.host == host or has(host)
-    return place((host, port)) if port and is_ours and not ip_address(host).is_loopback else None
+    return (
+        format_address((host, port))
+        if port and is_ours and not ip_address(host).is_loopback
+        else None
+    )
 
 
 def _announced(urls: Sequence[Url], addresses: Sequence[tuple[str, int]]) -> str:
     """Return the text of a tag: URLs, with the port that was chosen where they leave that open."""
     chosen = iter(addresses)
-    texts = [url.text if url.port else f"http://{place(next(chosen, url.address))}" for url in urls]
+    texts = [
+        url.text if url.port else f"http://{format_address(next(chosen, url.address))}"
+        for url in urls
+    ]
     return ",".join(texts)
 
 

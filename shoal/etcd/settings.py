@@ -12,7 +12,7 @@ from attrs import frozen
 from shoal.etcd.configuration.flags import DEFAULTS, LEARNERS, PROGRESS, ConfigurationError
 from shoal.etcd.configuration.retention import Retention, read_retention
 from shoal.member.options import Profile
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 from shoal.parsing.durations import SECOND, parse_duration
 
 #: Names that no socket can listen on by themselves.
@@ -83,13 +83,13 @@ class Settings:
     @property
     def peer_address(self) -> str:
         """Where the server listens for others, as `host:port`."""
-        return place(self.listen_peer_urls[0].address)
+        return format_address(self.listen_peer_urls[0].address)
 
     @property
     def peers(self) -> list[str]:
         """Where the other founders are reached."""
         others = [urls for name, urls in self.initial_cluster.items() if name != self.name]
-        return [place(url.address) for urls in others for url in urls]
+        return [format_address(url.address) for urls in others for url in urls]
 
     @property
     def founders(self) -> int:

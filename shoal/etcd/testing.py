@@ -11,7 +11,7 @@ from shoal.etcd.serving import Server
 from shoal.etcd.settings import make_settings
 from shoal.frontend.faults import Faults
 from shoal.frontend.testing import RunningServer, run_server
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 
 
 def server(**flags: Any) -> AbstractContextManager[RunningServer]:
@@ -26,7 +26,7 @@ def server(**flags: Any) -> AbstractContextManager[RunningServer]:
     texts = {name.replace("_", "-"): str(value) for name, value in flags.items()}
 
     def make(directory: Path, address: Address, faults: Faults) -> Server:
-        url = f"http://{place(address)}"
+        url = f"http://{format_address(address)}"
         given = {
             "data-dir": str(directory),
             "listen-client-urls": url,

@@ -1,4 +1,4 @@
-"""`FacadeNode`: the node of a server that speaks another product's protocol."""
+"""`FrontendNode`: the node of a server that speaks another product's protocol."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import Final, TypeVar, cast
 
 from memberlist import Address
 from raft import Raft, Role
-from shoal.frontend.replica import FacadeReplica
-from shoal.node.client.pending import Read, plain
+from shoal.frontend.replica import FrontendReplica
+from shoal.node.client.pending import Decode, plain
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import NodeCore
-from shoal.node.server.inline_log_writer import FacadeService
+from shoal.node.server.log_writer import InlineLogWriter
 from shoal.node.server.metrics import Timings
 from shoal.node.server.server import Answering
 from shoal.node.state.replicated_store import ReplicatedStore
@@ -23,7 +23,7 @@ TRANSFER_PAUSE: Final = 0.01
 T = TypeVar("T")
 
 
-class FacadeNode(NodeCore):
+class FrontendNode(NodeCore):
     """A member of the cluster with a copy of the state.
 
     Attributes:
@@ -31,9 +31,9 @@ class FacadeNode(NodeCore):
         on_change: Called once in a turn of the event loop in which our copy may have changed.
     """
 
-    replica = FacadeReplica
-    service = FacadeService
-    copy: FacadeReplica
+    replica = FrontendReplica
+    log_writer = InlineLogWriter
+    copy: FrontendReplica
 
     on_change: Callable[[], None] | None = None
     _will_report = False
@@ -43,7 +43,7 @@ class FacadeNode(NodeCore):
         machine = super()._make(bound, now)
         assert machine.store is not None, "a server has a directory"
         self._store = machine.store
-        self.copy = cast("FacadeReplica", machine.store.replica)
+        self.copy = cast("FrontendReplica", machine.store.replica)
         self.copy.changed = self._copy_changed
         self._moved = asyncio.Event()
         return machine
@@ -88,21 +88,21 @@ class FacadeNode(NodeCore):
         while self.leads:  # noqa: ASYNC110 - it is over within milliseconds
             await asyncio.sleep(TRANSFER_PAUSE)
 
-    def begin_change(self, request: bytes, read: Read[T]) -> Awaitable[T]:
+    def begin_change(self, request: bytes, read: Decode[T]) -> Awaitable[T]:
         """Have a request run once, by all servers.
 
         Args:
             request: The request.
             read: Makes the result of the answer, or of an error of `Requests.change`.
         """
-        return self.direct.change(request, read)
+        return self.local_client.write(request, read)
 
-    def begin_read(self, request: bytes, read: Read[T]) -> Awaitable[T]:
+    def begin_read(self, request: bytes, read: Decode[T]) -> Awaitable[T]:
         """Have a read answered that sees everything that was acknowledged before.
 
         The arguments are those of `begin_change`.
         """
-        return self.direct.ask(request, read)
+        return self.local_client.read(request, read)
 
     def answer_soon(self, client: Answering) -> None:
         """Have a client's answers written with those of others, before other servers get any."""

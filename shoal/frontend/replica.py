@@ -16,7 +16,7 @@ from kvstore.store import Store
 from raft.sessions import Command as SessionCommand
 from raft.sessions import decode_request
 from shoal.node.state.replica import Replica
-from shoal.node.wire.messages import Ask
+from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Refused
 
 #: The first byte of a request, which no command of `kvstore` has, as msgpack never begins with it.
@@ -26,7 +26,7 @@ REQUEST: Final = b"\xc1"
 LOG_SIZE: Final = 64 << 20
 
 
-class FacadeReplica(Replica):
+class FrontendReplica(Replica):
     """The state of one server. A subclass runs the requests.
 
     Attributes:
@@ -66,13 +66,15 @@ class FacadeReplica(Replica):
     def refuse(self, kind: int, data: bytes) -> Answer | None:
         """Refuse other nodes what is no request: a command would go past all rights."""
         payload = data
-        if kind == Ask.EXECUTE:
+        if kind == RequestKind.WRITE:
             try:
                 request = decode_request(data)
             except ValueError:
                 return None  # it is answered as malformed
             payload = request.payload if isinstance(request, SessionCommand) else b""
-        if kind in (Ask.WAIT, Ask.WATCH) or (payload and not payload.startswith(REQUEST)):
+        if kind in (RequestKind.WAIT, RequestKind.WATCH) or (
+            payload and not payload.startswith(REQUEST)
+        ):
             return Refused("this server has another protocol: use its port for clients")
         return None
 

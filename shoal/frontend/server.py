@@ -12,12 +12,12 @@ from typing import Any, Self
 
 from memberlist import Address
 from shoal.drivers.shared import find_own
-from shoal.errors import CannotStart, reason
+from shoal.errors import CannotStart, describe_os_error
 from shoal.frontend.faults import Faults, FaultyProtocol
-from shoal.frontend.node import FacadeNode
+from shoal.frontend.node import FrontendNode
 
 
-class FacadeServer(ABC):
+class FrontendServer(ABC):
     """One server, for `async with`. A subclass starts its parts, and has `_stack` end them.
 
     Args:
@@ -27,7 +27,7 @@ class FacadeServer(ABC):
         node: Its node.
     """
 
-    node: FacadeNode
+    node: FrontendNode
 
     def __init__(self, faults: Faults | None) -> None:
         self._faults = faults
@@ -81,7 +81,7 @@ def listening(place: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise CannotStart(f"can't listen on {place}: {reason(error)}") from error
+        raise CannotStart(f"can't listen on {place}: {describe_os_error(error)}") from error
 
 
 def bind(address: Address, place: str) -> socket.socket:

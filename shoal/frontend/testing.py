@@ -13,15 +13,15 @@ from typing import Any, Final
 
 from memberlist import Address
 from shoal.frontend.faults import Faults
-from shoal.frontend.server import FacadeServer
-from shoal.net.addresses import place
+from shoal.frontend.server import FrontendServer
+from shoal.net.addresses import format_address
 
 #: A file system in memory, where there is one: the data of a test needs no disk.
 _MEMORY: Final = Path("/dev/shm")
 
 
 #: Makes a server for a directory, an address and the faults between it and its clients.
-Make = Callable[[Path, Address, Faults], FacadeServer]
+Make = Callable[[Path, Address, Faults], FrontendServer]
 
 
 class RunningServer:
@@ -38,10 +38,10 @@ class RunningServer:
         self._directory = directory
         self._loop = loop
         self._faults = Faults()
-        self._server: FacadeServer | None = None
+        self._server: FrontendServer | None = None
 
     def __str__(self) -> str:
-        return place((self.host, self.port))
+        return format_address((self.host, self.port))
 
     @property
     def url(self) -> str:

@@ -1,7 +1,7 @@
-"""`MemberCore`: one member of a cluster, wholly on the event loop that starts it.
+"""`MemberCore`: one member of a cluster, entirely on the event loop that starts it.
 
-`shoal.Member` is what applications use. This owns the driver and the files. All decisions about the
-cluster are those of `SerfAgent`, the machine that the driver runs.
+Applications use `shoal.Member`. The core owns the driver and the files. `SerfAgent`, the state
+machine that the driver runs, makes all decisions about the cluster.
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ import logging
 import os
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from ipaddress import ip_address
 from math import inf
 from os import PathLike
 from random import Random, SystemRandom
@@ -37,8 +36,8 @@ from serfevents import (
 )
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart, NameTaken, NotRunning, Refused, again
-from shoal.member.discovery import Searching
-from shoal.member.log_messages import Narrator
+from shoal.member.discovery import Discovery
+from shoal.member.log_messages import MemberLogger
 from shoal.member.metrics import member_metrics
 from shoal.member.options import (
     Profile,
@@ -54,10 +53,10 @@ from shoal.member.options import (
     read_directory,
     read_key,
 )
-from shoal.member.seeds import parse_seeds
-from shoal.member.streams import Answers, Events
+from shoal.member.seeds import parse_seeds, resolve
+from shoal.member.streams import Events, QueryResponses
 from shoal.metrics import render
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 from shoal.net.local_address import reachable
 from shoal.serf.agent import SerfAgent
 from shoal.serf.files import FileError
@@ -67,17 +66,61 @@ from shoal.serf.snapshots import SnapshotFile
 _T = TypeVar("_T")
 
 
-class View(Running):
-    """The queries of a `MemberCore`."""
+#: The most events that wait for a slow reader, by default.
+EVENTS_MAX = 1024
 
-    name: str
-    _narrator: Narrator
+LOGGER = logging.getLogger("shoal.member")
 
-    def __init__(self) -> None:
+#: The members that listen, and the processes that they were started in.
+_listening: WeakKeyDictionary[MemberCore, int] = WeakKeyDictionary()
+
+
+class MemberCore(Running):
+    """A member of a cluster, for programs that run on its event loop.
+
+    Arguments and methods are those of `shoal.Member`.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        *,
+        bind: str = "127.0.0.1:7946",
+        advertise: str | None = None,
+        join: Iterable[str] = (),
+        tags: Mapping[str, str] | None = None,
+        key: str | bytes | None = None,
+        directory: str | PathLike[str] | None = None,
+        profile: Profile | memberlist.Config = "lan",
+        limits: serfevents.Config | None = None,
+    ) -> None:
         super().__init__()
-        # Why every call is refused; None while the member runs.
+        self.name = check_name(name)
+        self._bind = read_address("bind", bind)
+        advertised, seeds = read_advertised(advertise), parse_seeds(join)
+        self._tags = dict(check_tags(tags or {}))
+        self._key = read_key(key)
+        self._directory = read_directory(directory)
+        self._gossip = gossip_config(profile)
+        check_limits(limits)
+        self._limits = limits_config(self._gossip, limits, remembers=directory is not None)
+        self._log = MemberLogger(name, LOGGER)
+        self._discovery = Discovery(self, seeds, advertised, self._log)
+        # Why every call fails; None while the member runs.
         self._ended: NotRunning | None = NotRunning("it was not started: use `async with`")
         self._changed = asyncio.Event()
+        # Weak, so that a stream that the program has dropped gets no more events.
+        self._readers: WeakSet[Events] = WeakSet()
+        self._answers: WeakValueDictionary[int, QueryResponses] = WeakValueDictionary()
+        #: Called with the reason when it ends though nobody wanted it to.
+        self.when_ended: Callable[[NotRunning], object] = lambda _: None
+
+    @property
+    def leaves_at_end(self) -> bool:
+        """Whether the end of `async with` leaves the cluster."""
+        return True
+
+    # --- queries -----------------------------------------------------------------------------
 
     @property
     def has_ended(self) -> bool:
@@ -140,7 +183,7 @@ class View(Running):
         """
         if len(self.members) < count:
             here = ", ".join(sorted(member.name for member in self.members))
-            self._narrator.log(logging.INFO, f"waits for {count} members; here: {here}")
+            self._log.log(logging.INFO, f"waits for {count} members; here: {here}")
         while len(self.members) < count:
             await self._changed.wait()
 
@@ -150,6 +193,10 @@ class View(Running):
         return self._changed
 
     # --- the machine
+
+    async def _resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
+        """Return the seeds' IP addresses, and why names failed; simulations override this."""
+        return await resolve(seeds)
 
     def _running(self) -> Driver[SerfAgent]:
         if self._ended is not None:
@@ -162,59 +209,6 @@ class View(Running):
             return super()._call(method, *args, **options)
         except (MemberlistError, SerfEventsError) as error:
             raise Refused(str(error)) from error
-
-
-#: The most events that wait for a slow reader, by default.
-EVENTS_MAX = 1024
-
-LOGGER = logging.getLogger("shoal.member")
-
-#: The members that listen, and the processes that they were started in.
-_listening: WeakKeyDictionary[MemberCore, int] = WeakKeyDictionary()
-
-
-class MemberCore(Searching):
-    """A member of a cluster, for programs that run on its event loop.
-
-    Arguments and methods are those of `shoal.Member`.
-    """
-
-    def __init__(
-        self,
-        name: str,
-        *,
-        bind: str = "127.0.0.1:7946",
-        advertise: str | None = None,
-        join: Iterable[str] = (),
-        tags: Mapping[str, str] | None = None,
-        key: str | bytes | None = None,
-        directory: str | PathLike[str] | None = None,
-        profile: Profile | memberlist.Config = "lan",
-        limits: serfevents.Config | None = None,
-    ) -> None:
-        super().__init__()
-        self.name = check_name(name)
-        self._bind = read_address("bind", bind)
-        self._advertised = read_advertised(advertise)
-        self._seeds = parse_seeds(join)
-        self._tags = dict(check_tags(tags or {}))
-        self._key = read_key(key)
-        self._directory = read_directory(directory)
-        self._gossip = gossip_config(profile)
-        check_limits(limits)
-        self._limits = limits_config(self._gossip, limits, remembers=directory is not None)
-        self._narrator = Narrator(name, LOGGER)
-        self._tasks: list[asyncio.Task[None]] = []
-        # Weak, so that a stream that the program has dropped gets no more events.
-        self._readers: WeakSet[Events] = WeakSet()
-        self._answers: WeakValueDictionary[int, Answers] = WeakValueDictionary()
-        #: Called with the reason when it ends though nobody wanted it to.
-        self.when_ended: Callable[[NotRunning], object] = lambda _: None
-
-    @property
-    def leaves_at_end(self) -> bool:
-        """Whether the end of `async with` leaves the cluster."""
-        return True
 
     # --- life --------------------------------------------------------------------------------
 
@@ -239,19 +233,13 @@ class MemberCore(Searching):
         """
         if self._driver is not None:
             raise RuntimeError("it is running already")
-        self._looked.clear()
-        self._has_met = False
         self._left.clear()
         try:
             await self._listen()
             self._ended = None
             self._handle_outputs()
-            if self._advertised is None and ip_address(self._running().address[0]).is_unspecified:
-                self._tasks.append(asyncio.create_task(self._follow_host()))
-            if self._seeds:
-                self._tasks.append(asyncio.create_task(self._look_for_others()))
-                await self._looked.wait()
-                self._running()  # raises if the member has ended meanwhile
+            await self._discovery.start()
+            self._running()  # raises if the member has ended meanwhile
         except BaseException:
             await self.close()
             raise
@@ -261,13 +249,13 @@ class MemberCore(Searching):
             if self._directory is not None:
                 self._directory.mkdir(parents=True, exist_ok=True)
                 path = self._directory / "members.snapshot"
-                self._snapshot = SnapshotFile(path, rejoin_after_leave=True, journal=self._narrator)
+                self._snapshot = SnapshotFile(path, rejoin_after_leave=True, journal=self._log)
         except (OSError, FileError) as error:
             raise CannotStart(f"can't use directory={str(self._directory)!r}: {error}") from error
         try:
             await self._drive(self._make, self._bind)
         except OSError as error:
-            text = f"can't listen on {place(self._bind)}: {error.strerror or error}"
+            text = f"can't listen on {format_address(self._bind)}: {error.strerror or error}"
             if (other := self._neighbour()) is not None:
                 text += f" by member {other!r} of this process: close it"
             raise CannotStart(f"{text}; choose another address by bind=") from error
@@ -291,7 +279,7 @@ class MemberCore(Searching):
         """Return the machine to run; subclasses may return their own."""
         return SerfAgent(
             self.name,
-            reachable(bound, self._advertised),
+            reachable(bound, self._discovery.advertised),
             self._gossip,
             self._limits,
             rng=Random(SystemRandom().getrandbits(64)),
@@ -305,14 +293,14 @@ class MemberCore(Searching):
     async def leave(self) -> None:
         """Announce to the others that we leave, then close. Without it they consider us failed."""
         try:
-            self._cancel_tasks()
+            self._discovery.stop()
             if self._ended is None:
                 has_company = len(self.members) > 1
                 self._call(self.machine.leave)
                 if has_company:
                     await self._wait_until_left(self._limits)
         except TimeoutError:
-            self._narrator.log(logging.WARNING, "left, but could not announce it to the others")
+            self._log.log(logging.WARNING, "left, but could not announce it to the others")
         finally:
             await self.close()
 
@@ -320,29 +308,47 @@ class MemberCore(Searching):
         """Close everything at once, without notice to the others. A second call does nothing."""
         self._handle_outputs()
         self._end(NotRunning("it has left"), wanted=True)
-        self._cancel_tasks()
+        self._discovery.stop()
         await self._halt()
-
-    def _cancel_tasks(self) -> None:
-        while self._tasks:
-            self._tasks.pop().cancel()
 
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
         """End all waiting calls and streams with `reason`; streams just end if it was `wanted`."""
         if self._ended is None:
             self._ended = reason
-            streams: list[Events | Answers] = [*self._readers, *self._answers.values()]
+            streams: list[Events | QueryResponses] = [*self._readers, *self._answers.values()]
             for stream in streams:
                 stream.end(None if wanted else reason)
             for join in self._joins.values():
                 with suppress(asyncio.InvalidStateError):  # cancelled a moment ago
                     join.set_exception(again(reason))
             self._changed.set()
-            self._looked.set()
+            self._discovery.end_first_search()
             if not wanted:
                 self.when_ended(reason)
 
     # --- actions -----------------------------------------------------------------------------
+
+    async def join(self, seeds: Iterable[str]) -> int:
+        """Join the cluster of one or more members; return how many were reached.
+
+        Raises:
+            CannotJoin: No member was reached.
+        """
+        return await self._discovery.join(parse_seeds(seeds))
+
+    async def update_address(self, advertise: str | None = None) -> None:
+        """Announce a new address, keeping the member list and events.
+
+        Serf and Consul agents accept a new address only from a member that has left. In a pool
+        with such agents, leave and start a new member instead.
+
+        Args:
+            advertise: `HOST` or `HOST:PORT`; None for the host's current address.
+
+        Raises:
+            Refused: The tags leave no room for a longer address.
+        """
+        self._discovery.update_address(advertise)
 
     async def set_tags(self, tags: Mapping[str, str]) -> None:
         """Replace all our tags.
@@ -372,7 +378,7 @@ class MemberCore(Searching):
                     raise
                 if not waits:
                     text = f"waits to fire {name}: too many events are still to be sent"
-                    self._narrator.complain("", "events", text, logging.INFO)
+                    self._log.complain("", "events", text, logging.INFO)
                 waits = True
                 await asyncio.sleep(self._gossip.gossip_interval)
             else:
@@ -400,7 +406,7 @@ class MemberCore(Searching):
         nodes: Iterable[str] = (),
         tags: Mapping[str, str] | None = None,
         timeout: float | None = None,
-    ) -> Answers:
+    ) -> QueryResponses:
         """Ask all members, ourselves included; read their answers by `async for`.
 
         Args:
@@ -417,7 +423,7 @@ class MemberCore(Searching):
         number = self._call(
             self.machine.query, name, payload, nodes=nodes, tags=tags or {}, timeout=timeout
         )
-        self._answers[number] = answers = Answers()
+        self._answers[number] = answers = QueryResponses()
         return answers
 
     async def respond(self, query: QueryReceived, payload: bytes) -> None:
@@ -432,7 +438,7 @@ class MemberCore(Searching):
 
     def _handle(self, output: object) -> None:
         """Log an output, and pass it to the calls and streams that wait for it."""
-        self._narrator.narrate(output)
+        self._log.narrate(output)
         match output:
             case MembersChanged() | UserEventReceived() | QueryReceived():
                 self._notify_readers(output)
@@ -452,7 +458,4 @@ class MemberCore(Searching):
             self._changed.set()
             self._changed = asyncio.Event()
             if self._ended is None and len(self.members) > 1:
-                self._looked.set()
-                if not self._seeds:  # who has found us shows where we are reached
-                    self._face([each.address for each in self.members if each.name != self.name])
-                self._has_met = True
+                self._discovery.peers_found()

@@ -1,146 +1,203 @@
-"""How a member finds its cluster, and stays reachable when its host moves."""
+"""How a member finds its cluster, and stays reachable when the host's address changes."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
 from random import SystemRandom
+from typing import Any, Protocol
 
-from memberlist import Address
+from memberlist import Address, JoinFinished
+from serfevents import Member as Peer
+from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotJoin, Refused
-from shoal.member.core import View
+from shoal.member.log_messages import MemberLogger
 from shoal.member.options import read_advertised
-from shoal.member.seeds import due, parse_seeds, resolve
-from shoal.net.addresses import place
+from shoal.member.seeds import due
+from shoal.net.addresses import format_address
 from shoal.net.local_address import moved_to, reachable
+from shoal.serf.agent import SerfAgent
 
-#: Seconds between two searches for the cluster, which resolve names again. While we are alone the
-#: pause doubles from the first number to the second; the third is the pause with other members.
+# ruff: noqa: SLF001 - `_Member` lists the internal methods that a core lends to its discovery
+
+#: Seconds between two searches for the cluster, each of which resolves names again. While the
+#: member is alone the pause doubles from the first number to the second; the third applies once
+#: other members are known.
 SEARCH_PAUSE, SEARCH_PAUSE_MAX, SEARCH_INTERVAL = 1.0, 4.0, 30.0
 
 #: Seconds between two checks of the host's own address.
 HOST_INTERVAL = 10.0
 
 
-class Searching(View):
-    """The part of a `MemberCore` that looks for others, and for our own address."""
+class _Member(Protocol):
+    """What discovery needs from a `MemberCore`."""
 
-    _seeds: tuple[Address, ...]
-    #: The address that the program has announced; None if it is the host's.
-    _advertised: Address | None
+    name: str
 
-    def __init__(self) -> None:
-        super().__init__()
-        self._looked = asyncio.Event()  # set after the first search, found or not
-        self._has_met = False  # whether there was any other member since the start
+    @property
+    def has_ended(self) -> bool: ...
+    @property
+    def address(self) -> Address: ...
+    @property
+    def members(self) -> tuple[Peer, ...]: ...
+    @property
+    def known(self) -> tuple[Peer, ...]: ...
+    def _running(self) -> Driver[SerfAgent]: ...
+    def _call(self, method: Callable[..., Any], *args: Any) -> Any: ...
+    async def _join(self, seeds: Sequence[Address], **options: bool) -> JoinFinished: ...
+    async def _resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]: ...
 
-    # --- our own address ---------------------------------------------------------------------
+
+class Discovery:
+    """Contacts the seeds periodically, and keeps the member's announced address current.
+
+    Attributes:
+        seeds: The addresses given as `join=`; hosts may be names.
+        advertised: The address that the program chose to announce; None for the host's own.
+    """
+
+    def __init__(
+        self,
+        member: _Member,
+        seeds: tuple[Address, ...],
+        advertised: Address | None,
+        log: MemberLogger,
+    ) -> None:
+        self.seeds = seeds
+        self.advertised = advertised
+        self._member = member
+        self._log = log
+        self._tasks: list[asyncio.Task[None]] = []
+        self._first_search = asyncio.Event()  # set when it has ended, successfully or not
+        self._has_met = False  # whether another member was seen since the start
+
+    async def start(self) -> None:
+        """Start the background tasks, and return after the first search."""
+        self._first_search.clear()
+        self._has_met = False
+        if self.advertised is None and ip_address(self._bound[0]).is_unspecified:
+            self._tasks.append(asyncio.create_task(self._follow_host()))
+        if self.seeds:
+            self._tasks.append(asyncio.create_task(self._search()))
+            await self._first_search.wait()
+
+    def stop(self) -> None:
+        """Cancel the background tasks."""
+        while self._tasks:
+            self._tasks.pop().cancel()
+
+    def end_first_search(self) -> None:
+        """Let `start` return."""
+        self._first_search.set()
+
+    def peers_found(self) -> None:
+        """Record that the member is not alone."""
+        self._first_search.set()
+        if not self.seeds:  # the route to the peers shows which local address they can reach
+            member = self._member
+            self._face([each.address for each in member.members if each.name != member.name])
+        self._has_met = True
+
+    # --- the member's own address
+
+    @property
+    def _bound(self) -> Address:
+        return self._member._running().address
+
+    def _announce(self, address: Address) -> None:
+        self._member._call(self._member._running().machine.update_address, address)
+
+    def update_address(self, advertise: str | None) -> None:
+        """Announce a new address; see `Member.update_address`."""
+        bound = self._bound
+        address = read_advertised(advertise, self._member.address[1]) or reachable(bound, None)
+        self._announce(address)
+        if advertise is not None:
+            self.advertised = address  # so `_follow_host` stops
 
     async def _follow_host(self) -> None:
-        """Announce the host's new address when it has lost the old one."""
-        while self._advertised is None and self._ended is None:
-            found = moved_to(self.address, self._running().address)
+        """Announce the host's new address when the host has lost the old one."""
+        while self.advertised is None and not self._member.has_ended:
+            found = moved_to(self._member.address, self._bound)
             if found is not None:
-                self._narrator.log(logging.INFO, f"the host moved: we are at {place(found)} now")
-                with suppress(Refused):  # our tags leave no room; they may be shorter next time
-                    self._call(self.machine.update_address, found)
+                text = f"the host moved: we are at {format_address(found)} now"
+                self._log.log(logging.INFO, text)
+                with suppress(Refused):  # the tags leave no room; they may be shorter next time
+                    self._announce(found)
             await asyncio.sleep(HOST_INTERVAL)
 
     def _face(self, others: Iterable[Address]) -> None:
-        """Before we have met others, announce the address that the route to them gives."""
-        bound = self._running().address
-        if self._advertised is not None or self._has_met:
-            return
-        if not ip_address(bound[0]).is_unspecified:
+        """Until another member is met, announce the local address of the route to `others`."""
+        bound = self._bound
+        if self.advertised is not None or self._has_met or not ip_address(bound[0]).is_unspecified:
             return
         found = reachable(bound, None, [host for host, _ in others])
-        if found != self.address:
-            with suppress(Refused):  # our tags leave no room for a longer address
-                self._call(self.machine.update_address, found)
+        if found != self._member.address:
+            with suppress(Refused):  # the tags leave no room for a longer address
+                self._announce(found)
 
-    async def update_address(self, advertise: str | None = None) -> None:
-        """Announce a new address; members and events stay.
+    # --- the other members
 
-        Serf's and Consul's own agents accept a new address only from a member that had left: in a
-        pool with them leave, and start a new member.
-
-        Args:
-            advertise: `HOST` or `HOST:PORT`; None for the host's present address.
-
-        Raises:
-            Refused: Our tags leave no room for a longer address.
-        """
-        bound = self._running().address
-        address = read_advertised(advertise, self.address[1]) or reachable(bound, None)
-        self._call(self.machine.update_address, address)
-        if advertise is not None:
-            self._advertised = address  # so `_follow_host` stops
-
-    # --- finding the others ------------------------------------------------------------------
-
-    async def join(self, seeds: Iterable[str]) -> int:
-        """Join the cluster of one or more members; return how many were reached.
-
-        Raises:
-            CannotJoin: No member was reached.
-        """
-        addresses = parse_seeds(seeds)
-        if not addresses:
+    async def join(self, seeds: Sequence[Address]) -> int:
+        """Contact `seeds` once; see `Member.join`."""
+        if not seeds:
             raise ValueError("seeds is empty: pass the address of at least one member")
-        contacted, reasons = await self._contact(addresses)
+        contacted, reasons = await self._contact(seeds)
         if not contacted:
-            raise CannotJoin(reasons or dict.fromkeys(map(place, addresses), "that is ourselves"))
+            own = dict.fromkeys(map(format_address, seeds), "that is ourselves")
+            raise CannotJoin(reasons or own)
         return contacted
 
     async def _contact(
         self, seeds: Iterable[Address], *, remember: bool = True
     ) -> tuple[int, dict[str, str]]:
-        """Exchange states with all addresses of the seeds that are not those of living members.
+        """Exchange state with every address of the seeds that does not belong to a live member.
 
         Args:
             seeds: Addresses; hosts may be names.
-            remember: Whether the machine retries the addresses that fail.
+            remember: Whether the state machine retries the addresses that fail.
 
         Returns:
-            How many of the addresses are members of our cluster now, and why others failed.
+            How many of the addresses are now members of the cluster, and why the others failed.
         """
-        addresses, reasons = await resolve(seeds)
+        member = self._member
+        addresses, reasons = await member._resolve(seeds)
         self._face(addresses)
-        ours = {self.address, self._running().address}
-        here = {member.address for member in self.members} - ours
-        others = [address for address in addresses if address not in ours | here]
-        already = len(here.intersection(addresses))
+        ours = {member.address, self._bound}
+        live = {each.address for each in member.members} - ours
+        others = [address for address in addresses if address not in ours | live]
+        already = len(live.intersection(addresses))
         if not others:
             return already, reasons
-        finished = await self._join(others, remember=remember)
-        reasons |= {place(seed.seed): seed.reason for seed in finished.seeds if not seed.joined}
+        finished = await member._join(others, remember=remember)
+        reasons |= {format_address(it.seed): it.reason for it in finished.seeds if not it.joined}
         return already + finished.contacted, reasons
 
-    async def _look_for_others(self) -> None:
-        """Contact the seeds, again and again: names may lead to other members later.
+    async def _search(self) -> None:
+        """Contact the seeds periodically, because a name may resolve to other members later.
 
-        The machine doesn't retry the addresses, as other clusters may have them by then.
+        The state machine does not retry the addresses, which may belong to another cluster by then.
         """
-        pause, is_logged = SEARCH_PAUSE, False
+        member, pause, is_logged = self._member, SEARCH_PAUSE, False
         while True:
             try:
                 seeds = due(
-                    self._seeds,
-                    members=len(self.members),
-                    known={member.address for member in self.known},
+                    self.seeds,
+                    members=len(member.members),
+                    known={each.address for each in member.known},
                     chance=SystemRandom().random(),
                 )
                 _, reasons = await self._contact(seeds, remember=False)
-            except Refused as refusal:  # too many streams are under way
+            except Refused as refusal:  # too many streams are open
                 reasons = {"not tried": str(refusal)}
-            self._looked.set()
-            alone = len(self.members) == 1
+            self._first_search.set()
+            alone = len(member.members) == 1
             if alone and reasons and not is_logged:
                 why = "; ".join(f"{where}: {reason}" for where, reason in reasons.items())
-                self._narrator.log(logging.WARNING, f"no other member found, still trying ({why})")
+                self._log.log(logging.WARNING, f"no other member found, still trying ({why})")
                 is_logged = True
             await asyncio.sleep(pause if alone else SEARCH_INTERVAL)
             pause = min(2 * pause, SEARCH_PAUSE_MAX)

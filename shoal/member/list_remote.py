@@ -19,8 +19,8 @@ from memberlist.wire.streams import (
     seal_stream,
 )
 from shoal.drivers.shared import CHUNK
-from shoal.errors import Unreachable, reason
-from shoal.net.addresses import place
+from shoal.errors import Unreachable, describe_os_error
+from shoal.net.addresses import format_address
 
 #: What an answer may be: as a member accepts it by default. Its `Config` takes longer to load than
 #: the exchange.
@@ -33,7 +33,7 @@ LIMITS: Final = StreamLimits(
 )
 
 
-class Question:
+class StateRequest:
     """One exchange with a member.
 
     Args:
@@ -84,9 +84,9 @@ def members_in(answer: object, address: Address, key: bytes | None) -> tuple[Nod
         case PushPull():
             return tuple(answer.nodes)
         case ErrorReply():
-            raise Unreachable(f"{place(address)} refuses: {answer.text}")
+            raise Unreachable(f"{format_address(address)} refuses: {answer.text}")
         case _:
-            raise Unreachable(f"{place(address)} ends without an answer: {_guess(key)}")
+            raise Unreachable(f"{format_address(address)} ends without an answer: {_guess(key)}")
 
 
 @contextmanager
@@ -101,12 +101,16 @@ def explained(address: Address, key: bytes | None, patience: float) -> Iterator[
     try:
         yield
     except TimeoutError:
-        raise Unreachable(f"no answer from {place(address)} within {patience:g} s") from None
+        raise Unreachable(
+            f"no answer from {format_address(address)} within {patience:g} s"
+        ) from None
     except DecodeError as error:
-        text = f"can't read what {place(address)} answers: {_guess(key)}"
+        text = f"can't read what {format_address(address)} answers: {_guess(key)}"
         raise Unreachable(text) from error
     except (OSError, UnicodeError) as error:
-        raise Unreachable(f"can't reach {place(address)}: {reason(error)}") from error
+        raise Unreachable(
+            f"can't reach {format_address(address)}: {describe_os_error(error)}"
+        ) from error
 
 
 def _guess(key: bytes | None) -> str:
@@ -114,7 +118,7 @@ def _guess(key: bytes | None) -> str:
     return f"it is no member, or its cluster has {other}"
 
 
-async def ask_for_members(
+async def list_remote_members(
     address: Address, *, key: bytes | None = None, patience: float = 5.0
 ) -> tuple[Node, ...]:
     """Return all members that the member at an address knows, also failed ones and those that left.
@@ -136,7 +140,7 @@ async def ask_for_members(
 
 async def _exchange(address: Address, key: bytes | None) -> object:
     """Return the answer, or None if the other side only closes."""
-    question = Question(key, os.urandom)
+    question = StateRequest(key, os.urandom)
     reader, writer = await asyncio.open_connection(*address)
     try:
         writer.write(question.data)

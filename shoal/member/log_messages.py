@@ -26,7 +26,7 @@ from serfevents import (
     NameConflictSeen,
     PayloadRejected,
 )
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 from shoal.parsing.text import printable
 from shoal.serf.agent import WrongPool
 from shoal.serf.journal import Journal
@@ -51,7 +51,7 @@ WORDS = {
 }
 
 
-class Narrator(Journal):
+class MemberLogger(Journal):
     """Writes the events of one member to its log.
 
     It is a `Journal` too, because the files of the Serf agent report to one.
@@ -99,7 +99,7 @@ class Narrator(Journal):
         match event:
             case MembersChanged(change, members):
                 for member in members:
-                    who = f"{member.name} ({place(member.address)})"
+                    who = f"{member.name} ({format_address(member.address)})"
                     self.log(LEVELS[change], f"{who} {WORDS[change]}")
             case MemberSuspected(node, evidence):
                 text = f"{node.name} is suspected by {evidence.suspected_by}: no answer"
@@ -112,7 +112,8 @@ class Narrator(Journal):
             case AddressUnreachable(address):
                 # Once is normal: after a restart the others had believed us gone until now.
                 if self._was_gone:
-                    text = f"nobody reaches us at {place(address)}, the address that we announce"
+                    where = format_address(address)
+                    text = f"nobody reaches us at {where}, the address that we announce"
                     self.complain("", "address", f"{text}: is UDP and TCP let through to it?")
                 self._was_gone = True
             case AccusationRefuted(accuser, claim):
@@ -121,20 +122,23 @@ class Narrator(Journal):
                 self.complain(node.name, reason, f"{node.name} was refused as a member: {reason}")
             case StreamRejected(_, source, "unreachable" | "timeout" | "closed" as reason):
                 # A member that failed, or a seed: other lines report those at a higher level.
-                text = f"no exchange of states with {place(source)}: {reason}"
+                text = f"no exchange of states with {format_address(source)}: {reason}"
                 self.complain(source[0], reason, text, logging.INFO)
             case PacketRejected(source, reason, detail) | StreamRejected(_, source, reason, detail):
                 why = detail if detail.startswith(reason) else f"{reason} {detail}".rstrip()
-                self.complain(source[0], reason, f"dropped what {place(source)} sent: {why}")
+                self.complain(
+                    source[0], reason, f"dropped what {format_address(source)} sent: {why}"
+                )
             case MergeRefused(source, reason):
-                text = f"did not merge the members that {place(source)} knows: {reason}"
+                text = f"did not merge the members that {format_address(source)} knows: {reason}"
                 self.complain(source[0], reason, text)
             case WrongPool(reason):
                 self.complain("", reason, f"not joined: {reason}")
             case PayloadRejected(source, reason, detail):
                 self.complain(str(source), reason, f"dropped a payload: {reason} {detail}")
             case NameConflictSeen(name, address, other):
-                text = f"{place(address)} and {place(other)} both call themselves {name}"
+                first, second = format_address(address), format_address(other)
+                text = f"{first} and {second} both call themselves {name}"
                 self.complain(name, "conflict", f"{text}: give each member its own name")
             case NameConflictDecided(kept=False):
                 self.log(logging.ERROR, "most members know another member by this name")

@@ -12,11 +12,11 @@ from typing import Any, Self, TypeVar
 
 from memberlist import Address
 from serfevents import Member as Peer
-from shoal.engine import backend as choice
+from shoal.engine import backend
 from shoal.engine.backend import Engine
-from shoal.engine.fork import OfOneProcess
+from shoal.engine.fork import ProcessBound
 from shoal.engine.mailbox import own_loop
-from shoal.engine.proxies import asked, like, looked, relayed
+from shoal.engine.proxies import proxy_async, proxy_call, proxy_read, same_signature
 from shoal.member.core import MemberCore
 from shoal.serf.agent import SerfAgent
 
@@ -29,7 +29,7 @@ REFUSAL_PAUSE = 0.05
 _T = TypeVar("_T")
 
 
-class Member(OfOneProcess):
+class Member(ProcessBound):
     """A member of a cluster: `async with Member("web1", join=["db.internal"]) as member: ...`.
 
     Methods that change something are awaited, those that only read are not. The protocols run on a
@@ -56,14 +56,14 @@ class Member(OfOneProcess):
         ValueError, TypeError: An argument is wrong; the message names it.
     """
 
-    @like(MemberCore)
+    @same_signature(MemberCore)
     def __init__(self, *args: Any, **options: Any) -> None:
         self.core = self._make_core(*args, **options)
         self.name = self.core.name
         self._engine: Engine | None = None
 
     def _make_core(self, *args: Any, **options: Any) -> MemberCore:
-        return choice.core(MemberCore)(*args, **options)
+        return backend.core(MemberCore)(*args, **options)
 
     # --- life
 
@@ -88,7 +88,7 @@ class Member(OfOneProcess):
         """
         own_loop()  # else the engine would begin for nothing
         if self._engine is None:
-            self._engine = choice.enter()
+            self._engine = backend.acquire()
         await self._live(self.core.start(), begins=True)
 
     async def leave(self) -> None:
@@ -110,7 +110,7 @@ class Member(OfOneProcess):
         finally:
             if not self.core.is_open and self._engine is engine:
                 self._engine = None
-                await choice.leave(engine)
+                await backend.release(engine)
 
     # --- calls
 
@@ -164,14 +164,14 @@ class Member(OfOneProcess):
         found: tuple[Peer, ...] = self.look(lambda core: core.known)
         return found
 
-    nearest = looked(MemberCore.nearest)
-    distance = looked(MemberCore.distance)
-    metrics = looked(MemberCore.metrics)
-    wait_for = relayed(MemberCore.wait_for)
-    join = relayed(MemberCore.join)
-    set_tags = relayed(MemberCore.set_tags)
-    update_address = relayed(MemberCore.update_address)
-    fire = relayed(MemberCore.fire)
-    respond = relayed(MemberCore.respond)
-    events = asked(MemberCore.events)
-    query = asked(MemberCore.query)
+    nearest = proxy_read(MemberCore.nearest)
+    distance = proxy_read(MemberCore.distance)
+    metrics = proxy_read(MemberCore.metrics)
+    wait_for = proxy_async(MemberCore.wait_for)
+    join = proxy_async(MemberCore.join)
+    set_tags = proxy_async(MemberCore.set_tags)
+    update_address = proxy_async(MemberCore.update_address)
+    fire = proxy_async(MemberCore.fire)
+    respond = proxy_async(MemberCore.respond)
+    events = proxy_call(MemberCore.events)
+    query = proxy_call(MemberCore.query)

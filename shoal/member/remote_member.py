@@ -19,7 +19,7 @@ STATES = {
 }
 
 
-class Described(NamedTuple):
+class RemoteMember(NamedTuple):
     """A member as another one describes it; the fields are those of `serfevents.Member`."""
 
     name: str
@@ -28,10 +28,10 @@ class Described(NamedTuple):
     status: Status
 
 
-def described(node: Node) -> Described:
+def decode_member(node: Node) -> RemoteMember:
     """Return a node of `memberlist` with its tags, if it has any."""
     try:
         tags = decode_tags(node.meta) if node.meta else {}
     except DecodeError:  # the application doesn't use Serf's tags
         tags = {}
-    return Described(node.name, node.address, tags, STATES[node.state])
+    return RemoteMember(node.name, node.address, tags, STATES[node.state])

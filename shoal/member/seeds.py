@@ -12,7 +12,7 @@ from socket import getaddrinfo
 
 from memberlist import Address, parse_address
 from memberlist.node import canonical
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 
 #: The port of members, unless another is given. Source: memberlist's and Serf's default.
 DEFAULT_PORT = 7946
@@ -84,7 +84,7 @@ async def resolve(seeds: Iterable[Address]) -> tuple[list[Address], dict[str, st
     failures: dict[str, str] = {}
     for seed, answer in zip(seeds, await asyncio.gather(*map(_look_up, seeds)), strict=True):
         if isinstance(answer, str):
-            failures[place(seed)] = answer
+            failures[format_address(seed)] = answer
         else:
             found.update(dict.fromkeys(answer))
     return list(found)[:ADDRESSES_MAX], failures

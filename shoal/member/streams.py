@@ -133,7 +133,7 @@ class Events(Stream[Event]):
         super()._add(item)
 
 
-class Answers(Stream[QueryAnswered]):
+class QueryResponses(Stream[QueryAnswered]):
     """The answers to one query, at most one from each member.
 
     Attributes:

@@ -22,7 +22,7 @@ def reachable(bound: Address, advertised: Address | None, towards: Iterable[str]
         towards: IPs of other members, if any are known.
     """
     host, port = advertised or bound
-    if not ipaddress.ip_address(host).is_unspecified:
+    if not ip_address(host).is_unspecified:
         return host, port
     return own_host(socket.AF_INET6 if ":" in host else socket.AF_INET, towards), port
 

@@ -1,26 +1,15 @@
-"""A node: a member that also keeps the replicated store.
+"""`Node`: a member that also uses, and may serve, the replicated store.
 
-| module | what it owns |
+| module | purpose |
 |---|---|
-| node.py | `Node`: what an application starts |
-| core.py | `NodeCore`: what runs on the engine; servers with a state of their own subclass it |
-| starting.py | its arguments, files and ports |
-| calls.py, locks.py, changes.py, access.py | the methods for the store |
-| requests.py, leader_search.py, channels.py | which server is asked, and when to ask again |
-| direct.py, asked.py | requests to the server in our own process |
-| service.py | what a server does for others, and what it has its machine do |
-| served.py | a connection from another node, and the limits of what strangers cost |
-| links.py | its connections to the other servers |
-| disk_writing.py, worker.py | its disk, and the thread that writes |
-| connections.py, channel.py | TCP to other nodes |
-| security.py, certificates.py, tls.py | who may connect, and what encrypts it |
-| protocol.py, frames.py, answers.py, limits.py | the bytes between nodes, and their limits |
-| watching.py, watch_codec.py | requests that wait for changes, and their answers |
-| memory_file.py | the file with a server's cluster and pledges |
-| machine.py, announcing.py, outputs.py | the composite that decides all, under the contract |
-| replicated_store.py, replica.py | its store: Raft, and the state that the log's entries make |
-| snapshots.py, ticks.py | when the state is written down, and the store's time |
-| founding.py, autopilot.py, servers.py | its rules: founding, votes, and the servers' tag |
+| `node` | `Node`, the public class, which passes calls to the background thread |
+| `core` | `NodeCore`, which runs there and owns the sockets and files |
+| `client` | finding the leader, retries and sessions |
+| `server` | the listener, peer connections and the log writer |
+| `cluster` | pure: bootstrap, autopilot and clone detection |
+| `state` | pure: Raft with the store, snapshots and expiry |
+| `wire` | framing, messages and TLS |
+| `recovery` | restoring a cluster that has lost its quorum |
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""How a node starts: its arguments, its files and ports, and its machine."""
+"""`NodeCore`: a member that also uses the replicated store, entirely on one event loop.
+
+Applications use `shoal.Node`. The core owns what a member owns and, on a server, the data directory
+and the store's connections. `NodeMachine` makes all decisions about the cluster.
+"""
 
 from __future__ import annotations
 
@@ -23,57 +27,67 @@ from memberlist import Address
 from raft import Persist, RaftError, SendMessage
 from serfevents import Member as Peer
 from serfevents import MembersChanged
-from shoal.coordination.kv import StoreCalls
+from shoal.coordination.kv import KeyValueAPI
 from shoal.drivers.shared import find_own
 from shoal.engine.executor import in_thread
-from shoal.errors import CannotStart, NotRunning, ShoalError, reason
+from shoal.errors import CannotStart, NotRunning, ShoalError, describe_os_error
 from shoal.member.core import MemberCore
 from shoal.member.options import Profile, check_count, check_patience, check_port
 from shoal.metrics import render
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 from shoal.net.local_address import reachable
-from shoal.node.client.client import Requests
-from shoal.node.client.local import Direct
-from shoal.node.cluster.machine import Keeping, NodeMachine
+from shoal.node.client.client import StoreClient
+from shoal.node.client.local import LocalClient
+from shoal.node.cluster.machine import NodeMachine, ServerOptions
 from shoal.node.cluster.outputs import (
+    BootstrapStuck,
     ClusterEntered,
     ClusterForeign,
     DirectoryCopied,
-    FoundingStuck,
-    StoreMemory,
+    SaveBootstrapState,
 )
-from shoal.node.server.bootstrap_file import MemoryFile
+from shoal.node.server.bootstrap_file import BootstrapFile
+from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.metrics import store_metrics
-from shoal.node.server.server import StoreService
-from shoal.node.server.tls_policy import Security
+from shoal.node.server.server import StoreServer
+from shoal.node.server.tls_policy import TlsPolicy
 from shoal.node.state.replica import Replica
 from shoal.node.state.snapshots import COMPACT_EVERY
 from shoal.node.wire.certificates import Certificates, Files, KeyCertificates, read_tls
-from shoal.node.wire.framing import fitting
+from shoal.node.wire.framing import clamp_to_frame_size
 from shoal.node.wire.responses import Answer, Answered, Refused
 from shoal.storage.log_directory import DirectoryInUse, LogDirectory
 
 LOGGER = logging.getLogger("shoal.node")
 
 #: Seconds after which a call to the store fails, by default.
-PATIENCE = 30.0
+REQUEST_TIMEOUT = 30.0
 
 #: What is wrong with a port, not with the address: it is taken, or reserved for the system.
 _PORT_ERRORS = {errno.EADDRINUSE, errno.EACCES}
 
 
-class Starting(MemberCore):
-    """The part of a `NodeCore` that makes what it runs.
+#: The errors of a full disk, and seconds between two attempts to start again after one.
+FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
+ROOM_INTERVAL = 2.0
+
+
+class NodeCore(KeyValueAPI, MemberCore):
+    """A node, for programs that run on its event loop.
+
+    Arguments and methods are those of `shoal.Node`.
 
     Attributes:
         replica: The class of a server's state; a subclass may set its own.
         service: The class of what serves the store; simulations have another.
+        log_writer: The class that writes to the disk.
         compact_every: The fewest entries between two snapshots; a subclass may set another number.
-        mark: A tag that all members have since connections are encrypted; see `Security`.
+        mark: A tag that all members have since connections are encrypted; see `TlsPolicy`.
     """
 
     replica: type[Replica] = Replica
-    service: type[StoreService] = StoreService
+    service: type[StoreServer] = StoreServer
+    log_writer: type[LogWriter] = LogWriter
     compact_every: int = COMPACT_EVERY
     mark: str = ""
 
@@ -84,7 +98,7 @@ class Starting(MemberCore):
         directory: str | PathLike[str] | None = None,
         expect: int | None = None,
         store_port: int = 0,
-        patience: float = PATIENCE,
+        patience: float = REQUEST_TIMEOUT,
         consensus: raft.Config | None = None,
         bind: str = "127.0.0.1:7946",
         advertise: str | None = None,
@@ -108,22 +122,22 @@ class Starting(MemberCore):
             limits=limits,
         )
         if expect is None:
-            expect = 0 if self._seeds else 1
+            expect = 0 if self._discovery.seeds else 1
         self._expect = check_count("expect", expect, 0)
         self._store_port = check_port("store_port", store_port)
         self._announced_port = check_port("advertise_store_port", advertise_store_port)
         self._patience = check_patience(patience)
         if consensus is not None and not isinstance(consensus, raft.Config):
             raise TypeError(f"consensus must be a raft.Config, not {type(consensus).__name__}")
-        self._consensus = fitting(consensus)
+        self._consensus = clamp_to_frame_size(consensus)
         serves = directory is not None
         self._certificates = None if tls is None else read_tls(tls, serves=serves)
         self._disk: LogDirectory | None = None
-        self._memory: MemoryFile | None = None
+        self._memory: BootstrapFile | None = None
         self._listener: socket.socket | None = None
-        self._service: StoreService | None = None
-        self._asker: Requests | None = None
-        self._direct: Direct | None = None
+        self._service: StoreServer | None = None
+        self._client: StoreClient | None = None
+        self._local_client: LocalClient | None = None
         # Closes a server whose disk failed.
         self._freeing: asyncio.Task[None] | None = None
         # Starts it again if the disk was full.
@@ -146,23 +160,23 @@ class Starting(MemberCore):
             assert self._service is not None
             await self._service.listen(self._listener)
             local = self._memory.memory.id, self._service
-        self._asker = self.make_requests(local)
+        self._client = self.make_client(local)
         if self._service is not None:
-            self._direct = Direct(self._asker, self._service, self.machine)
+            self._local_client = LocalClient(self._client, self._service, self.machine)
 
-    def make_requests(self, local: tuple[str, StoreService] | None = None) -> Requests:
+    def make_client(self, local: tuple[str, StoreServer] | None = None) -> StoreClient:
         """Return an object that asks the servers, for the event loop that uses it.
 
         Args:
             local: The id and the service of our own server, on its own event loop.
         """
         machine = self.machine  # not `self.machine` below, which raises once we have left
-        return Requests(
+        return StoreClient(
             self.name,
             lambda: machine.servers,
             local,
             rng=Random(SystemRandom().getrandbits(64)),
-            patience=self._patience,
+            timeout=self._patience,
             entry_size_max=self._consensus.payload_size_max,
             encrypt=self._security.connecting,
         )
@@ -170,16 +184,16 @@ class Starting(MemberCore):
     @property
     def _expects_others(self) -> bool:
         """Whether we have addresses where others may be."""
-        return bool(self._seeds or (self._snapshot and self._snapshot.recovered.alive))
+        return bool(self._discovery.seeds or (self._snapshot and self._snapshot.recovered.alive))
 
     async def _open_disk(self, directory: Path) -> None:
         """Open the log, the memory file beside it, and the port that serves the store."""
         opening = in_thread(LogDirectory, directory)
         try:
             self._disk = await asyncio.wrap_future(opening)
-            self._memory = MemoryFile(self._disk.files, self.name, self._disk.log_id)
+            self._memory = BootstrapFile(self._disk.files, self.name, self._disk.log_id)
         except (OSError, DirectoryInUse, RaftError) as error:
-            text = f"can't use directory={str(directory)!r}: {reason(error)}"
+            text = f"can't use directory={str(directory)!r}: {describe_os_error(error)}"
             raise CannotStart(text) from error
         except asyncio.CancelledError:
             opening.add_done_callback(_close_log)  # nothing stops the thread that reads the log
@@ -192,7 +206,7 @@ class Starting(MemberCore):
                 target, family=family, backlog=1024, dualstack_ipv6=both
             )
         except OSError as error:
-            text = f"can't serve the store on {place(wanted)}: {reason(error)}"
+            text = f"can't serve the store on {format_address(wanted)}: {describe_os_error(error)}"
             which = "store_port=" if error.errno in _PORT_ERRORS else "address by bind="
             raise CannotStart(f"{text}; choose another {which}") from error
 
@@ -203,12 +217,12 @@ class Starting(MemberCore):
             host, port = self._listener.getsockname()[:2]
             if not ip_address(host.partition("%")[0]).is_loopback:
                 text = "%s: has no key=, so whoever reaches %s can read and change the store"
-                LOGGER.warning(text, self.name, place((host, port)))
+                LOGGER.warning(text, self.name, format_address((host, port)))
         keeping = None
         if self._disk is not None:
             assert self._memory is not None
             assert self._listener is not None
-            keeping = Keeping(
+            keeping = ServerOptions(
                 memory=self._memory.memory,
                 port=self._announced_port or self._listener.getsockname()[1],
                 expect=self._expect,
@@ -221,7 +235,7 @@ class Starting(MemberCore):
             )
         machine = NodeMachine(
             self.name,
-            reachable(bound, self._advertised),
+            reachable(bound, self._discovery.advertised),
             self._gossip,
             self._limits,
             rng=Random(SystemRandom().getrandbits(64)),
@@ -232,7 +246,7 @@ class Starting(MemberCore):
             coordinates=vivaldi.Config.serf(),
             recovered=None if self._snapshot is None else self._snapshot.recovered,
         )
-        self._security = Security(certificates, machine, self.mark, self._others)
+        self._security = TlsPolicy(certificates, machine, self.mark, self._others)
         if self._disk is not None:
             assert self._memory is not None
             # Before the machine's first output: each `Persist` comes only once.
@@ -246,6 +260,7 @@ class Starting(MemberCore):
                 self._disk_failed,
                 self._relay,
                 self._security,
+                self.log_writer,
             )
         return machine
 
@@ -263,10 +278,6 @@ class Starting(MemberCore):
         """Answer a request for another cluster; subclasses may know some."""
         return Refused("no other cluster is known here")
 
-    def _disk_failed(self, error: BaseException) -> None:
-        """Stop the server: what is on the disk now is unknown."""
-        raise NotImplementedError
-
     @property
     def machine(self) -> NodeMachine:
         """The machine itself, for queries that have no method here."""
@@ -279,26 +290,6 @@ class Starting(MemberCore):
     def _wake_by(self, due: float | None) -> None:
         if self._driver is not None:
             self._driver.wake_by(due)
-
-
-def _close_log(opening: Future[LogDirectory]) -> None:
-    """Close a log that was opened after the start had been cancelled."""
-    if not opening.cancelled() and opening.exception() is None:
-        opening.result().close()
-
-
-LOGGER = logging.getLogger("shoal.node")
-
-#: The errors of a full disk, and seconds between two attempts to start again after one.
-FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
-ROOM_INTERVAL = 2.0
-
-
-class NodeCore(StoreCalls, Starting):
-    """A node, for programs that run on its event loop.
-
-    Arguments and methods are those of `shoal.Node`.
-    """
 
     # --- life
 
@@ -328,7 +319,7 @@ class NodeCore(StoreCalls, Starting):
         self._handle_outputs()
         self._end(NotRunning("it has left"), wanted=True)
         # All before the first `await`: a second `close` meanwhile must find nothing to close.
-        asker, self._asker = self._asker, None
+        asker, self._client = self._client, None
         service, self._service = self._service, None
         disk, self._disk = self._disk, None
         listener, self._listener = self._listener, None
@@ -377,13 +368,13 @@ class NodeCore(StoreCalls, Starting):
                 return
 
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
-        """End all waiting calls with `reason`, and the connections to other servers."""
+        """End all waiting calls with `describe_os_error`, and the connections to other servers."""
         super()._end(reason, wanted=wanted)
-        if self._direct is not None:
-            self._direct.end(str(reason))
+        if self._local_client is not None:
+            self._local_client.end(str(reason))
         if not wanted:
-            if self._asker is not None:
-                self._asker.end(str(reason))
+            if self._client is not None:
+                self._client.end(str(reason))
             if self._service is not None:
                 self._service.halt()
 
@@ -397,21 +388,21 @@ class NodeCore(StoreCalls, Starting):
         assert self.machine.store is not None
         return figures + render(store_metrics(self.machine.store, self._service.timings))
 
-    def _requests(self) -> Requests:
+    def _store_client(self) -> StoreClient:
         self._running()
-        assert self._asker is not None
-        return self._asker
+        assert self._client is not None
+        return self._client
 
     @property
-    def direct(self) -> Direct:
+    def local_client(self) -> LocalClient:
         """What asks our own server without a task for each request."""
         self._running()
-        assert self._direct is not None
-        return self._direct
+        assert self._local_client is not None
+        return self._local_client
 
     def _on_output(self, output: object) -> None:
         """Pass the store's effects to the service at once; queue everything else."""
-        if isinstance(output, (SendMessage, Persist, Answered, StoreMemory)):
+        if isinstance(output, (SendMessage, Persist, Answered, SaveBootstrapState)):
             if self._service is not None:  # None while the node closes
                 self._service.take(output)
         else:
@@ -434,8 +425,14 @@ class NodeCore(StoreCalls, Starting):
                 advice = "stop the one that you don't need, and give it an empty directory"
                 how = "can no longer" if was_first else "can't"
                 LOGGER.error(text, self.name, name, how, advice)
-            case FoundingStuck(missing):
+            case BootstrapStuck(missing):
                 text = "%s: waits for servers with which it agreed to found a cluster: %s"
                 LOGGER.warning(text, self.name, ", ".join(missing))
             case _:
                 super()._handle(output)
+
+
+def _close_log(opening: Future[LogDirectory]) -> None:
+    """Close a log that was opened after the start had been cancelled."""
+    if not opening.cancelled() and opening.exception() is None:
+        opening.result().close()

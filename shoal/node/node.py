@@ -7,28 +7,28 @@ from collections.abc import Coroutine
 from contextlib import suppress
 from typing import Any, cast
 
-from shoal.coordination.kv import StoreCalls
-from shoal.engine import backend as choice
+from shoal.coordination.kv import KeyValueAPI
+from shoal.engine import backend
 from shoal.engine.calls import Pending
 from shoal.engine.mailbox import Mailbox, own_mailbox
-from shoal.engine.proxies import like
+from shoal.engine.proxies import same_signature
 from shoal.engine.thread import ThreadEngine
 from shoal.errors import NotRunning
 from shoal.member.member import Member
-from shoal.node.client.client import Requests
+from shoal.node.client.client import StoreClient
 from shoal.node.client.pending import plain
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import NodeCore
 from shoal.node.state.replica import Replica
-from shoal.node.wire.messages import Ask
+from shoal.node.wire.messages import RequestKind
 
 __all__ = ["Node"]
 
 #: The reads that our own server answers at once.
-_QUICK = frozenset({Ask.READ, Ask.STALE})
+_QUICK = frozenset({RequestKind.READ, RequestKind.STALE})
 
 
-class Node(Member, StoreCalls):
+class Node(Member, KeyValueAPI):
     """A member of a cluster with a replicated store.
 
     `async with Node("n1", directory="data", join=["10.0.0.2"], expect=3) as node: ...`
@@ -64,16 +64,16 @@ class Node(Member, StoreCalls):
     core: NodeCore
     replica: type[Replica] = Replica
 
-    @like(NodeCore)
+    @same_signature(NodeCore)
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         # Asks the servers from the event loop that started us, if we keep no store: that costs no
         # change of threads. Other loops may end without a word, and would leave connections open.
-        self._own: tuple[Mailbox, Requests] | None = None
+        self._own: tuple[Mailbox, StoreClient] | None = None
         self.core.when_ended = self._end_own
 
     def _make_core(self, *args: Any, **options: Any) -> NodeCore:
-        core = choice.core(NodeCore)(*args, **options)
+        core = backend.core(NodeCore)(*args, **options)
         core.replica = self.replica
         return core
 
@@ -85,29 +85,29 @@ class Node(Member, StoreCalls):
     # --- the store: all other methods are made of these two, and encode and decode where they are
     # called
 
-    async def ask(self, question: bytes, *, kind: Ask, within: float = 0.0) -> bytes:
+    async def ask(self, question: bytes, *, kind: RequestKind, within: float = 0.0) -> bytes:
         """Send a server an encoded read; `within` is how many seconds it may wait for a change."""
-        if (own := self._own_requests()) is not None:
-            return await own.ask(question, kind=kind, patience=within + own.patience)
+        if (own := self._own_client()) is not None:
+            return await own.read(question, kind=kind, timeout=within + own.timeout)
         if not within and kind in _QUICK and (engine := self._serving()) is not None:
-            direct = self.core.direct
-            if direct.knows(kind):
+            local = self.core.local_client
+            if local.can_read_now(kind):
                 await asyncio.sleep(0)  # who asks again and again must let others run
                 if engine.pause():
                     try:
-                        if direct.knows(kind):  # still
-                            return direct.answer(question)
+                        if local.can_read_now(kind):  # still
+                            return local.read_now(question)
                     finally:
-                        engine.go_on()
-            return await engine.call(self._begin_ask, question, kind)
+                        engine.resume()
+            return await engine.call(self._begin_read, question, kind)
         return await self.run_core(self.core.ask(question, kind=kind, within=within))
 
     async def change(self, request: bytes) -> bytes:
         """Have an encoded command executed, once, and return the encoded result."""
-        if (own := self._own_requests()) is not None:
-            return await own.change(request)
+        if (own := self._own_client()) is not None:
+            return await own.write(request)
         if (engine := self._serving()) is not None:
-            return await engine.call(self._begin_change, request)
+            return await engine.call(self._begin_write, request)
         return await self.run_core(self.core.change(request))
 
     def _serving(self) -> ThreadEngine | None:
@@ -116,13 +116,13 @@ class Node(Member, StoreCalls):
         has_server = self.core.keeps_store and not self.core.has_ended
         return engine if has_server and isinstance(engine, ThreadEngine) else None
 
-    def _begin_ask(self, question: bytes, kind: Ask) -> Pending[bytes]:
-        return self.core.direct.ask(question, plain, kind)
+    def _begin_read(self, question: bytes, kind: RequestKind) -> Pending[bytes]:
+        return self.core.local_client.read(question, plain, kind)
 
-    def _begin_change(self, request: bytes) -> Pending[bytes]:
-        return self.core.direct.change(request, plain)
+    def _begin_write(self, request: bytes) -> Pending[bytes]:
+        return self.core.local_client.write(request, plain)
 
-    def _own_requests(self) -> Requests | None:
+    def _own_client(self) -> StoreClient | None:
         """Return what asks the servers from the running event loop; None if the engine does."""
         if self._own is None or self._engine is None or self._engine.is_forked:
             return None
@@ -142,7 +142,7 @@ class Node(Member, StoreCalls):
         await super().start()
         assert self._engine is not None
         if not self.core.keeps_store and not self._engine.is_here:
-            self._own = own_mailbox(), self.core.make_requests()
+            self._own = own_mailbox(), self.core.make_client()
 
     async def _live(self, work: Coroutine[Any, Any, None], *, begins: bool = False) -> None:
         try:

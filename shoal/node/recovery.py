@@ -16,14 +16,14 @@ from random import SystemRandom
 from attrs import frozen
 
 from raft import Config, Configuration, Persist, Raft, RaftError
-from shoal.errors import CannotStart, reason
-from shoal.node.cluster.bootstrap import Memory
-from shoal.node.server.bootstrap_file import MemoryFile
+from shoal.errors import CannotStart, describe_os_error
+from shoal.node.cluster.bootstrap import BootstrapState
+from shoal.node.server.bootstrap_file import BootstrapFile
 from shoal.storage.log_directory import DirectoryInUse, LogDirectory
 
 
 @frozen
-class Disk:
+class LogSummary:
     """What a server's disk has.
 
     Attributes:
@@ -41,7 +41,7 @@ class Disk:
     index: int
 
 
-def inspect(directory: Path) -> Disk:
+def inspect(directory: Path) -> LogSummary:
     """Return what the disk of a server that doesn't run has.
 
     Raises:
@@ -51,7 +51,7 @@ def inspect(directory: Path) -> Disk:
         return _describe(log, file)
 
 
-def recover(directory: Path) -> Disk:
+def recover(directory: Path) -> LogSummary:
     """Make a server that doesn't run the only one of a new cluster with its data; return that.
 
     If this is interrupted, the server waits for others until it was called again.
@@ -64,7 +64,7 @@ def recover(directory: Path) -> Disk:
         if _describe(log, file).voters == (id_,):
             raise CannotStart(f"the server of {directory} needs no other one: just start it")
         # The name first: no server of the old cluster may talk to one with the new voters.
-        file.write(Memory(id_, cluster=os.urandom(8).hex()))
+        file.write(BootstrapState(id_, cluster=os.urandom(8).hex()))
         raft = _restored(log, file)
         raft.unsafe_force_configuration(Configuration(voters=[id_]), 0.0)
         while (output := raft.poll()) is not None:
@@ -74,7 +74,7 @@ def recover(directory: Path) -> Disk:
 
 
 @contextmanager
-def _opened(directory: Path) -> Iterator[tuple[LogDirectory, MemoryFile]]:
+def _opened(directory: Path) -> Iterator[tuple[LogDirectory, BootstrapFile]]:
     """Open the disk of a server that has belonged to a cluster."""
     path = directory / "store"
     if not any(path.glob("*.wal")):
@@ -82,7 +82,7 @@ def _opened(directory: Path) -> Iterator[tuple[LogDirectory, MemoryFile]]:
     try:
         log = LogDirectory(path)
         try:
-            file = MemoryFile(log.files, "server", log.log_id)
+            file = BootstrapFile(log.files, "server", log.log_id)
             if not file.memory.cluster:
                 raise CannotStart(
                     f"the server of {directory} was never in a cluster: it has no data"
@@ -91,16 +91,16 @@ def _opened(directory: Path) -> Iterator[tuple[LogDirectory, MemoryFile]]:
         finally:
             log.close()
     except (OSError, DirectoryInUse, RaftError) as error:
-        raise CannotStart(f"can't use {directory}: {reason(error)}") from error
+        raise CannotStart(f"can't use {directory}: {describe_os_error(error)}") from error
 
 
-def _restored(log: LogDirectory, file: MemoryFile) -> Raft:
+def _restored(log: LogDirectory, file: BootstrapFile) -> Raft:
     return Raft(file.memory.id, Config(), rng=SystemRandom(), now=0.0, stored=log.stored)
 
 
-def _describe(log: LogDirectory, file: MemoryFile, raft: Raft | None = None) -> Disk:
+def _describe(log: LogDirectory, file: BootstrapFile, raft: Raft | None = None) -> LogSummary:
     raft = raft or _restored(log, file)
     index, snapshot = raft.last_index, raft.snapshot
     entries = raft.entries(index, index)
     term = entries.last_term if len(entries) else snapshot.term if snapshot else 0
-    return Disk(file.memory.id, file.memory.cluster, raft.configuration.voters, term, index)
+    return LogSummary(file.memory.id, file.memory.cluster, raft.configuration.voters, term, index)

@@ -42,7 +42,7 @@ def parse_key(key: str | bytes) -> bytes:
     return key
 
 
-def read_saved(path: str | PathLike[str]) -> str:
+def read_text_file(path: str | PathLike[str]) -> str:
     """Return the text of a file, whatever program saved it, with plain line ends.
 
     Raises:
@@ -54,7 +54,7 @@ def read_saved(path: str | PathLike[str]) -> str:
 
 
 def decode_text(data: bytes) -> str:
-    """Return the text of a file's bytes; see `read_saved`."""
+    """Return the text of a file's bytes; see `read_text_file`."""
     import io  # noqa: PLC0415 - few programs read such files
 
     from vivaldi.saved_text import decode_saved  # noqa: PLC0415

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
-from shoal.errors import reason
+from shoal.errors import describe_os_error
 from shoal.process.exit_codes import SIGNALLED
 
 #: Seconds that a command has to end before it is killed.
@@ -32,7 +32,7 @@ _STOPPING = ("SIGINT", "SIGTERM")
 _PASSED = ("SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGWINCH")
 
 
-async def attend(line: Sequence[str], environment: Mapping[str, str]) -> int:
+async def supervise(line: Sequence[str], environment: Mapping[str, str]) -> int:
     """Run a command and return its exit code; if we are cancelled, end it first."""
     with _without_pauses() as terminal:
         try:
@@ -43,7 +43,7 @@ async def attend(line: Sequence[str], environment: Mapping[str, str]) -> int:
             print(f"there is no command {line[0]!r}", file=sys.stderr)
             return NOT_FOUND
         except OSError as error:  # it is no program, or not ours to run
-            print(f"{line[0]!r} can't be run: {reason(error)}", file=sys.stderr)
+            print(f"{line[0]!r} can't be run: {describe_os_error(error)}", file=sys.stderr)
             return NOT_EXECUTABLE
         group = process.pid
         if terminal is not None:

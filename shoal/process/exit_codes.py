@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Callable
 
-from shoal.errors import ShoalError, Unreachable, reason
+from shoal.errors import ShoalError, Unreachable, describe_os_error
 from shoal.parsing.text import printable
 
 #: A shell adds this to the number of the signal that ended a process. So do we.
@@ -16,7 +16,7 @@ SIGNALLED = 128
 INTERRUPTED, UNREAD = SIGNALLED + 2, SIGNALLED + 13
 
 
-def end_well(command: Callable[[], int], program: str) -> int:
+def run_and_report(command: Callable[[], int], program: str) -> int:
     """Run a command and return its exit code, also after an error or a signal.
 
     Ctrl-C returns 130, and a closed pipe (`| head`) 141, both without a message. An error of the
@@ -43,7 +43,7 @@ def end_well(command: Callable[[], int], program: str) -> int:
         print(f"{program}: {printable(str(error))}; {advice}", file=sys.stderr)
         return 1
     except (ShoalError, OSError) as error:
-        text = reason(error)
+        text = describe_os_error(error)
         if isinstance(error, OSError) and error.filename is not None:
             text = f"can't use {str(error.filename)!r}: {text}"
         print(f"{program}: {printable(text)}", file=sys.stderr)

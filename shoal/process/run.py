@@ -42,7 +42,7 @@ async def _cancelled_by_signals(work: Coroutine[Any, Any, int], came: list[int])
 
 
 @contextmanager
-def told_if_slow(text: str) -> Iterator[None]:
+def report_if_slow(text: str) -> Iterator[None]:
     """Print `text` on standard error if the block takes longer than a moment."""
     loop = asyncio.get_running_loop()
     timer = loop.call_later(PATIENCE, lambda: print(text, file=sys.stderr, flush=True))

@@ -7,7 +7,7 @@ import socket
 from contextlib import suppress
 
 
-def tell_systemd(state: str) -> None:
+def notify(state: str) -> None:
     """Tell our state to systemd, which waits for it if the unit has `Type=notify`."""
     place = os.environ.get("NOTIFY_SOCKET", "")
     if place:

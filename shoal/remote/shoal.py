@@ -12,17 +12,17 @@ from typing import Self
 
 from memberlist import Address, Node
 from serfevents.status import Status
-from shoal.coordination.kv import StoreCalls
+from shoal.coordination.kv import KeyValueAPI
 from shoal.errors import Unreachable
-from shoal.member.list_remote import ask_for_members
-from shoal.member.remote_member import described
-from shoal.net.addresses import place
-from shoal.node.client.client import Requests
-from shoal.node.cluster.server_tag import Known, known_servers
-from shoal.node.wire.tls import Session as Encryption
+from shoal.member.list_remote import list_remote_members
+from shoal.member.remote_member import decode_member
+from shoal.net.addresses import format_address
+from shoal.node.client.client import StoreClient
+from shoal.node.cluster.server_tag import ServerInfo, known_servers
+from shoal.node.wire.tls import TlsStream
 
 #: Seconds after which a call fails.
-PATIENCE = 15.0
+REQUEST_TIMEOUT = 15.0
 
 #: Seconds to wait for a member that is just starting, and between two attempts to reach it.
 START, AGAIN = 10.0, 0.1
@@ -32,7 +32,7 @@ START, AGAIN = 10.0, 0.1
 REFRESH = 5.0
 
 
-class VisitedStore(StoreCalls):
+class RemoteStore(KeyValueAPI):
     """The store for `async with`, without joining the cluster.
 
     Args:
@@ -44,14 +44,14 @@ class VisitedStore(StoreCalls):
         self.name = f"{socket.gethostname()}-{os.getpid()}"
         self._address = address
         self._key = key
-        self._servers: dict[str, Known] = {}
+        self._servers: dict[str, ServerInfo] = {}
         self._members: list[Address] = []
-        self._asker = Requests(
+        self._client = StoreClient(
             self.name,
             lambda: self._servers,
             None,
             rng=Random(SystemRandom().getrandbits(64)),
-            patience=PATIENCE,
+            timeout=REQUEST_TIMEOUT,
             encrypt=encrypting_by(key),
         )
         self._refreshing: asyncio.Task[None] | None = None
@@ -60,8 +60,8 @@ class VisitedStore(StoreCalls):
         self._update(await self._find())
         if not self._servers:
             raise Unreachable(
-                f"no member that {place(self._address)} knows is a server of a store: start one by "
-                "`shoal serve`, or as a `shoal.Node` with a directory"
+                f"no member that {format_address(self._address)} knows is a server of a store: "
+                "start one by `shoal serve`, or as a `shoal.Node` with a directory"
             )
         self._refreshing = asyncio.create_task(self._refresh())
         return self
@@ -74,7 +74,7 @@ class VisitedStore(StoreCalls):
     ) -> None:
         assert self._refreshing is not None
         self._refreshing.cancel()
-        await self._asker.close()
+        await self._client.close()
 
     async def _find(self) -> tuple[Node, ...]:
         """Ask the member at our address; try for a while, as a script may have just started it."""
@@ -82,17 +82,17 @@ class VisitedStore(StoreCalls):
         until = now() + START
         while True:
             try:
-                return await ask_for_members(self._address, key=self._key)
+                return await list_remote_members(self._address, key=self._key)
             except Unreachable as error:
                 if now() > until or not isinstance(error.__cause__, ConnectionRefusedError):
                     raise
             await asyncio.sleep(AGAIN)
 
-    def _requests(self) -> Requests:
-        return self._asker
+    def _store_client(self) -> StoreClient:
+        return self._client
 
     def _update(self, nodes: tuple[Node, ...]) -> None:
-        members = [described(node) for node in nodes]
+        members = [decode_member(node) for node in nodes]
         found = known_servers(members)
         # A member that was cut off for a while has forgotten others, which may lead again by now.
         names = {known.name for known in found.values()}
@@ -108,13 +108,13 @@ class VisitedStore(StoreCalls):
             pause = min(2 * pause, REFRESH)
             for address in tuple(self._members):
                 try:
-                    self._update(await ask_for_members(address, key=self._key))
+                    self._update(await list_remote_members(address, key=self._key))
                 except Unreachable:
                     continue
                 break
 
 
-def encrypting_by(key: bytes | None) -> Callable[[Known], Encryption | None]:
+def encrypting_by(key: bytes | None) -> Callable[[ServerInfo], TlsStream | None]:
     """Return what encrypts connections to servers by the cluster's key."""
     if key is None:
         return lambda _: None

@@ -2,8 +2,8 @@
 
 The blocking class lists the methods of the asyncio class, by how each is used there:
 
-    class Clock(Twin[AsyncClock]):
-        @like(AsyncClock)
+    class Clock(BlockingWrapper[AsyncClock]):
+        @same_signature(AsyncClock)
         def __init__(self, *args: Any, **options: Any) -> None:
             super().__init__(AsyncClock(*args, **options))
 
@@ -30,12 +30,18 @@ from threading import Event, current_thread, get_ident
 from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
-from shoal.engine import backend as choice
-from shoal.engine.fork import OfOneProcess
-from shoal.engine.proxies import like
+from shoal.engine import backend
+from shoal.engine.fork import ProcessBound
 from shoal.errors import NotRunning
 
-__all__ = ["Twin", "awaited", "called", "entered", "iterated", "like", "timeout"]
+__all__ = [
+    "BlockingWrapper",
+    "awaited",
+    "called",
+    "entered",
+    "iterated",
+    "timeout",
+]
 
 #: Seconds that a program may take from the end of its last block to its exit.
 EXIT_TIME = 0.5
@@ -62,7 +68,7 @@ def timeout(seconds: float) -> Iterator[None]:
         _deadline.reset(token)
 
 
-class Twin(OfOneProcess, Generic[_Original]):
+class BlockingWrapper(ProcessBound, Generic[_Original]):
     """Run an asyncio context manager on the engine's thread, from `with` (or `start`) to its end.
 
     Any thread may use it.
@@ -74,7 +80,7 @@ class Twin(OfOneProcess, Generic[_Original]):
     def __init__(self, original: _Original) -> None:
         self.original = original
         self._entered = Entered(self, original)
-        self._engine: choice.ThreadsEngine | None = None
+        self._engine: backend.ThreadsEngine | None = None
         self._last_thread = 0  # the one that stops it at the exit of the process
 
     def __enter__(self) -> Self:
@@ -101,7 +107,7 @@ class Twin(OfOneProcess, Generic[_Original]):
         """
         if self._engine is not None:
             raise RuntimeError(f"this {type(self).__name__} was started already")
-        self._engine = choice.enter_thread()
+        self._engine = backend.acquire_thread()
         try:
             self._entered.__enter__()
         except BaseException:
@@ -134,7 +140,7 @@ class Twin(OfOneProcess, Generic[_Original]):
         atexit.unregister(self._stop_at_exit)
         engine, self._engine = self._engine, None
         if engine is not None:
-            choice.leave_thread(engine)
+            backend.release_thread(engine)
 
     def run(self, work: Coroutine[Any, Any, _T], *, limited: bool = True) -> _T:
         """Run a coroutine on the engine's thread and return its result; Ctrl-C cancels it.
@@ -163,7 +169,7 @@ class Twin(OfOneProcess, Generic[_Original]):
             self._cut_off(error)
             raise
 
-    def _running(self) -> choice.ThreadsEngine:
+    def _running(self) -> backend.ThreadsEngine:
         if self._engine is None:
             name = type(self).__name__
             text = f"this {name} does not run: use it in `with`, or between `start` and `stop`"
@@ -174,7 +180,7 @@ class Twin(OfOneProcess, Generic[_Original]):
 class Items(Generic[_T]):
     """The items of an `async for`, for `for`."""
 
-    def __init__(self, twin: Twin[Any], items: AsyncIterator[_T]) -> None:
+    def __init__(self, twin: BlockingWrapper[Any], items: AsyncIterator[_T]) -> None:
         self._twin = twin
         self._items = items
 
@@ -199,7 +205,9 @@ class Entered(Generic[_T]):
     reason.
     """
 
-    def __init__(self, twin: Twin[Any], manager: AbstractAsyncContextManager[_T]) -> None:
+    def __init__(
+        self, twin: BlockingWrapper[Any], manager: AbstractAsyncContextManager[_T]
+    ) -> None:
         self._twin = twin
         self._manager = manager
         self._left = asyncio.Event()
@@ -266,7 +274,7 @@ def awaited(
     name = method.__name__
 
     @wraps(method)
-    def blocking(twin: Twin[Any], /, *args: _P.args, **options: _P.kwargs) -> _T:
+    def blocking(twin: BlockingWrapper[Any], /, *args: _P.args, **options: _P.kwargs) -> _T:
         result: _T = twin.run(getattr(twin.original, name)(*args, **options))
         return result
 
@@ -278,7 +286,7 @@ def called(method: Callable[Concatenate[Any, _P], _T]) -> Callable[Concatenate[A
     name = method.__name__
 
     @wraps(method)
-    def asking(twin: Twin[Any], /, *args: _P.args, **options: _P.kwargs) -> _T:
+    def asking(twin: BlockingWrapper[Any], /, *args: _P.args, **options: _P.kwargs) -> _T:
         result: _T = twin.look(lambda original: getattr(original, name)(*args, **options))
         return result
 
@@ -292,7 +300,7 @@ def iterated(
     name = method.__name__
 
     @wraps(method)
-    def iterating(twin: Twin[Any], /, *args: _P.args, **options: _P.kwargs) -> Items[_T]:
+    def iterating(twin: BlockingWrapper[Any], /, *args: _P.args, **options: _P.kwargs) -> Items[_T]:
         return Items(twin, twin.look(lambda original: getattr(original, name)(*args, **options)))
 
     return iterating
@@ -305,7 +313,9 @@ def entered(
     name = method.__name__
 
     @wraps(method)
-    def entering(twin: Twin[Any], /, *args: _P.args, **options: _P.kwargs) -> Entered[_T]:
+    def entering(
+        twin: BlockingWrapper[Any], /, *args: _P.args, **options: _P.kwargs
+    ) -> Entered[_T]:
         return Entered(twin, twin.look(lambda original: getattr(original, name)(*args, **options)))
 
     return entering

@@ -7,15 +7,15 @@ from typing import Any, TypeVar
 from memberlist import Address
 from serfevents import Member as Peer
 from shoal.engine.backend import core
-from shoal.engine.proxies import described
+from shoal.engine.proxies import same_docstring, same_signature
 from shoal.member import member
 from shoal.member.core import MemberCore
-from shoal.sync.blocking import Twin, awaited, called, iterated, like
+from shoal.sync.blocking import BlockingWrapper, awaited, called, iterated
 
 _Original = TypeVar("_Original", bound=MemberCore)
 
 
-class Members(Twin[_Original]):
+class Members(BlockingWrapper[_Original]):
     """The methods of members and nodes."""
 
     join = awaited(MemberCore.join)
@@ -51,10 +51,10 @@ class Members(Twin[_Original]):
         return self.look(lambda original: original.known)
 
 
-@described(member.Member)
+@same_docstring(member.Member)
 class Member(Members[MemberCore]):
     """A member for programs without asyncio, with the methods of `shoal.Member`."""
 
-    @like(MemberCore)
+    @same_signature(MemberCore)
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(core(MemberCore)(*args, **options))

@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Any
 
 from shoal.engine.backend import core
-from shoal.engine.proxies import described
+from shoal.engine.proxies import same_docstring, same_signature
 from shoal.node import node
 from shoal.node.core import NodeCore
-from shoal.sync.blocking import awaited, entered, iterated, like
+from shoal.sync.blocking import awaited, entered, iterated
 from shoal.sync.member import Members
 
 
-@described(node.Node)
+@same_docstring(node.Node)
 class Node(Members[NodeCore]):
     """A node for programs without asyncio, with the methods of `shoal.Node`.
 
@@ -20,7 +20,7 @@ class Node(Members[NodeCore]):
     `lock.is_held` before each step that only the holder may do. Its end raises `LockLost`.
     """
 
-    @like(NodeCore)
+    @same_signature(NodeCore)
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(core(NodeCore)(*args, **options))
 

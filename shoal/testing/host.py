@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 from raft import Persist, Stored
 from raft.testing import Disk
 from shoal.engine.backend import CHOSEN
-from shoal.node.cluster.bootstrap import Memory
+from shoal.node.cluster.bootstrap import BootstrapState
 from shoal.testing.errors import refuse
 from shoal.testing.loop import HERE, Process
 from shoal.testing.strand import current as current_strand
@@ -42,7 +42,7 @@ class Directory:
 
     def __init__(self, id_: str) -> None:
         self.disk = Disk(trailing=1000)
-        self.memory = Memory(id_)
+        self.memory = BootstrapState(id_)
         self.was_there = False
 
     @property
@@ -52,7 +52,7 @@ class Directory:
 
     def write(self, what: Any) -> Any:
         """Make `Persist`s or a memory durable; return the number of the last `Persist`."""
-        if isinstance(what, Memory):
+        if isinstance(what, BootstrapState):
             self.memory = what
             return None
         for persist in what:

@@ -20,19 +20,20 @@ from raft import EntriesCommitted, Message, SendMessage
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart
 from shoal.member.core import MemberCore
-from shoal.node.client.client import Requests
+from shoal.node.client.client import StoreClient
 from shoal.node.client.connection import SILENCE, Unsent, resolve
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import NodeCore
-from shoal.node.server.server import StoreService
-from shoal.node.wire.messages import Ask
+from shoal.node.server.log_writer import LogWriter
+from shoal.node.server.server import StoreServer
+from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer
 from shoal.testing.host import Directory, Host, Writer, current
 
 if TYPE_CHECKING:
     import socket
 
-    from shoal.node.server.bootstrap_file import MemoryFile
+    from shoal.node.server.bootstrap_file import BootstrapFile
 
 _T = TypeVar("_T")
 
@@ -124,13 +125,11 @@ class Simulated(MemberCore):
         except OSError as error:
             raise CannotStart(f"can't listen on {self._bind}: {error.strerror}") from error
 
-    async def _contact(
-        self, seeds: Iterable[Address], *, remember: bool = True
-    ) -> tuple[int, dict[str, str]]:
+    async def _resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
         """Find the addresses of hosts by their names."""
         hosts = current().world.hosts
         known = [(hosts[name].address if name in hosts else name, port) for name, port in seeds]
-        return await super()._contact(known, remember=remember)
+        return await super()._resolve(known)
 
 
 class SimulatedMember(Simulated):
@@ -165,16 +164,23 @@ class _Listener:
         """Do nothing."""
 
 
-class SimulatedService(StoreService):
-    """A server's store; messages and requests come over the simulated network."""
+class SimulatedLogWriter(LogWriter):
+    """Writes to a simulated disk, in virtual time."""
 
-    def _make_writer(self) -> Any:
-        self._network = current().world.network
+    def _make_worker(self) -> Any:
         return Writer(current(), cast("Directory", self._disk))
 
     def _report(self, function: Callable[..., None], argument: object) -> None:
-        """Call a function: there is one thread."""
+        """Call the function directly: a simulation has one thread."""
         function(argument)
+
+
+class SimulatedService(StoreServer):
+    """A server's store; messages and requests come over the simulated network."""
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._network = current().world.network
 
     def hear(self, server: str, cluster: str, message: Message) -> None:
         """Receive a message of another server, and handle the outputs."""
@@ -187,7 +193,7 @@ class SimulatedService(StoreService):
             self._schedule_member()
 
     async def listen(self, listener: Any) -> None:
-        """Do nothing: requests come by `ask`."""
+        """Do nothing: requests come by `submit`."""
 
     def take(self, output: object) -> None:
         """Handle one output."""
@@ -208,6 +214,7 @@ class SimulatedNode(NodeCore, Simulated):
     """A node, with its store on a simulated disk if it has a directory."""
 
     service = SimulatedService
+    log_writer = SimulatedLogWriter
     #: Seldom, as in production, a server that starts would spend its time on its old log.
     compact_every = 100
 
@@ -225,7 +232,7 @@ class SimulatedNode(NodeCore, Simulated):
 
     def _make(self, bound: Address, now: float) -> NodeMachine:
         machine = super()._make(bound, now)
-        machine.care_interval = CARE_INTERVAL
+        machine.reconcile_interval = CARE_INTERVAL
         return machine
 
     async def _open_disk(self, directory: Path) -> None:
@@ -234,10 +241,10 @@ class SimulatedNode(NodeCore, Simulated):
         self._consensus = evolve(own, heartbeat_interval=rare)
         host = current()
         kept: Any = host.directory(directory)
-        self._disk, self._memory = kept, cast("MemoryFile", _Memory(kept))
+        self._disk, self._memory = kept, cast("BootstrapFile", _Memory(kept))
         self._listener = cast("socket.socket", _Listener((host.address, 8300)))
 
-    def make_requests(self, local: tuple[str, StoreService] | None = None) -> Requests:
+    def make_client(self, local: tuple[str, StoreServer] | None = None) -> StoreClient:
         """Return an object that asks the servers."""
         machine, host = self.machine, current()
         return SimulatedRequests(
@@ -245,17 +252,17 @@ class SimulatedNode(NodeCore, Simulated):
             lambda: machine.servers,
             local,
             rng=Random(SystemRandom().getrandbits(64)),
-            patience=self._patience if host.process.is_test else min(self._patience, PATIENCE),
+            timeout=self._patience if host.process.is_test else min(self._patience, PATIENCE),
             entry_size_max=self._consensus.payload_size_max,
         )
 
 
-class SimulatedRequests(Requests):
+class SimulatedRequests(StoreClient):
     """What a node asks other servers, over the simulated network."""
 
-    async def _attempt(self, server: str, kind: Ask, data: bytes) -> Answer:
+    async def _attempt(self, server: str, kind: RequestKind, data: bytes) -> Answer:
         if self._local is not None and server == self._local_id:
-            return await self._ask_local(self._local, kind, data)
+            return await self._send_local(self._local, kind, data)
         known = self._servers().get(server)
         world = current().world
         to = None if known is None else world.network.owner(known.name)

@@ -13,7 +13,7 @@ from raft import Message
 from shoal.engine.backend import CHOSEN
 from shoal.member.core import MemberCore
 from shoal.node.core import NodeCore
-from shoal.node.wire.messages import Ask
+from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer
 from shoal.testing.host import Host
 from shoal.testing.loop import HERE, Loop, Part
@@ -165,7 +165,12 @@ class World:
     # --- requests for the store, over connections
 
     def request(
-        self, source: str, to: str, kind: Ask, data: bytes, answer: Callable[[Answer], object]
+        self,
+        source: str,
+        to: str,
+        kind: RequestKind,
+        data: bytes,
+        answer: Callable[[Answer], object],
     ) -> Request:
         """Send a server a request; `answer` is called on the thread that runs now."""
         request = Request(self, source, to)
@@ -173,7 +178,7 @@ class World:
 
         def arrive() -> None:
             # A write that was sent is executed, though its caller was cancelled meanwhile.
-            if request.is_alive() and (kind is Ask.EXECUTE or not request.is_over):
+            if request.is_alive() and (kind is RequestKind.WRITE or not request.is_over):
                 server = self.members[to]
                 self.inside(server.host, lambda: serve(server))
 
@@ -185,11 +190,11 @@ class World:
             if refusal is not None:
                 reply(refusal)
             else:
-                request.number = service.ask(kind, data, reply)
+                request.number = service.submit(kind, data, reply)
 
         def reply(found: Answer) -> None:
             request.number = None
-            if kind is Ask.EXECUTE and self.on_write(to):
+            if kind is RequestKind.WRITE and self.on_write(to):
                 request.is_broken = True  # a connection that goes on would bring the answer later
                 return
             self.network.carry(to, source, lambda: heard(found))

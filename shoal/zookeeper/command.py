@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 from shoal.process.logs import printed_log
 from shoal.process.run import run
 from shoal.zookeeper.originals.importing import import_directory
@@ -54,7 +54,7 @@ async def _serve(settings: Settings) -> int:
     if settings.ignored:
         LOGGER.info("without effect here: %s", ", ".join(settings.ignored))
     async with Server(settings) as server:
-        LOGGER.info("%s: serves clients at %s", server.name, place(server.address))
+        LOGGER.info("%s: serves clients at %s", server.name, format_address(server.address))
         with suppress(asyncio.CancelledError):  # a signal, which is the normal end of a server
             await asyncio.Event().wait()
     return 0

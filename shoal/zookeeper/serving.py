@@ -10,9 +10,9 @@ import memberlist
 from memberlist import Address
 from shoal.errors import CannotStart
 from shoal.frontend.faults import Faults
-from shoal.frontend.server import FacadeServer, bind, listening
+from shoal.frontend.server import FrontendServer, bind, listening
 from shoal.metrics.serving import metrics_at, serve_pages
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 from shoal.zookeeper.clients.connection import Connection
 from shoal.zookeeper.clients.figures import Figures
 from shoal.zookeeper.clients.pages import command_page
@@ -25,7 +25,7 @@ from shoal.zookeeper.settings import Settings
 PATIENCE: Final = 7.0
 
 
-class Server(FacadeServer):
+class Server(FrontendServer):
     """One server of a ZooKeeper, for `async with`.
 
     Args:
@@ -64,7 +64,9 @@ class Server(FacadeServer):
         settings, stack = self.settings, self._stack
         listeners = [(settings.client, None)] if settings.client[1] >= 0 else []
         secure = [(settings.secure, _tls(settings))] if settings.secure else []
-        bound = [(bind(at, f"clientPort {place(at)}"), tls) for at, tls in [*listeners, *secure]]
+        bound = [
+            (bind(at, f"clientPort {format_address(at)}"), tls) for at, tls in [*listeners, *secure]
+        ]
         for each, _ in bound:
             stack.callback(each.close)
         self.address = bound[0][0].getsockname()[:2]
@@ -81,7 +83,7 @@ class Server(FacadeServer):
             ("admin.serverPort", settings.admin, partial(command_page, figures)),
         ):
             if at is not None:
-                with listening(f"{name} {place(at)}"):
+                with listening(f"{name} {format_address(at)}"):
                     stack.callback((await serve_pages(page, *at)).close)
 
     def _make_node(self) -> ZookeeperNode:
@@ -93,9 +95,9 @@ class Server(FacadeServer):
             return ZookeeperNode(
                 self.name,
                 directory=settings.directory / "shoal",
-                bind="127.0.0.1:0" if own is None else place((own.host, own.gossip)),
+                bind="127.0.0.1:0" if own is None else format_address((own.host, own.gossip)),
                 store_port=0 if own is None else own.store,
-                join=[place((each.host, each.gossip)) for each in others],
+                join=[format_address((each.host, each.gossip)) for each in others],
                 expect=voters if others else None,
                 patience=PATIENCE,
                 tls=settings.peers_tls,

@@ -13,7 +13,7 @@ from typing import Final
 from attrs import field, frozen
 
 from memberlist import Address
-from shoal.errors import CannotStart, reason
+from shoal.errors import CannotStart, describe_os_error
 from shoal.parsing.text import decode_text
 
 #: Commands that are answered if `4lw.commands.whitelist` says nothing.
@@ -139,7 +139,7 @@ def read_settings(path: Path) -> Settings:
     try:
         text = decode_text(path.read_bytes())
     except (OSError, ValueError) as error:
-        raise ConfigurationError(f"can't read {path}: {reason(error)}") from error
+        raise ConfigurationError(f"can't read {path}: {describe_os_error(error)}") from error
     return make_settings(read_properties(text), path.parent)
 
 

@@ -22,12 +22,12 @@ from shoal.node.state.replica import Replica, request_entry, upkeep_entry
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.framing import FrameParser, WireError
 from shoal.node.wire.messages import (
-    Ask,
-    Greeting,
-    decode_greeting,
+    Hello,
+    RequestKind,
+    decode_hello,
     decode_reply,
     decode_request,
-    encode_greeting,
+    encode_hello,
     encode_reply,
 )
 from shoal.node.wire.messages import encode_request as encode_ask
@@ -184,8 +184,8 @@ def asked() -> Sequence[bytes]:
 
 
 WIRE_SAMPLES = (
-    encode_greeting(Greeting("client", "c1"))[4:],
-    encode_ask(Ask.EXECUTE, 7, b"data")[4:],
+    encode_hello(Hello("client", "c1"))[4:],
+    encode_ask(RequestKind.WRITE, 7, b"data")[4:],
     encode_reply(7, Done(b"result"))[4:],
     encode_reply(8, Retry("this server does not lead", "n2"))[4:],
     encode_reply(9, Refused("no")),
@@ -195,7 +195,7 @@ WIRE_SAMPLES = (
 def connection() -> Feed:
     """Read frames and what is in them, as either side of a connection does."""
     readers: tuple[Callable[[bytes], object], ...] = (
-        decode_greeting,
+        decode_hello,
         decode_request,
         decode_reply,
         lambda data: list(FrameParser().feed(data)),

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import ssl
 
-from shoal.node.wire.tls import Session
+from shoal.node.wire.tls import TlsStream
 
 
-def shake_hands(server: Session, client: Session | None) -> bool:
+def shake_hands(server: TlsStream, client: TlsStream | None) -> bool:
     """Return whether both sides trust each other."""
     assert client is not None
     client.begin()

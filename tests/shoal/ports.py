@@ -16,7 +16,7 @@ from tempfile import gettempdir
 
 from memberlist import Address
 from shoal.drivers.shared import bind, local_address
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 
 _FIRST, _COUNT = 12_000, 20_000
 _PORTS = islice(cycle(range(_FIRST, _FIRST + _COUNT)), SystemRandom().randrange(_COUNT), None)
@@ -49,4 +49,4 @@ def free_port() -> int:
 
 def free_place() -> str:
     """Return a free address as people write it."""
-    return place(free_address())
+    return format_address(free_address())

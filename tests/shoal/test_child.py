@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from shoal.process import child_process as child
-from shoal.process.child_process import attend
+from shoal.process.child_process import supervise
 
 SHELL = ["sh", "-c"]
 
@@ -36,7 +36,7 @@ def written(path: Path) -> str:
 
 def test_what_a_command_leaves_behind_ends_with_it(tmp_path: Path) -> None:
     note = tmp_path / "pid"
-    code = asyncio.run(attend([*SHELL, f"sleep 60 & echo $! > {note}; exit 3"], os.environ))
+    code = asyncio.run(supervise([*SHELL, f"sleep 60 & echo $! > {note}; exit 3"], os.environ))
     assert code == 3
     assert not is_alive(int(note.read_text()))
 
@@ -49,7 +49,7 @@ def test_who_is_cancelled_leaves_no_process_even_one_that_ignores_signals(
 
     async def story() -> int:
         line = [*SHELL, f"sh -c 'trap \"\" TERM; echo $$ > {note}; sleep 60; sleep 60'; true"]
-        task = asyncio.create_task(attend(line, os.environ))
+        task = asyncio.create_task(supervise(line, os.environ))
         pid = int(await asyncio.to_thread(written, note))
         task.cancel()
         with pytest.raises(asyncio.CancelledError):
@@ -65,7 +65,7 @@ def test_a_signal_reaches_the_command_which_decides_what_it_means(tmp_path: Path
     async def story() -> int:
         script = f"trap 'echo again > {note}2' USR1; trap 'exit 7' TERM; echo yes > {note}"
         line = [*SHELL, f"{script}; while :; do sleep 0.05; done"]
-        task = asyncio.create_task(attend(line, os.environ))
+        task = asyncio.create_task(supervise(line, os.environ))
         await asyncio.to_thread(written, note)
         os.kill(os.getpid(), signal.SIGUSR1)
         await asyncio.to_thread(written, tmp_path / "ready2")
@@ -82,19 +82,20 @@ def test_a_file_that_is_no_program_ends_as_in_a_shell(
     picture.write_bytes(b"\0")
     picture.chmod(0o755)
 
-    assert asyncio.run(attend([str(picture)], os.environ)) == 126
+    assert asyncio.run(supervise([str(picture)], os.environ)) == 126
     assert capsys.readouterr().err == f"{str(picture)!r} can't be run: Exec format error\n"
 
 
 @pytest.mark.parametrize(("word", "code"), [("no-such-command", 127), ("/", 126)])
 def test_a_command_that_cannot_run_has_the_code_that_shells_have(word: str, code: int) -> None:
-    assert asyncio.run(attend([word], os.environ)) == code
+    assert asyncio.run(supervise([word], os.environ)) == code
 
 
 def test_a_command_reads_from_our_terminal() -> None:
     script = (
-        "import asyncio, os; from shoal.process.child_process import attend;"
-        "code = asyncio.run(attend(['sh', '-c', 'read word; echo got $word; exit 5'], os.environ));"
+        "import asyncio, os; from shoal.process.child_process import supervise;"
+        "line = ['sh', '-c', 'read word; echo got $word; exit 5'];"
+        "code = asyncio.run(supervise(line, os.environ));"
         "print('code', code, input())"
     )
     pid, terminal = pty.fork()

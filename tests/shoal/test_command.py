@@ -15,12 +15,12 @@ from memberlist.wire.streams import StreamLimits
 from shoal.command.main import COMMANDS, main
 from shoal.errors import CannotStart
 from shoal.member import list_remote as asking
-from shoal.process.exit_codes import end_well
+from shoal.process.exit_codes import run_and_report
 from shoal.process.terminal import Progress, table, width
 
 ROOT = Path(__file__).parents[2]
 SHOAL = [sys.executable, "-m", "shoal"]
-ENVIRONMENT = os.environ | {"PYTHONPATH": f"{ROOT}:{ROOT / 'examples'}"}
+ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT)}
 
 Captured = pytest.CaptureFixture[str]
 
@@ -142,7 +142,7 @@ def test_what_a_cluster_or_the_system_refuses_is_one_line(capsys: Captured) -> N
     def refuse() -> int:
         raise CannotStart("can't listen on 10.0.0.1:7946\x1b[2J")
 
-    assert end_well(refuse, "shoal serve") == 1
+    assert run_and_report(refuse, "shoal serve") == 1
     assert capsys.readouterr().err == "shoal serve: can't listen on 10.0.0.1:7946\\x1b[2J\n"
 
 

@@ -14,19 +14,19 @@ import pytest
 
 import shoal
 import shoal.sync
-from shoal.engine import backend as choice
+from shoal.engine import backend
 from shoal.engine.backend import CHOSEN, SameLoop
-from shoal.engine.deadlines import Patience
+from shoal.engine.deadlines import DeadlineClock
 from shoal.engine.thread import ThreadEngine
 from tests.shoal.test_member import member, names, where
 
 
 @pytest.fixture
 def engine() -> Iterator[ThreadEngine]:
-    entered = choice.enter_thread()
+    entered = backend.acquire_thread()
     assert isinstance(entered, ThreadEngine)
     yield entered
-    choice.leave_thread(entered)
+    backend.release_thread(entered)
 
 
 async def thread() -> str:
@@ -35,13 +35,13 @@ async def thread() -> str:
 
 def test_all_users_share_one_thread_that_ends_with_the_last_of_them() -> None:
     before = threading.active_count()
-    first, second = choice.enter_thread(), choice.enter_thread()
+    first, second = backend.acquire_thread(), backend.acquire_thread()
     assert first is second
     assert threading.active_count() == before + 1
 
-    choice.leave_thread(first)
+    backend.release_thread(first)
     assert first.wait(thread()) == "shoal"
-    choice.leave_thread(second)
+    backend.release_thread(second)
 
     assert threading.active_count() == before
     with pytest.raises(shoal.NotRunning):
@@ -145,7 +145,7 @@ def test_members_run_on_the_callers_own_loop_if_that_was_chosen() -> None:
 
 def test_a_wait_ends_though_its_event_loop_is_held_up_again_and_again() -> None:
     async def wait() -> None:
-        clock = Patience()
+        clock = DeadlineClock()
         with clock.limit(clock.time() + 0.05):
             while True:
                 time.sleep(0.15)  # noqa: ASYNC251 - what synchronous libraries do
@@ -174,7 +174,7 @@ def test_a_wait_ends_at_its_time_however_that_is_rounded() -> None:
     loop = Loop()
     with patch("asyncio.get_running_loop", lambda: loop):
         for held_up, seconds in product((0.123, 4.567, 89.01), (0.1, 0.2, 0.3, 0.7)):
-            clock = Patience()
+            clock = DeadlineClock()
             clock._held_up = held_up
             rung: list[float] = []
             clock.call_later(seconds, lambda rung=rung: rung.append(loop.now))  # type: ignore[misc]

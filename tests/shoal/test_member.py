@@ -17,7 +17,7 @@ import memberlist
 import serfevents
 import shoal
 from shoal.member import seeds
-from shoal.member.log_messages import Narrator
+from shoal.member.log_messages import MemberLogger
 from shoal.member.member import Member
 from shoal.member.streams import Events
 from shoal.net import local_address as host
@@ -211,7 +211,7 @@ def test_a_member_whose_host_moves_goes_on_under_its_new_address(
             assert a.address == ("127.0.0.3", port)
             assert (names(a), names(b)) == (["a", "b"], ["a", "b"])
 
-    for module in ("core", "search"):
+    for module in ("core", "discovery"):
         monkeypatch.setattr(f"shoal.member.{module}.reachable", reachable)
     monkeypatch.setattr(host, "reachable", reachable)
     monkeypatch.setattr(host, "has", has)
@@ -524,7 +524,7 @@ def test_who_comes_back_is_not_warned_of_its_address(caplog: pytest.LogCaptureFi
         play(story)
         assert caplog.messages == []
 
-        narrator = Narrator("b", logging.getLogger("shoal.member"))
+        narrator = MemberLogger("b", logging.getLogger("shoal.member"))
         for _ in range(3):
             narrator.narrate(memberlist.AddressUnreachable(("10.0.0.5", 7946), "a"))
     (warning,) = caplog.messages

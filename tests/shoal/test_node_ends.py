@@ -20,21 +20,21 @@ from kvstore.commands import Range
 from serfevents.members import Status
 from shoal import Node
 from shoal.engine.backend import CHOSEN, SameLoop
-from shoal.node.client.client import Requests
-from shoal.node.cluster.bootstrap import Memory, Pledge
-from shoal.node.cluster.server_tag import Known, Server, Stage
-from shoal.node.server.bootstrap_file import MemoryFile
-from shoal.node.server.inbound import Served
-from shoal.node.server.peers import Link
+from shoal.node.client.client import StoreClient
+from shoal.node.cluster.bootstrap import BootstrapState, Promise
+from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
+from shoal.node.server.bootstrap_file import BootstrapFile
+from shoal.node.server.inbound import InboundConnection
+from shoal.node.server.peers import PeerConnection
 from shoal.node.state.replica import ANSWER_BYTES_MAX
 from shoal.node.wire.connection import BACKLOG_MAX
 from shoal.node.wire.framing import FrameParser
 from shoal.node.wire.messages import (
-    Ask,
-    Greeting,
+    Hello,
+    RequestKind,
     decode_reply,
     decode_request,
-    encode_greeting,
+    encode_hello,
     encode_reply,
     encode_request,
 )
@@ -49,9 +49,9 @@ TURNS = 200
 def test_a_founder_that_crashed_before_its_first_entry_goes_on(tmp_path: Path) -> None:
     """It has written down that it founds a cluster, and the log is still empty."""
     disk = LogDirectory(tmp_path / "n1" / "store")
-    file = MemoryFile(disk.files, "n1", disk.log_id)
-    pledge = Pledge(1, (file.memory.id,))
-    file.write(Memory(file.memory.id, (pledge,), pledge.cluster, founds=True))
+    file = BootstrapFile(disk.files, "n1", disk.log_id)
+    pledge = Promise(1, (file.memory.id,))
+    file.write(BootstrapState(file.memory.id, (pledge,), pledge.cluster, founds=True))
     disk.close()
 
     async def story() -> None:
@@ -137,9 +137,9 @@ def test_a_disk_that_fails_during_the_start_ends_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """When the server founds its cluster; the only seed is reached, and says nothing."""
-    write = MemoryFile.write
+    write = BootstrapFile.write
 
-    def fail(file: MemoryFile, memory: Memory) -> None:
+    def fail(file: BootstrapFile, memory: BootstrapState) -> None:
         if memory.pledges:
             raise OSError(errno.ENOSPC, "No space left on device")
         write(file, memory)
@@ -148,7 +148,7 @@ def test_a_disk_that_fails_during_the_start_ends_it(
         with socket.create_server(("127.0.0.1", 0)) as silent:
             seed = f"127.0.0.1:{silent.getsockname()[1]}"
             one = node("n1", tmp_path, join=[seed], expect=1)
-            monkeypatch.setattr(MemoryFile, "write", fail)
+            monkeypatch.setattr(BootstrapFile, "write", fail)
             with pytest.raises(shoal.NotRunning, match="No space left"):
                 await one.start()
 
@@ -168,16 +168,18 @@ async def until_free(path: Path) -> None:
 # --- connections -----------------------------------------------------------------------------
 
 
-def known(port: int) -> dict[str, Known]:
-    return {"s.1": Known(Server("s.1", port, 1, Stage.MEMBER), "s", "127.0.0.1", Status.ALIVE)}
+def known(port: int) -> dict[str, ServerInfo]:
+    return {
+        "s.1": ServerInfo(ServerTag("s.1", port, 1, Stage.MEMBER), "s", "127.0.0.1", Status.ALIVE)
+    }
 
 
-def asker(servers: Callable[[], dict[str, Known]]) -> Requests:
-    return Requests("client", servers, None, rng=Random(1), patience=2.0)
+def asker(servers: Callable[[], dict[str, ServerInfo]]) -> StoreClient:
+    return StoreClient("client", servers, None, rng=Random(1), timeout=2.0)
 
 
 def test_what_was_sent_and_lost_may_have_been_executed_even_if_all_servers_are_gone() -> None:
-    servers: dict[str, Known] = {}
+    servers: dict[str, ServerInfo] = {}
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Open a session; then take a command, and vanish."""
@@ -194,7 +196,7 @@ def test_what_was_sent_and_lost_may_have_been_executed_even_if_all_servers_are_g
         async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
             servers.update(known(server.sockets[0].getsockname()[1]))
             with pytest.raises(shoal.OutcomeUnknown):
-                await asker(lambda: servers).change(b"a command")
+                await asker(lambda: servers).write(b"a command")
 
     play(story)
 
@@ -212,7 +214,7 @@ def test_who_ends_while_it_connects_leaves_no_connection() -> None:
             servers = known(server.sockets[0].getsockname()[1])
             for turns in range(8):
                 requests = asker(lambda: servers)
-                asking = asyncio.create_task(requests.ask(b"a question"))
+                asking = asyncio.create_task(requests.read(b"a question"))
                 for _ in range(turns):
                     await asyncio.sleep(0)
                 requests.end("it has left")
@@ -230,7 +232,9 @@ def test_a_connection_that_was_accepted_too_late_ends_at_once(tmp_path: Path) ->
             service = one.core._service
             assert service is not None
         loop = asyncio.get_running_loop()
-        async with await loop.create_server(lambda: Served(service), "127.0.0.1", 0) as server:
+        async with await loop.create_server(
+            lambda: InboundConnection(service), "127.0.0.1", 0
+        ) as server:
             reader, writer = await asyncio.open_connection(*server.sockets[0].getsockname())
             async with asyncio.timeout(PATIENCE):
                 with suppress(ConnectionResetError):
@@ -253,8 +257,8 @@ def test_who_reads_no_answers_costs_a_server_little_memory(
                 await one.put(key, bytes(ANSWER_BYTES_MAX // 2 - 1000))
             reader, writer = await asyncio.open_connection(*store_of(one))
             ask = encode_command(Range(""))
-            asked = [encode_request(Ask.STALE, number, ask) for number in range(count)]
-            writer.write(b"".join([encode_greeting(Greeting("client", "greedy")), *asked]))
+            asked = [encode_request(RequestKind.STALE, number, ask) for number in range(count)]
+            writer.write(b"".join([encode_hello(Hello("client", "greedy")), *asked]))
             assert one.core._service is not None
             most = 0
             # The system takes some of the bytes before we look.
@@ -278,8 +282,8 @@ def test_signs_of_life_that_a_pause_has_held_back_arrive_together(tmp_path: Path
     async def story() -> None:
         async with node("n1", tmp_path) as one:
             reader, writer = await asyncio.open_connection(*store_of(one))
-            pings = [encode_request(Ask.PING, 0)] * 3
-            writer.write(b"".join([encode_greeting(Greeting("client", "paused")), *pings]))
+            pings = [encode_request(RequestKind.PING, 0)] * 3
+            writer.write(b"".join([encode_hello(Hello("client", "paused")), *pings]))
             answers: list[tuple[int, Answer]] = []
             parser = FrameParser()
             while len(answers) < len(pings):
@@ -323,7 +327,7 @@ def test_a_lock_ends_its_body_whatever_keeps_it_from_being_renewed(
 def test_who_gives_up_waiting_for_a_lock_is_not_kept_by_a_store_without_a_leader(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("shoal.coordination.lock.FAREWELL", 0.05)
+    monkeypatch.setattr("shoal.coordination.lock.RELEASE_TIMEOUT", 0.05)
 
     async def story() -> None:
         async with node("n1", tmp_path, expect=2) as one:
@@ -366,7 +370,7 @@ def test_a_server_that_moves_just_when_we_connect_is_reached_all_the_same() -> N
 
         listener = await asyncio.start_server(greet, "127.0.0.1", 0)
         place = listener.sockets[0].getsockname()
-        link = Link(b"hello", lambda: place, lambda: None)
+        link = PeerConnection(b"hello", lambda: place, lambda: None)
         link.send([b"first"])
         link.renew()  # before the attempt has begun
         link.send([b"second"])

@@ -9,8 +9,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from shoal.node.wire.framing import FRAME_BYTES_MAX, FrameParser, WireError, frame
-from shoal.node.wire.messages import decode_greeting, decode_reply, decode_request, encode_reply
-from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused, Retry
+from shoal.node.wire.messages import decode_hello, decode_reply, decode_request, encode_reply
+from shoal.node.wire.responses import (
+    Answer,
+    Done,
+    Gone,
+    Opened,
+    Oversized,
+    Refused,
+    Retry,
+)
 
 
 @given(st.lists(st.binary(max_size=30), max_size=6), st.integers(1, 9))
@@ -59,6 +67,6 @@ def test_replies_come_back_as_they_were(answer: Answer) -> None:
 
 @given(st.binary(max_size=40))
 def test_any_bytes_are_decoded_or_refused(data: bytes) -> None:
-    for decode in (decode_reply, decode_greeting, decode_request):
+    for decode in (decode_reply, decode_hello, decode_request):
         with suppress(WireError):
             decode(data)

@@ -14,12 +14,12 @@ import pytest
 
 import shoal
 from serfevents import Status
-from shoal.coordination.kv import StoreCalls
-from shoal.net.addresses import place
-from shoal.node.client.client import Requests
+from shoal.coordination.kv import KeyValueAPI
+from shoal.net.addresses import format_address
+from shoal.node.client.client import StoreClient
 from shoal.node.client.watch_failover import NO_HISTORY
-from shoal.node.cluster.server_tag import Known, Server, Stage
-from shoal.node.server.peers import Link
+from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
+from shoal.node.server.peers import PeerConnection
 from shoal.node.wire.responses import Answer
 from tests.shoal.ports import free_address
 from tests.shoal.test_node import node, play, where
@@ -31,7 +31,7 @@ def test_a_link_follows_its_server_to_another_address() -> None:
         with ExitStack() as stack:
             hosts = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in "12"]
             places = [host.getsockname() for host in hosts]
-            link = Link(b"greeting ", lambda: places[0], lambda: None)
+            link = PeerConnection(b"greeting ", lambda: places[0], lambda: None)
             for host, message in zip(hosts, (b"first", b"second"), strict=True):
                 host.setblocking(False)
                 link.check()
@@ -84,7 +84,8 @@ def test_a_store_behind_a_closed_port_is_told_with_its_address(
 
     play(story)
     assert (
-        f"n2: gossip reaches n1, but its store can't be reached at {place(closed)}" in caplog.text
+        f"n2: gossip reaches n1, but its store can't be reached at {format_address(closed)}"
+        in caplog.text
     )
 
 
@@ -94,11 +95,11 @@ def test_a_call_leaves_a_server_that_fell_silent_within_three_seconds(tmp_path: 
             async with node("n1", tmp_path) as one:
                 await one.put("config", b"v1")
                 (known,) = one.machine.servers.values()
-                lost = Server("n0.lost", silent.getsockname()[1], 3, Stage.MEMBER)
-                leader = Known(lost, "n0", "127.0.0.1", Status.ALIVE)
+                lost = ServerTag("n0.lost", silent.getsockname()[1], 3, Stage.MEMBER)
+                leader = ServerInfo(lost, "n0", "127.0.0.1", Status.ALIVE)
                 servers = {lost.id: leader, known.server.id: known}
-                caller = Caller(Requests("web", lambda: servers, None, rng=Random(1), patience=9))
-                caller.asker._search.leader = lost.id
+                caller = Caller(StoreClient("web", lambda: servers, None, rng=Random(1), timeout=9))
+                caller.asker._leader_tracker.leader = lost.id
                 async with asyncio.timeout(3):
                     await caller.put("config", b"v2")
                 await caller.asker.close()
@@ -106,20 +107,20 @@ def test_a_call_leaves_a_server_that_fell_silent_within_three_seconds(tmp_path: 
     play(story)
 
 
-class Caller(StoreCalls):
+class Caller(KeyValueAPI):
     """A program that has the store's methods, and nothing else."""
 
-    def __init__(self, asker: Requests) -> None:
+    def __init__(self, asker: StoreClient) -> None:
         self.asker = asker
 
-    def _requests(self) -> Requests:
+    def _store_client(self) -> StoreClient:
         return self.asker
 
 
 class Forgetful:
     """Our own server, which has installed a snapshot and so lacks what was before."""
 
-    def ask(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
+    def submit(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
         """Say so."""
         asyncio.get_running_loop().call_soon(reply, NO_HISTORY)
         return 0
@@ -135,7 +136,7 @@ def test_a_watch_goes_on_at_a_server_that_has_the_history(
             second = await one.put("config", b"v2")
             servers = one.machine.servers if others_have_it else {}
             own: Any = ("own", Forgetful())
-            watcher = Caller(Requests("own", lambda: servers, own, rng=Random(1), patience=5))
+            watcher = Caller(StoreClient("own", lambda: servers, own, rng=Random(1), timeout=5))
             changes = watcher.watch("config", after=first.mod_revision)
             if others_have_it:
                 assert (await anext(changes)).revision == second.mod_revision

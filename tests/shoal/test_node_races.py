@@ -10,32 +10,35 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from random import Random
+from types import SimpleNamespace
 from typing import cast
 
 import detangle
+import pytest
 
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Put, Tick
 from kvstore.watches.watches import Watches
 from serfevents.members import Status
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
-from shoal.coordination.kv import StoreCalls
+from shoal.coordination.kv import KeyValueAPI
 from shoal.coordination.lock import Lock
 from shoal.errors import ShoalError
-from shoal.node.client.client import Requests
+from shoal.node.client.client import StoreClient
 from shoal.node.cluster.machine import NodeMachine
-from shoal.node.cluster.server_tag import Known, Server, Stage
-from shoal.node.server.inbound import Served
-from shoal.node.server.server import StoreService
-from shoal.node.server.tls_policy import Security
-from shoal.node.server.watches import Reply, Waiting
+from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
+from shoal.node.server.inbound import InboundConnection
+from shoal.node.server.limiter import ConnectionLimiter
+from shoal.node.server.server import StoreServer
+from shoal.node.server.tls_policy import TlsPolicy
+from shoal.node.server.watches import PendingWatches, Reply
 from shoal.node.state.replica import Replica, request_entry, upkeep_entry
-from shoal.node.wire.connection import GREETING_TIME
-from shoal.node.wire.messages import Ask
+from shoal.node.wire.connection import HANDSHAKE_TIMEOUT
+from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done
 
 PORT = 8300
-SERVERS = {"s.1": Known(Server("s.1", PORT, 1, Stage.MEMBER), "s", "server", Status.ALIVE)}
+SERVERS = {"s.1": ServerInfo(ServerTag("s.1", PORT, 1, Stage.MEMBER), "s", "server", Status.ALIVE)}
 
 
 class Counting(Replica):
@@ -55,16 +58,18 @@ class Backend:
 
     def __init__(self) -> None:
         self.replica = Counting()
-        self.security = Security(None, cast("NodeMachine", None))
-        self.connections: set[Served] = set()
+        self.security = TlsPolicy(None, cast("NodeMachine", None))
+        self.connections: set[InboundConnection] = set()
+        self.limiter = ConnectionLimiter()
+        self.warnings = SimpleNamespace(tell=lambda reason, _: pytest.fail(reason))
         self.waiting: dict[int, Reply] = {}
         self._loop = asyncio.get_running_loop()
-        self._news = Waiting(Watches(self.replica.store), self._stir)
+        self._news = PendingWatches(Watches(self.replica.store), self._stir)
         self._count = 0
 
     async def listen(self) -> asyncio.Server:
         return await self._loop.create_server(
-            lambda: Served(cast("StoreService", self)), "server", PORT
+            lambda: InboundConnection(cast("StoreServer", self)), "server", PORT
         )
 
     async def keep_time(self) -> None:
@@ -99,14 +104,9 @@ class Backend:
     def take_in(self, receive: Callable[[bytes], None], data: bytes) -> None:
         receive(data)
 
-    def connected(self, served: Served) -> None:
+    def connected(self, served: InboundConnection) -> None:
         self.connections.add(served)
-
-    def greeted(self, served: Served) -> None:
-        assert served in self.connections
-
-    def holds(self, served: Served, size: int) -> None:
-        assert served in self.connections or not size
+        self.limiter.entered(served)
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:
         return self.replica.refuse(kind, data)
@@ -114,17 +114,15 @@ class Backend:
     def cover(self, kind: int, answer: Answer) -> Answer:
         return answer
 
-    def answered(self, served: Served) -> None:
+    def answered(self, served: InboundConnection) -> None:
         self._loop.call_soon(served.write_frames)
 
-    def disconnected(self, served: Served) -> None:
+    def disconnected(self, served: InboundConnection) -> None:
         self.connections.discard(served)
+        self.limiter.left(served)
 
-    def complain(self, reason: str) -> None:
-        raise AssertionError(reason)
-
-    def ask(self, kind: int, data: bytes, reply: Reply) -> int:
-        if kind == Ask.WAIT:
+    def submit(self, kind: int, data: bytes, reply: Reply) -> int:
+        if kind == RequestKind.WAIT:
             return -self._news.wait(data, reply)
         self._count += 1
         self.waiting[self._count] = reply
@@ -138,23 +136,23 @@ class Backend:
             self.waiting.pop(number, None)
 
     def _answer(self, number: int, kind: int, data: bytes) -> None:
-        if kind == Ask.EXECUTE:
+        if kind == RequestKind.WRITE:
             answer = self._apply(request_entry(data, self._now))
             assert answer is not None
         else:
-            answer = Done(b"") if kind == Ask.PING else self.replica.query(data)
+            answer = Done(b"") if kind == RequestKind.PING else self.replica.query(data)
         if number in self.waiting:
             self.waiting.pop(number)(answer)
 
 
-class Store(StoreCalls):
+class Store(KeyValueAPI):
     """The store as an application uses it, from a host of its own."""
 
     def __init__(self, name: str, *, patience: float = 5.0) -> None:
         self.name = name
-        self.asker = Requests(name, lambda: SERVERS, None, rng=Random(1), patience=patience)
+        self.asker = StoreClient(name, lambda: SERVERS, None, rng=Random(1), timeout=patience)
 
-    def _requests(self) -> Requests:
+    def _store_client(self) -> StoreClient:
         return self.asker
 
 
@@ -166,7 +164,7 @@ def explore(story: Callable[[Backend], Awaitable[None]], runs: int) -> None:
         server = await detangle.spawn(backend.listen(), host="server")
         time = asyncio.create_task(backend.keep_time())
         await story(backend)
-        await asyncio.sleep(GREETING_TIME + 1.0)  # a connection may have been given up unmade
+        await asyncio.sleep(HANDSHAKE_TIMEOUT + 1.0)  # a connection may have been given up unmade
         assert not backend.connections
         assert not backend.waiting
         time.cancel()
@@ -185,7 +183,7 @@ def test_what_is_cancelled_or_cut_is_executed_once_or_not_at_all() -> None:
             command = encode_command(Put("key", b"%d" % number))
             outcomes[command] = False
             try:
-                await detangle.maybe_timeout(store.asker.change(command))
+                await detangle.maybe_timeout(store.asker.write(command))
             except (TimeoutError, OutcomeUnknown, NoAnswer):
                 return
             outcomes[command] = True

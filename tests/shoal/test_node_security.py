@@ -18,7 +18,7 @@ from kvstore import Get
 from kvstore.codec.codec import encode_command
 from memberlist import Address, Keyring
 from shoal.node.core import NodeCore
-from shoal.node.server import limiter as crowd
+from shoal.node.server import limiter
 from shoal.node.wire.certificates import (
     FileCertificates,
     KeyCertificates,
@@ -27,7 +27,7 @@ from shoal.node.wire.certificates import (
     _text,
 )
 from shoal.node.wire.framing import FrameParser
-from shoal.node.wire.messages import Ask, Greeting, encode_greeting, encode_request
+from shoal.node.wire.messages import Hello, RequestKind, encode_hello, encode_request
 from tests.shoal.handshake import shake_hands
 from tests.shoal.test_node import QUICK, node, play, where
 
@@ -46,8 +46,8 @@ async def ask(address: Address, context: ssl.SSLContext | None = None) -> list[b
     answers: list[bytes] = []
     with suppress(OSError):
         reader, writer = await asyncio.open_connection(*address, ssl=context)
-        writer.write(encode_greeting(Greeting("client", "guest")))
-        writer.write(encode_request(Ask.STALE, 1, encode_command(Get("secret"))))
+        writer.write(encode_hello(Hello("client", "guest")))
+        writer.write(encode_request(RequestKind.STALE, 1, encode_command(Get("secret"))))
         while not answers and (data := await reader.read(1 << 16)):
             answers += parser.feed(data)
         writer.close()
@@ -277,7 +277,7 @@ def test_strangers_keep_nobody_from_the_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: bytes
 ) -> None:
     """Each of them has five seconds, and only some have a place at once."""
-    monkeypatch.setattr(crowd, "STRANGERS_MAX", 50)
+    monkeypatch.setattr(limiter, "UNAUTHENTICATED_MAX", 50)
 
     async def visit(address: Address) -> None:
         with suppress(OSError):

@@ -10,17 +10,17 @@ from kvstore.store import Store
 from kvstore.watches.values import WatchSpec
 from kvstore.watches.watches import Watches
 from shoal.node.server import watches as watching
-from shoal.node.server.watches import next_news
-from shoal.node.wire.watch_messages import News, Place
+from shoal.node.server.watches import next_response
+from shoal.node.wire.watch_messages import Cursor, WatchResponse
 
 
-def heard(store: Store, place: Place) -> list[News]:
+def heard(store: Store, place: Cursor) -> list[WatchResponse]:
     """Return all answers that somebody gets who asks again and again."""
-    answers: list[News] = []
+    answers: list[WatchResponse] = []
     while True:
         watches = Watches(store)
         spec = WatchSpec(start="a/", end="a0", from_revision=place.revision)
-        news = next_news(watches, watches.watch(spec, 0.0), place)
+        news = next_response(watches, watches.watch(spec, 0.0), place)
         if news is None:
             return answers
         answers.append(news)
@@ -47,7 +47,7 @@ def test_all_changes_are_told_once_however_many_a_revision_has(
     for index, command in enumerate(commands, 1):
         store.apply(command, index=index)
 
-    answers = heard(store, Place(1))
+    answers = heard(store, Cursor(1))
 
     events = [event for news in answers for event in news.events]
     assert [event.key for event in events] == [
@@ -57,7 +57,7 @@ def test_all_changes_are_told_once_however_many_a_revision_has(
         "a/last",
     ]
     assert [event.revision for event in events] == [2] + [3] * 2500 + [5] * 2501 + [6]
-    assert answers[-1].place == Place(7)
+    assert answers[-1].place == Cursor(7)
 
 
 def test_who_asks_for_what_the_history_has_forgotten_hears_so() -> None:
@@ -66,4 +66,4 @@ def test_who_asks_for_what_the_history_has_forgotten_hears_so() -> None:
         store.apply(Put("a/x", b"%d" % index), index=index)
     store.apply(Compact(7), index=10)
 
-    assert heard(store, Place(5)) == [News((), None)]
+    assert heard(store, Cursor(5)) == [WatchResponse((), None)]

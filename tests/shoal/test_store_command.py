@@ -25,7 +25,7 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 SHOAL = [sys.executable, "-m", "shoal"]
-ENVIRONMENT = os.environ | {"PYTHONPATH": f"{ROOT}:{ROOT / 'examples'}"}
+ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT)}
 
 #: Seconds that a process may take to end.
 PATIENCE = 60.0

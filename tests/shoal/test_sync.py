@@ -15,7 +15,15 @@ import pytest
 
 import memberlist
 import shoal
-from shoal.sync.blocking import Twin, awaited, called, entered, iterated, like, timeout
+from shoal.engine.proxies import same_signature
+from shoal.sync.blocking import (
+    BlockingWrapper,
+    awaited,
+    called,
+    entered,
+    iterated,
+    timeout,
+)
 
 
 class AsyncToy:
@@ -69,8 +77,8 @@ class AsyncToy:
         self.holder.cancel()
 
 
-class Toy(Twin[AsyncToy]):
-    @like(AsyncToy)
+class Toy(BlockingWrapper[AsyncToy]):
+    @same_signature(AsyncToy)
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(AsyncToy(*args, **options))
 

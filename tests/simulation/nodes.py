@@ -1,6 +1,6 @@
 """Whole nodes in virtual time: gossip, Raft and the store, on disks that forget.
 
-Owns what `shoal.node.server.server` owns for real: links between servers, and disks. `memberlist.testing`
+Owns what `StoreServer` owns for real: links between servers, and disks. `memberlist.testing`
 runs the machines; everything that decides is the code that ships.
 """
 
@@ -17,9 +17,9 @@ from raft import Config as RaftConfig
 from raft import EntriesCommitted, Message, Persist, SendMessage
 from raft.testing import Disk
 from serfevents import Config as EventsConfig
-from shoal.node.cluster.bootstrap import Memory
-from shoal.node.cluster.machine import Keeping, NodeMachine
-from shoal.node.cluster.outputs import StoreMemory
+from shoal.node.cluster.bootstrap import BootstrapState
+from shoal.node.cluster.machine import NodeMachine, ServerOptions
+from shoal.node.cluster.outputs import SaveBootstrapState
 from shoal.node.state.replica import Replica
 from shoal.node.wire.responses import Answered
 
@@ -62,7 +62,7 @@ class Nodes:
             check_every=20,
         )
         self.disks: dict[str, Disk] = {}
-        self.memories: dict[str, Memory] = {}
+        self.memories: dict[str, BootstrapState] = {}
         self.expects: dict[str, int] = {}
         self.on_answer: Callable[[str, Answered], None] = lambda *_: None
         self.log: dict[tuple[str, int], tuple[int, bytes]] = {}
@@ -85,7 +85,7 @@ class Nodes:
         self._used.discard(name)
         self._disks_made += 1
         self.disks[name] = Disk(trailing=10)
-        self.memories[name] = Memory(f"{name}.{self._disks_made}")
+        self.memories[name] = BootstrapState(f"{name}.{self._disks_made}")
 
     def join(self, name: str, *seeds: str) -> None:
         """Let a node join others, those that run."""
@@ -165,7 +165,7 @@ class Nodes:
             rng=birth.rng,
             now=birth.now,
             incarnation=birth.incarnation,
-            keeping=Keeping(
+            keeping=ServerOptions(
                 memory=self.memories[name],
                 port=8300,
                 expect=self.expects[name],
@@ -188,7 +188,7 @@ class Nodes:
                 self.disks[name].write(event)
                 if name not in self._is_writing:
                     self._begin_sync(name)
-            case StoreMemory():
+            case SaveBootstrapState():
                 at = self.cluster.now + self.rng.uniform(*SYNC)
                 self.cluster.at(at, self._remembered, name, self._lives[name], event)
             case Answered():
@@ -212,10 +212,10 @@ class Nodes:
             self._begin_sync(name)
         self.cluster.give(name, "persisted", (seq,))
 
-    def _remembered(self, name: str, life: int, event: StoreMemory) -> None:
+    def _remembered(self, name: str, life: int, event: SaveBootstrapState) -> None:
         if self._lives[name] == life and name in self.cluster.machines:
             self.memories[name] = event.memory
-            self.cluster.give(name, "memory_stored", (event.number,))
+            self.cluster.give(name, "bootstrap_state_saved", (event.number,))
 
     def _committed(self, name: str, event: EntriesCommitted) -> None:
         cluster = self.node(name).cluster

@@ -18,8 +18,8 @@ from raft import Configuration
 from raft.sessions import Command, Register, encode_request
 from raft.testing import Birth, Chaos, Cluster, InvariantBroken
 from raft.testing.mixes import THEMES
-from shoal.node.cluster.bootstrap import Memory
-from shoal.node.cluster.machine import Keeping, NodeMachine
+from shoal.node.cluster.bootstrap import BootstrapState
+from shoal.node.cluster.machine import NodeMachine, ServerOptions
 from shoal.node.state.replica import Replica
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.responses import Answer, Answered, Done, Opened
@@ -84,8 +84,8 @@ class LoneNode(NodeMachine):
     """A node in a cluster that somebody else has founded; clients reach its store."""
 
     def __init__(self, birth: Birth) -> None:
-        keeping = Keeping(
-            memory=Memory(birth.name, cluster="chaos"),
+        keeping = ServerOptions(
+            memory=BootstrapState(birth.name, cluster="chaos"),
             port=8300,
             expect=0,
             config=birth.config,

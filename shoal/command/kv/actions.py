@@ -17,13 +17,13 @@ from shoal.command.kv.output import (
     print_value,
     shown,
 )
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 from shoal.parsing.text import printable
-from shoal.process.child_process import attend
-from shoal.process.run import ended_with_its_reader, run, told_if_slow
-from shoal.remote.shoal import VisitedStore
+from shoal.process.child_process import supervise
+from shoal.process.run import ended_with_its_reader, report_if_slow, run
+from shoal.remote.shoal import RemoteStore
 
-Work: TypeAlias = Callable[[VisitedStore, argparse.Namespace], Coroutine[Any, Any, int]]
+Work: TypeAlias = Callable[[RemoteStore, argparse.Namespace], Coroutine[Any, Any, int]]
 
 
 def work(name: str, options: argparse.Namespace) -> int:
@@ -33,14 +33,14 @@ def work(name: str, options: argparse.Namespace) -> int:
 
 async def _visit(work: Work, options: argparse.Namespace) -> int:
     async with AsyncExitStack() as stack:
-        with told_if_slow(f"waiting for a member at {place(options.at)}"):
-            store = await stack.enter_async_context(VisitedStore(options.at, options.key))
+        with report_if_slow(f"waiting for a member at {format_address(options.at)}"):
+            store = await stack.enter_async_context(RemoteStore(options.at, options.key))
         return await work(store, options)
 
 
-async def get(store: VisitedStore, options: argparse.Namespace) -> int:
+async def get(store: RemoteStore, options: argparse.Namespace) -> int:
     """Print the bytes of one value, or a table of several keys."""
-    with told_if_slow("waiting for the store"):
+    with report_if_slow("waiting for the store"):
         if options.prefix:
             entries = await store.list(options.name, stale=options.stale)
             return print_entries(entries)
@@ -48,18 +48,18 @@ async def get(store: VisitedStore, options: argparse.Namespace) -> int:
     return print_value(options.name, entry)
 
 
-async def put(store: VisitedStore, options: argparse.Namespace) -> int:
+async def put(store: RemoteStore, options: argparse.Namespace) -> int:
     """Write a key, and print its revision."""
-    with told_if_slow("waiting for the store"):
+    with report_if_slow("waiting for the store"):
         entry = await store.put(
             options.name, options.value, if_revision=options.if_revision, ttl=options.ttl
         )
     return print_revision(entry)
 
 
-async def delete(store: VisitedStore, options: argparse.Namespace) -> int:
+async def delete(store: RemoteStore, options: argparse.Namespace) -> int:
     """Delete one key or many, and print how many there were; return 1 if there was none."""
-    with told_if_slow("waiting for the store"):
+    with report_if_slow("waiting for the store"):
         if options.prefix:
             count = await store.delete_all(options.name)
         else:
@@ -67,7 +67,7 @@ async def delete(store: VisitedStore, options: argparse.Namespace) -> int:
     return print_deleted(count)
 
 
-async def watch(store: VisitedStore, options: argparse.Namespace) -> int:
+async def watch(store: RemoteStore, options: argparse.Namespace) -> int:
     """Print the present values, then a line for each change, until interrupted."""
     watched = store.watch_all if options.prefix else store.watch
     with ended_with_its_reader():
@@ -77,14 +77,14 @@ async def watch(store: VisitedStore, options: argparse.Namespace) -> int:
     return 0
 
 
-async def lock(store: VisitedStore, options: argparse.Namespace) -> int:
+async def lock(store: RemoteStore, options: argparse.Namespace) -> int:
     """Acquire the lock, run the command, and return its exit code."""
     async with AsyncExitStack() as stack:
-        with told_if_slow(f"waiting for the lock {options.name!r}"):
+        with report_if_slow(f"waiting for the lock {options.name!r}"):
             taken = store.lock(options.name, ttl=options.ttl)
             held = await stack.enter_async_context(taken)
         if options.line:
-            return await attend(options.line, os.environ | {"SHOAL_FENCING": str(held.fencing)})
+            return await supervise(options.line, os.environ | {"SHOAL_FENCING": str(held.fencing)})
         print(f"locked {options.name!r}, fencing {held.fencing}; Ctrl-C frees it", flush=True)
         await asyncio.Event().wait()
     raise AssertionError("only an exception ends the wait")

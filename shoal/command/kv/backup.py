@@ -20,17 +20,17 @@ from kvstore.refusals import Refusal
 from shoal.errors import Refused
 from shoal.parsing.durations import milliseconds
 from shoal.parsing.text import decode_text
-from shoal.process.run import told_if_slow
+from shoal.process.run import report_if_slow
 from shoal.process.terminal import Progress
-from shoal.remote.shoal import VisitedStore
+from shoal.remote.shoal import RemoteStore
 
 #: How many keys are written at a time.
 AT_ONCE = 32
 
 
-async def export(store: VisitedStore, options: argparse.Namespace) -> int:
+async def export(store: RemoteStore, options: argparse.Namespace) -> int:
     """Print the keys at one revision."""
-    with told_if_slow("waiting for the store"):
+    with report_if_slow("waiting for the store"):
         entries = await store.list(options.name)
     rows: list[dict[str, object]] = []
     for entry in entries:
@@ -71,7 +71,7 @@ def _put(row: Mapping[str, object]) -> Put:
     raise ValueError(f"not a key with its value: {shortened(row)}")
 
 
-async def import_(store: VisitedStore, options: argparse.Namespace) -> int:
+async def import_(store: RemoteStore, options: argparse.Namespace) -> int:
     """Write the keys of the file; other keys are not changed."""
     puts, count, progress = iter(options.puts), 0, Progress("importing")
     while some := list(islice(puts, AT_ONCE)):

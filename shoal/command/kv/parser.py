@@ -8,7 +8,8 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from shoal.process.arguments import Parser, add_place, choose, natural, seconds, utf8
+from shoal.process.arguments import Parser, add_place, natural, seconds, utf8
+from shoal.process.menu import choose
 
 
 def main(arguments: Sequence[str], program: str) -> int:

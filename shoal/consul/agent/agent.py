@@ -68,9 +68,9 @@ from shoal.consul.wan.relay import Relay
 from shoal.consul.web.reply import Reply, refused
 from shoal.consul.web.request import Reading, Request
 from shoal.errors import CannotJoin, ShoalError
-from shoal.net.addresses import place
-from shoal.node.wire.messages import Ask
-from shoal.parsing.text import read_saved
+from shoal.net.addresses import format_address
+from shoal.node.wire.messages import RequestKind
+from shoal.parsing.text import read_text_file
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -268,7 +268,7 @@ class Agent:
         self._watched_by = self.own_token()
         if self.settings.watches and not self.http_address[1]:
             raise ConfigurationError("watches need a port for HTTP")
-        url = f"http://{place(self.http_address)}"
+        url = f"http://{format_address(self.http_address)}"
         self._watching = self._in_background(
             partial(follow, self.settings.watches, url, self._watched_by)
         )
@@ -427,7 +427,9 @@ class Agent:
             return await self._desk.log_in(method, token, meta)
         try:
             data = pass_on(method, token, meta)
-            answer: Record = read_answer(await self.node.requests.ask(data, kind=Ask.RELAY))
+            answer: Record = read_answer(
+                await self.node.requests.read(data, kind=RequestKind.RELAY)
+            )
         except ShoalError as error:
             raise ConsulError(500, f"rpc error making call: {error}") from error
         return answer
@@ -437,7 +439,7 @@ class Agent:
         if self.settings.data_dir is None:
             return 0
         try:
-            return int(read_saved(self.settings.data_dir / "acl-bootstrap-reset"))
+            return int(read_text_file(self.settings.data_dir / "acl-bootstrap-reset"))
         except (OSError, ValueError):
             return 0
 

@@ -13,7 +13,7 @@ from attrs import asdict
 
 from shoal.consul.agent.node import VERSION
 from shoal.consul.rules.text import without_password
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 from shoal.parsing.durations import SECOND, format_duration
 
 if TYPE_CHECKING:
@@ -132,7 +132,7 @@ def debug_config(agent: Agent) -> dict[str, Any]:
 
 def _urls(address: tuple[str, int], *schemes: str) -> list[str]:
     """Return an address as Consul writes it, or nothing for a port that is closed."""
-    return [f"{scheme}://{place(address)}" for scheme in schemes if address[1]]
+    return [f"{scheme}://{format_address(address)}" for scheme in schemes if address[1]]
 
 
 def _plain(value: Any) -> Any:

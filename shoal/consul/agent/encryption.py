@@ -13,7 +13,7 @@ from typing import TypeAlias
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
 from shoal.node.wire.certificates import certify, mutual_contexts, trust
-from shoal.node.wire.tls import Session
+from shoal.node.wire.tls import TlsStream
 
 #: Returns the present keys, the primary first.
 Keys: TypeAlias = Callable[[], Sequence[bytes]]
@@ -44,17 +44,17 @@ class AgentCertificates:
         """Whether anybody may connect without encryption, as an agent without a key allows."""
         return not self._keys() and not self._verifies_incoming
 
-    def accepting(self) -> Session:
+    def accepting(self) -> TlsStream:
         """Return what encrypts a connection that another agent opens."""
         self.update()
-        return Session(self._accepting, accepts=True)
+        return TlsStream(self._accepting, accepts=True)
 
-    def connecting(self) -> Session | None:
+    def connecting(self) -> TlsStream | None:
         """Return what encrypts a connection to a server; None for a plain one."""
         self.update()
         if self._settings.verify_outgoing:
-            return Session(self._connecting, accepts=False, name=self._name)
-        return Session(self._connecting, accepts=False) if self._keys() else None
+            return TlsStream(self._connecting, accepts=False, name=self._name)
+        return TlsStream(self._connecting, accepts=False) if self._keys() else None
 
     # --- internals
 

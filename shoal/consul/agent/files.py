@@ -15,7 +15,7 @@ from typing import Any, Final
 from kvstore.acl.hcl import Item, Value
 from kvstore.acl.language import read_items
 from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.parsing.text import read_saved
+from shoal.parsing.text import read_text_file
 
 FORMATS: Final = frozenset({"hcl", "json"})
 
@@ -67,7 +67,7 @@ def read_file(path: Path, format_: str = "") -> dict[str, Any]:
         ConfigurationError: It can't be read, or is malformed.
     """
     try:
-        text = read_saved(path)
+        text = read_text_file(path)
     except FileNotFoundError:
         reason = f"open {path}: no such file or directory"
         raise ConfigurationError(f"config: Open failed on {path}. {reason}") from None

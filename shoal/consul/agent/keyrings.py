@@ -15,8 +15,8 @@ from shoal.consul.agent.keyring_member import KeyringMember
 from shoal.consul.errors import ConsulError
 from shoal.consul.wan.pool import WanPool
 from shoal.errors import ShoalError
-from shoal.node.client.client import Requests
-from shoal.node.wire.messages import Ask
+from shoal.node.client.client import StoreClient
+from shoal.node.wire.messages import RequestKind
 
 
 @frozen
@@ -73,7 +73,7 @@ async def in_pools(
 
 
 async def by_server(
-    requests: Requests, token: str, change: KeyChange | None, key: bytes, *, everywhere: bool
+    requests: StoreClient, token: str, change: KeyChange | None, key: bytes, *, everywhere: bool
 ) -> list[PoolAnswered]:
     """Have a server do the same, in its datacenter's pool or in all.
 
@@ -82,7 +82,7 @@ async def by_server(
     """
     asked = ("keys", token, None if change is None else change.value, key, everywhere)
     try:
-        answer = await requests.ask(msgpack.packb(asked), kind=Ask.RELAY)
+        answer = await requests.read(msgpack.packb(asked), kind=RequestKind.RELAY)
     except ShoalError as error:
         raise ConsulError(500, f"rpc error making call: {error}") from None
     return [

@@ -23,7 +23,7 @@ from shoal.consul.agent.options import ENCRYPTS
 from shoal.consul.state.replica import ConsulReplica
 from shoal.consul.state.tree import Record
 from shoal.errors import NotRunning
-from shoal.node.client.client import Requests
+from shoal.node.client.client import StoreClient
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.server_tag import TAG, parse_server
 from shoal.node.core import NodeCore
@@ -96,9 +96,9 @@ class ConsulNode(KeyringMember, NodeCore):
         return await (super()._relay(data) if self.relay is None else self.relay(data))
 
     @property
-    def requests(self) -> Requests:
+    def requests(self) -> StoreClient:
         """Sends requests to the servers."""
-        return self._requests()
+        return self._store_client()
 
     @property
     def replica_here(self) -> ConsulReplica | None:

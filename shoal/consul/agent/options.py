@@ -11,7 +11,7 @@ from memberlist import parse_address
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
 from shoal.consul.rules.definitions import Definition
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 from shoal.node.wire.framing import ENTRY_BYTES_MAX
 
 #: The port of gossip, unless another is given.
@@ -35,7 +35,7 @@ def with_port(address: str, port: int) -> str:
     >>> with_port("10.0.0.1", 8301), with_port("::1", 8301), with_port("db:1", 8301)
     ('10.0.0.1:8301', '[::1]:8301', 'db:1')
     """
-    return place(parse_address(address, port))
+    return format_address(parse_address(address, port))
 
 
 def seed(address: str, host: str, port: int, default: int) -> str:

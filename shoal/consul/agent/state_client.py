@@ -29,8 +29,8 @@ from shoal.consul.web.reply import Reply
 from shoal.consul.web.request import Reading
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.errors import ShoalError
-from shoal.node.client.client import Requests
-from shoal.node.wire.messages import Ask
+from shoal.node.client.client import StoreClient
+from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.watch_messages import encode_wait
 
 P = ParamSpec("P")
@@ -47,7 +47,7 @@ class Place(Protocol):
     """The place of a state: our own datacenter, or another."""
 
     @property
-    def requests(self) -> Requests:
+    def requests(self) -> StoreClient:
         """Sends requests to the servers."""
 
     @property
@@ -95,7 +95,7 @@ class StateClient:
                 await self._confirm()
                 if (refused := rehearsal.refusal(replica, call)) is not None:
                     return cast("T", refused)
-            answer = await self._node.requests.change(CALL + encode_call(call))
+            answer = await self._node.requests.write(CALL + encode_call(call))
         except (NoAnswer, OutcomeUnknown):
             self._telemetry.count("consul.client.rpc.failed")
             raise ConsulError(500, NO_LEADER) from None
@@ -157,8 +157,8 @@ class StateClient:
             reading = reading if is_stale else evolve(reading, consistency="leader")
         try:
             if replica is None:
-                kind = Ask.STALE if is_stale else Ask.READ
-                answer = await self._node.requests.ask(CALL + encode_call(call), kind=kind)
+                kind = RequestKind.STALE if is_stale else RequestKind.READ
+                answer = await self._node.requests.read(CALL + encode_call(call), kind=kind)
                 value, index, watch, seen = read_answer(answer)
                 return Reply(Found(value, index, tuple(watch), seen), reading.consistency)
             if not is_stale:
@@ -195,7 +195,7 @@ class StateClient:
         """Wait until our copy is as new as the leader's, and end the waits of all calls."""
         waiting, self._unconfirmed = self._unconfirmed, []
         try:
-            await self._node.requests.ask(b"")
+            await self._node.requests.read(b"")
             for future in waiting:
                 if not future.done():  # else it was cancelled
                     future.set_result(None)
@@ -213,6 +213,6 @@ class StateClient:
         command: Any = Get(name) if kind == KEY_WATCH else Count(name)
         data = encode_wait(found.seen, within, encode_command(command))
         try:
-            await self._node.requests.ask(data, kind=Ask.WAIT, patience=within + 1)
+            await self._node.requests.read(data, kind=RequestKind.WAIT, timeout=within + 1)
         except ShoalError:
             await asyncio.sleep(min(within, 0.1))  # the next read raises if the error persists

@@ -26,7 +26,7 @@ from shoal.consul.agent.serving import ServingAgent
 from shoal.consul.agent.settings import Settings
 from shoal.consul.command.line import Command, Option, usage
 from shoal.errors import ShoalError
-from shoal.process.systemd import tell_systemd
+from shoal.process.systemd import notify
 
 LOGGER = logging.getLogger("shoal.consul")
 
@@ -128,7 +128,7 @@ async def _live(
             code = await _run(settings, arguments, log, signals)
         except (ShoalError, OSError) as error:  # the disk may still be full
             LOGGER.error("%s", error)  # noqa: TRY400
-    tell_systemd("STOPPING=1")
+    notify("STOPPING=1")
     return code
 
 
@@ -146,7 +146,7 @@ async def _run(
             names = ", ".join(settings.without_effect)
             LOGGER.warning("These settings have no effect here: %s", names)
         LOGGER.info("Consul agent running!")
-        tell_systemd("READY=1")
+        notify("READY=1")
         return await _obey(agent, signals)
 
 

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from shoal.consul.agent.flags import FlagError, parse_flags
 from shoal.consul.command.client import Client, Target
 from shoal.parsing.durations import SECOND, parse_duration
-from shoal.parsing.text import read_saved
+from shoal.parsing.text import read_text_file
 
 
 class CommandError(Exception):
@@ -170,7 +170,7 @@ class Line:
         if not file:
             return os.environ.get("CONSUL_HTTP_TOKEN", "")
         try:
-            return read_saved(file).strip()
+            return read_text_file(file).strip()
         except (OSError, ValueError) as error:
             reason = error.strerror if isinstance(error, OSError) else "it is not text"
             raise CommandError(f"Error loading token file {file}: {reason}") from None

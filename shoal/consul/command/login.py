@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from shoal.consul.command.line import Command, CommandError, Line, Option
-from shoal.parsing.text import read_saved
+from shoal.parsing.text import read_text_file
 from shoal.serf.files import replace
 
 
@@ -18,7 +18,7 @@ def login(line: Line) -> int:
             raise CommandError(f"Missing required '-{name}' flag", shows_usage=True)
     meta = dict(pair.partition("=")[::2] for pair in line.values.get("meta", ()))
     try:
-        bearer = read_saved(line.get("bearer-token-file")).strip()
+        bearer = read_text_file(line.get("bearer-token-file")).strip()
     except (OSError, ValueError) as error:
         raise CommandError(f"Error reading the bearer token: {error}") from None
     if not bearer:

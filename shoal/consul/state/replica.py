@@ -35,14 +35,14 @@ from shoal.consul.state.reader import Found, Reader, Shown
 from shoal.consul.state.rights import ACL, Rights
 from shoal.consul.state.tree import Record, path
 from shoal.node.state.replica import ANSWER_BYTES_MAX, Replica
-from shoal.node.wire.messages import Ask
+from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Refused
 
 #: The first byte of a call, which no command of `kvstore` has, as msgpack never begins with it.
 CALL: Final = b"\xc1"
 
 #: The kinds of requests that are calls.
-_CALLED: Final = frozenset({Ask.READ, Ask.STALE})
+_CALLED: Final = frozenset({RequestKind.READ, RequestKind.STALE})
 
 #: The key of the settings of access control.
 SETTINGS: Final = path("settings", ACL)
@@ -117,14 +117,14 @@ class ConsulReplica(Replica):
         """Refuse what is no call of an agent: only calls have a token, and are checked."""
         if kind in _CALLED:
             is_call = not data or data.startswith(CALL)
-        elif kind == Ask.EXECUTE:
+        elif kind == RequestKind.WRITE:
             try:
                 request = decode_request(data)
             except ValueError:
                 return None  # it is answered as malformed
             is_call = not isinstance(request, SessionCommand) or request.payload.startswith(CALL)
         else:
-            is_call = kind != Ask.WATCH
+            is_call = kind != RequestKind.WATCH
         return None if is_call else Refused("this is a Consul: use its HTTP interface")
 
     # --- reads

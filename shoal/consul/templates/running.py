@@ -16,7 +16,7 @@ from attrs import define, frozen
 from shoal.consul.command.client import Client, RequestError
 from shoal.consul.templates.lookups import BYTES, Lookup, request_for
 from shoal.consul.templates.rendering import Template, TemplateFault
-from shoal.parsing.text import read_saved
+from shoal.parsing.text import read_text_file
 from shoal.serf.files import replace
 
 #: Seconds without another change before files are written, so that a burst writes them once.
@@ -188,7 +188,7 @@ class Runner:
 
 def _load(source: Path) -> Template:
     try:
-        return Template(read_saved(source), str(source))
+        return Template(read_text_file(source), str(source))
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else error
         raise TemplateFault(f"{source}: {reason}") from None

@@ -17,9 +17,9 @@ from serfevents import Status
 from shoal.consul.agent.node import ConsulNode
 from shoal.consul.agent.settings import Settings
 from shoal.errors import Refused, ShoalError
-from shoal.node.client.client import Requests
+from shoal.node.client.client import StoreClient
 from shoal.node.wire import responses as answers
-from shoal.node.wire.messages import Ask
+from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer
 
 
@@ -41,12 +41,14 @@ class WanClient:
         self.datacenters = [settings.datacenter]
         self.peers: tuple[Peer, ...] = ()
         self._coordinates: dict[str, dict[str, object]] = {}
-        self._requests: dict[str, Requests] = {}
+        self._requests: dict[str, StoreClient] = {}
 
     async def refresh(self) -> None:
         """Update the datacenters and their servers, by asking one of our servers."""
         with suppress(ShoalError):  # keep what we know
-            answer = await self._node.requests.ask(msgpack.packb(("known",)), kind=Ask.RELAY)
+            answer = await self._node.requests.read(
+                msgpack.packb(("known",)), kind=RequestKind.RELAY
+            )
             self.datacenters, peers = msgpack.unpackb(answer)
             self.peers = tuple(
                 Peer(name, tuple(address), tags, Status(status), b"")
@@ -58,7 +60,7 @@ class WanClient:
         """Return the coordinate of a server, by its name in the pool; {} if it isn't known."""
         return self._coordinates.get(name, {})
 
-    def requests(self, datacenter: str) -> Requests:
+    def requests(self, datacenter: str) -> StoreClient:
         """Return the object that sends requests to the servers of a datacenter."""
         if datacenter not in self._requests:
             self._requests[datacenter] = _DistantRequests(
@@ -85,7 +87,7 @@ class WanClient:
         Raises:
             ConnectionError: The server may have executed it, or not.
         """
-        return await self._node.requests.ask_once(Ask.RELAY, msgpack.packb(asked))
+        return await self._node.requests.send_once(RequestKind.RELAY, msgpack.packb(asked))
 
     async def close(self) -> None:
         """End all requests."""
@@ -93,17 +95,17 @@ class WanClient:
             await requests.close()
 
 
-class _DistantRequests(Requests):
+class _DistantRequests(StoreClient):
     """Asks the servers of another datacenter through ours, which choose the server."""
 
     def __init__(self, pool: WanClient, datacenter: str, name: str, patience: float) -> None:
         rng = Random(SystemRandom().getrandbits(64))
-        super().__init__(name, dict, None, rng=rng, patience=patience)
+        super().__init__(name, dict, None, rng=rng, timeout=patience)
         self._pool = pool
         self._datacenter = datacenter
 
-    def _choose(self, kind: Ask, last: str) -> str:  # noqa: ARG002
+    def _choose(self, kind: RequestKind, last: str) -> str:  # noqa: ARG002
         return self._datacenter
 
-    async def _attempt(self, server: str, kind: Ask, data: bytes) -> Answer:
+    async def _attempt(self, server: str, kind: RequestKind, data: bytes) -> Answer:
         return await self._pool.pass_on("ask", server, kind, data)

@@ -18,7 +18,7 @@ from shoal.consul.wan.client import WanClient
 from shoal.consul.wan.pool import WanPool
 from shoal.consul.web.request import Reading
 from shoal.errors import CannotJoin, Refused
-from shoal.node.client.client import Requests
+from shoal.node.client.client import StoreClient
 
 _NO_PATH: Final = "No path to datacenter"
 
@@ -32,7 +32,7 @@ class Elsewhere:
 
     replica_here = None
 
-    def __init__(self, requests: Requests) -> None:
+    def __init__(self, requests: StoreClient) -> None:
         self.requests = requests
 
     def contact(self) -> tuple[int, bool]:

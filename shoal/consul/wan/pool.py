@@ -21,8 +21,8 @@ from shoal.consul.agent.node import ConsulNode
 from shoal.consul.agent.options import gossip_tags, keyring_file, read_port, seed, with_port
 from shoal.consul.agent.settings import Settings
 from shoal.errors import CannotJoin, Refused
-from shoal.node.client.client import Requests
-from shoal.node.cluster.server_tag import TAG, Known, Stage, known_servers, parse_server
+from shoal.node.client.client import StoreClient
+from shoal.node.cluster.server_tag import TAG, ServerInfo, Stage, known_servers, parse_server
 from shoal.node.wire.certificates import encrypting
 
 LOGGER = logging.getLogger("shoal.consul.wan")
@@ -62,7 +62,7 @@ class WanPool:
             allowed=settings.serf_wan_allowed,
             profile="wan",
         )
-        self._requests: dict[str, Requests] = {}
+        self._requests: dict[str, StoreClient] = {}
 
     async def start(self) -> int:
         """Join the pool; return our port.
@@ -130,20 +130,20 @@ class WanPool:
 
     # --- requests to other datacenters
 
-    def requests(self, datacenter: str) -> Requests:
+    def requests(self, datacenter: str) -> StoreClient:
         """Return the object that sends requests to the servers of a datacenter."""
         if datacenter not in self._requests:
-            self._requests[datacenter] = Requests(
+            self._requests[datacenter] = StoreClient(
                 self._member.name,
                 lambda: self._servers(datacenter),
                 None,
                 rng=Random(SystemRandom().getrandbits(64)),
-                patience=self._settings.rpc_hold_timeout,
+                timeout=self._settings.rpc_hold_timeout,
                 encrypt=encrypting(agent_certificates(self._settings, self.keys, datacenter)),
             )
         return self._requests[datacenter]
 
-    def _servers(self, datacenter: str) -> Mapping[str, Known]:
+    def _servers(self, datacenter: str) -> Mapping[str, ServerInfo]:
         return known_servers(peer for peer in self.peers if peer.tags.get("dc") == datacenter)
 
     async def join(self, address: str) -> None:

@@ -18,11 +18,13 @@ from shoal.consul.wan.datacenters import Elsewhere, access_by
 from shoal.consul.wan.pool import WanPool
 from shoal.errors import Refused
 from shoal.node.wire import responses as answers
-from shoal.node.wire.messages import Ask
+from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Retry
 
 #: The kinds of requests that are relayed.
-_KINDS: Final = frozenset({Ask.EXECUTE, Ask.READ, Ask.STALE, Ask.WAIT, Ask.WATCH})
+_KINDS: Final = frozenset(
+    {RequestKind.WRITE, RequestKind.READ, RequestKind.STALE, RequestKind.WAIT, RequestKind.WATCH}
+)
 
 #: The changes of keys, by their names.
 _CHANGES: Final = {None: None} | {change.value: change for change in KeyChange}
@@ -56,7 +58,7 @@ class Relay:
             case ["ask", str(datacenter), int(kind), bytes(question)] if (
                 datacenter in self.pool.datacenters and kind in _KINDS
             ):
-                return await self._ask(datacenter, Ask(kind), question)
+                return await self._ask(datacenter, RequestKind(kind), question)
             case ["tell", str(token), str(datacenter), bytes(event)] if (
                 datacenter in self.pool.datacenters
             ):
@@ -91,10 +93,10 @@ class Relay:
         ]
         return bytes(msgpack.packb((self.pool.datacenters, peers)))
 
-    async def _ask(self, datacenter: str, kind: Ask, question: bytes) -> Answer:
+    async def _ask(self, datacenter: str, kind: RequestKind, question: bytes) -> Answer:
         """Ask a server of another datacenter, once: the client repeats its request if need be."""
         try:
-            return await self.pool.requests(datacenter).ask_once(kind, question)
+            return await self.pool.requests(datacenter).send_once(kind, question)
         except ConnectionError as error:
             return Retry(str(error))
 

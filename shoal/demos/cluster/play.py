@@ -15,7 +15,7 @@ from memberlist import Address
 from shoal.demos.cluster.member import NEVER, Member
 from shoal.demos.cluster.serf_protocol import SERF_VERSIONS
 from shoal.demos.cluster.timeline import Timeline
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 from shoal.process.terminal import table, terminal_width
 from shoal.serf.settings import PROFILES
 
@@ -99,14 +99,14 @@ class Cluster:
             try:
                 await member.start()
             except OSError as error:
-                where = place(member.address) if self.bind[1] else self.bind[0]
+                where = format_address(member.address) if self.bind[1] else self.bind[0]
                 raise CantStart(f"can't bind to {where}: {error.strerror}", 2) from None
         for member in self.members:
-            self.timeline.say(f"{member.name} listens on {place(member.address)}")
+            self.timeline.say(f"{member.name} listens on {format_address(member.address)}")
         first, *others = self.members
         if self.seeds:
             finished = await first.join(self.seeds)
-            reasons = [f"{place(seed.seed)}: {seed.reason}" for seed in finished.seeds]
+            reasons = [f"{format_address(seed.seed)}: {seed.reason}" for seed in finished.seeds]
             if finished.contacted == 0:
                 raise CantStart(f"can't join {'; '.join(reasons)}", 1)
         for member in others:

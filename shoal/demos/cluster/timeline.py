@@ -25,7 +25,7 @@ from memberlist import (
     StreamRejected,
     SuspicionConfirmed,
 )
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 from shoal.process.terminal import say
 
 
@@ -85,16 +85,20 @@ class Timeline:
             case HealthChanged(score, previous, cause) if score > previous:
                 self.say(f"{observer} doubts itself: health score {score} ({cause})")
             case NameConflict(existing, other):
-                claim = f"{place(other.address)} claims it too; members need different names"
+                claim = (
+                    f"{format_address(other.address)} claims it too; members need different names"
+                )
                 self._show(observer, "name conflict", existing.name, 0, claim)
             case NodeRefused(node, reason):
                 self._show(observer, "refused", node.name, 0, reason)
             case MergeRefused(source, reason):
-                self.say(f"{observer} did not merge the state of {place(source)}: {reason}")
+                self.say(
+                    f"{observer} did not merge the state of {format_address(source)}: {reason}"
+                )
             case PacketRejected(source, reason):
                 self._show(observer, "rejected", f"a packet from {source[0]}", 0, reason)
             case StreamRejected(_, source, reason):
-                self._show(observer, "failed", f"a stream with {place(source)}", 0, reason)
+                self._show(observer, "failed", f"a stream with {format_address(source)}", 0, reason)
 
     def _show(self, observer: str, news: str, name: str, incarnation: int, why: str) -> None:
         """Print a change at its first report, and later how long it took until all others knew."""

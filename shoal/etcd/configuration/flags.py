@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import yaml
 
-from shoal.parsing.text import read_saved
+from shoal.parsing.text import read_text_file
 
 
 def _names(text: str) -> frozenset[str]:
@@ -193,7 +193,7 @@ def _flags(arguments: Sequence[str]) -> dict[str, str]:
 def _file(path: str) -> dict[str, str]:
     """Return the settings of a YAML file."""
     try:
-        found = yaml.safe_load(read_saved(path))
+        found = yaml.safe_load(read_text_file(path))
     except OSError as error:
         raise ConfigurationError(f"can't read --config-file {path!r}: {error.strerror}") from error
     except (yaml.YAMLError, ValueError) as error:

@@ -14,7 +14,7 @@ from kvstore.dialects.etcd.messages import Code, EtcdError
 from shoal.etcd.state import importing, members, operations, user_operations
 from shoal.etcd.state.requests import decode_request, encode_answer, encode_error
 from shoal.etcd.state.state import Operations, State
-from shoal.frontend.replica import FacadeReplica
+from shoal.frontend.replica import FrontendReplica
 from shoal.node.state.replica import CannotRestore
 
 #: The requests that stand in the log, and those that one server answers.
@@ -29,7 +29,7 @@ READS: Final[Operations] = {**operations.READS, **user_operations.READS}
 _LENGTH: Final = 8
 
 
-class EtcdReplica(FacadeReplica):
+class EtcdReplica(FrontendReplica):
     """The keys, leases and users, as one server has them.
 
     Attributes:

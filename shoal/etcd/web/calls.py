@@ -22,7 +22,7 @@ from shoal.errors import ShoalError
 from shoal.etcd.http2.connection import Connection
 from shoal.etcd.http2.headers import Header, write_headers
 from shoal.etcd.http2.sending import Stream
-from shoal.node.client.pending import Asked
+from shoal.node.client.pending import PendingRequest
 
 LOGGER = logging.getLogger("shoal.etcd")
 
@@ -96,7 +96,7 @@ class Call:
         self._stream = stream
         self.method = method
         self.caller = caller
-        self.task: asyncio.Future[Any] | Asked[Any] | None = None
+        self.task: asyncio.Future[Any] | PendingRequest[Any] | None = None
         self._buffer = b""
         self._messages: deque[bytes] = deque()
         self._arrived: asyncio.Event | None = None
@@ -176,7 +176,7 @@ class Call:
         except Exception as error:  # noqa: BLE001 - as below
             self._fail_with(error)
         else:
-            self.task = work if isinstance(work, Asked) else asyncio.ensure_future(work)
+            self.task = work if isinstance(work, PendingRequest) else asyncio.ensure_future(work)
             self.task.add_done_callback(self._ended)
 
     def refuse(self, error: EtcdError) -> None:
@@ -185,7 +185,7 @@ class Call:
             self.task.cancel()
         self._fail(error)
 
-    def _ended(self, task: asyncio.Future[Any] | Asked[Any]) -> None:
+    def _ended(self, task: asyncio.Future[Any] | PendingRequest[Any]) -> None:
         """End the call as its method has ended."""
         if task.cancelled():
             return

@@ -22,20 +22,28 @@ from typing import TYPE_CHECKING, Final
 from raft.sessions import Close, Register, Session, SessionFull
 from raft.sessions import encode_request as encode_session_request
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown, StoreRefused
-from shoal.engine.deadlines import Patience
-from shoal.errors import reason
-from shoal.net.addresses import place
-from shoal.node.client.connection import Channels, Unsent, resolve
-from shoal.node.client.leader import Search
+from shoal.engine.deadlines import DeadlineClock
+from shoal.errors import describe_os_error
+from shoal.net.addresses import format_address
+from shoal.node.client.connection import ConnectionPool, Unsent, resolve
+from shoal.node.client.leader import LeaderTracker
 from shoal.node.client.watch_failover import NO_HISTORY, find_history
-from shoal.node.cluster.server_tag import Known
+from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.wire.framing import ENTRY_BYTES_MAX, ENTRY_HEAD_MAX, WireError
-from shoal.node.wire.messages import Ask, Greeting, encode_greeting
-from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused, Retry
-from shoal.node.wire.tls import Session as Encryption
+from shoal.node.wire.messages import Hello, RequestKind, encode_hello
+from shoal.node.wire.responses import (
+    Answer,
+    Done,
+    Gone,
+    Opened,
+    Oversized,
+    Refused,
+    Retry,
+)
+from shoal.node.wire.tls import TlsStream
 
 if TYPE_CHECKING:
-    from shoal.node.server.server import StoreService
+    from shoal.node.server.server import StoreServer
 
 #: Least and greatest seconds between two attempts.
 PAUSE: Final = (0.01, 0.1)
@@ -46,7 +54,7 @@ TOLD_AFTER, TOLD_EVERY = 3.0, 30.0
 LOGGER = logging.getLogger("shoal.node")
 
 
-class Requests:
+class StoreClient:
     """Sends this node's requests to the store.
 
     Args:
@@ -54,12 +62,12 @@ class Requests:
         servers: Returns the known servers by their ids.
         local: The id and the service of our own server, or None.
         rng: Chooses the server to ask first, and the length of pauses.
-        patience: Seconds after which a request fails, by default.
+        timeout: Seconds after which a request fails, by default.
         entry_size_max: The most bytes of an entry.
         encrypt: Returns what encrypts a connection to a server; None for a plain one.
 
     Attributes:
-        patience: The same.
+        timeout: The same.
         clock: Says until when requests wait.
         repeated: How often a request was sent again.
     """
@@ -67,35 +75,35 @@ class Requests:
     def __init__(
         self,
         name: str,
-        servers: Callable[[], Mapping[str, Known]],
-        local: tuple[str, StoreService] | None,
+        servers: Callable[[], Mapping[str, ServerInfo]],
+        local: tuple[str, StoreServer] | None,
         *,
         rng: Random,
-        patience: float,
+        timeout: float,
         entry_size_max: int = ENTRY_BYTES_MAX,
-        encrypt: Callable[[Known], Encryption | None] = lambda _: None,
+        encrypt: Callable[[ServerInfo], TlsStream | None] = lambda _: None,
     ) -> None:
         self._name = name
         self._servers = servers
         self._local_id = "" if local is None else local[0]
         self._local = None if local is None else local[1]
         self._rng = rng
-        self.clock = Patience()
-        self.patience = patience
+        self.clock = DeadlineClock()
+        self.timeout = timeout
         self.repeated = 0
         self._size_max = entry_size_max - ENTRY_HEAD_MAX
-        self._search = Search(servers, self._local_id, rng, self.clock)
-        self._channels = Channels(encode_greeting(Greeting("client", name)), encrypt, self.clock)
+        self._leader_tracker = LeaderTracker(servers, self._local_id, rng, self.clock)
+        self._connections = ConnectionPool(encode_hello(Hello("client", name)), encrypt, self.clock)
         self._session: Session | None = None
         self._told_at = -inf  # when the log last told what a request waits for
         self._opening = asyncio.Lock()
         self._room = asyncio.Event()
         # Requests that our own server has not answered yet.
-        self._asked_here: set[asyncio.Future[Answer]] = set()
+        self._pending_local: set[asyncio.Future[Answer]] = set()
         # Why every request fails from now on; "" until then.
         self._over = ""
 
-    async def change(self, request: bytes, *, patience: float | None = None) -> bytes:
+    async def write(self, request: bytes, *, timeout: float | None = None) -> bytes:
         """Have a request applied exactly once, and return the answer.
 
         Raises:
@@ -104,7 +112,7 @@ class Requests:
             StoreRefused: The store refused it.
         """
         self.check_size(request)
-        until = self._until(patience)
+        until = self._until(timeout)
         while True:
             session = self._session or await self._open(until)
             try:
@@ -113,14 +121,14 @@ class Requests:
                 self._room.clear()
                 await self._wait_for_room(until)
                 continue
-            answer = await self._execute(session, serial, entry, until)
+            answer = await self._write_entry(session, serial, entry, until)
             if not isinstance(answer, Gone):
                 return data_of(answer)
 
     async def register(self, until: float | None = None) -> Session:
         """Open one more session, for a caller who numbers commands by itself."""
         request = encode_session_request(Register())
-        answer, _ = await self._ask(Ask.EXECUTE, request, until or self._until(None))
+        answer, _ = await self._send(RequestKind.WRITE, request, until or self._until(None))
         if not isinstance(answer, Opened):
             raise StoreRefused(f"no session was opened: {data_of(answer)!r}")
         return Session(answer.session)
@@ -132,16 +140,16 @@ class Requests:
             session: The command's session.
             serial: Its number there.
             entry: The command, as its session made it.
-            until: When it fails. The errors are those of `change`.
+            until: When it fails. The errors are those of `write`.
         """
-        return data_of(await self._execute(session, serial, entry, until, was_lost=True))
+        return data_of(await self._write_entry(session, serial, entry, until, was_lost=True))
 
-    async def _execute(
+    async def _write_entry(
         self, session: Session, serial: int, entry: bytes, until: float, *, was_lost: bool = False
     ) -> Answer:
         """Return the answer to a command; `Gone` only if it was not executed."""
         try:
-            answer, is_lost = await self._ask(Ask.EXECUTE, entry, until)
+            answer, is_lost = await self._send(RequestKind.WRITE, entry, until)
         except NoAnswer as error:
             if error.sent or was_lost:
                 raise OutcomeUnknown(f"{error}; it may have been executed") from error
@@ -156,12 +164,12 @@ class Requests:
                 raise OutcomeUnknown("the session is over; it may have been executed")
         return answer
 
-    async def ask(
+    async def read(
         self,
-        question: bytes,
+        request: bytes,
         *,
-        kind: Ask = Ask.READ,
-        patience: float | None = None,
+        kind: RequestKind = RequestKind.READ,
+        timeout: float | None = None,
     ) -> bytes:
         """Return the answer to an encoded read.
 
@@ -169,11 +177,11 @@ class Requests:
             NoAnswer: No answer came in time.
             StoreRefused: The answer would be too large, or the read is malformed.
         """
-        self.check_size(question)
-        until = self._until(patience)
-        answer, _ = await self._ask(kind, question, until)
-        if kind is Ask.WATCH and answer == NO_HISTORY:
-            ask = partial(self._attempt, kind=kind, data=question)
+        self.check_size(request)
+        until = self._until(timeout)
+        answer, _ = await self._send(kind, request, until)
+        if kind is RequestKind.WATCH and answer == NO_HISTORY:
+            ask = partial(self._attempt, kind=kind, data=request)
             try:
                 with self.clock.limit(until):
                     answer = await find_history(lambda: () if self._over else self._servers(), ask)
@@ -183,7 +191,7 @@ class Requests:
                 raise NoAnswer(self._over, sent=True)
         return data_of(answer)
 
-    async def ask_once(self, kind: Ask, data: bytes) -> Answer:
+    async def send_once(self, kind: RequestKind, data: bytes) -> Answer:
         """Ask one server, once, and return its answer; the caller asks again if need be.
 
         Raises:
@@ -195,10 +203,12 @@ class Requests:
         try:
             answer = await self._attempt(server, kind, data)
         except ConnectionError:
-            self._search.leader = ""
+            self._leader_tracker.leader = ""
             raise
-        if kind is Ask.EXECUTE:
-            self._search.leader = (answer.leader or "") if isinstance(answer, Retry) else server
+        if kind is RequestKind.WRITE:
+            self._leader_tracker.leader = (
+                (answer.leader or "") if isinstance(answer, Retry) else server
+            )
         return answer
 
     def check_size(self, request: bytes) -> None:
@@ -210,25 +220,25 @@ class Requests:
     async def close(self) -> None:
         """Close the session, if the leader answers at once, and all connections."""
         session, self._session = self._session, None
-        if session is not None and self._search.leader and not self._over:
+        if session is not None and self._leader_tracker.leader and not self._over:
             request = encode_session_request(Close(session.id))
             with suppress(OSError):  # it expires by itself
                 async with asyncio.timeout(0.5):
-                    await self._attempt(self._search.leader, Ask.EXECUTE, request)
+                    await self._attempt(self._leader_tracker.leader, RequestKind.WRITE, request)
         self.end("the node has left")
 
     def end(self, why: str) -> None:
         """End all requests, with `why` as their error."""
         self._over = self._over or why
-        for future in self._asked_here:
+        for future in self._pending_local:
             if not future.done():
                 future.set_exception(ConnectionError(why))
-        self._channels.close()
+        self._connections.close()
 
     # --- internals
 
-    def _until(self, patience: float | None) -> float:
-        return self.clock.time() + (self.patience if patience is None else patience)
+    def _until(self, timeout: float | None) -> float:
+        return self.clock.time() + (self.timeout if timeout is None else timeout)
 
     async def _wait_for_room(self, until: float) -> None:
         try:
@@ -244,7 +254,7 @@ class Requests:
                 self._session = await self.register(until)
             return self._session
 
-    async def _ask(self, kind: Ask, data: bytes, until: float) -> tuple[Answer, bool]:
+    async def _send(self, kind: RequestKind, data: bytes, until: float) -> tuple[Answer, bool]:
         """Ask until a server answers; return the answer, and whether an earlier one was lost."""
         why, was_lost, server, since = "no server is known", False, "", inf
         # A request that is under way by then may still arrive.
@@ -256,19 +266,19 @@ class Requests:
                     if server:
                         answer = await self._attempt(server, kind, data)
                         if not isinstance(answer, Retry):
-                            if kind is Ask.EXECUTE:
-                                self._search.leader = server
+                            if kind is RequestKind.WRITE:
+                                self._leader_tracker.leader = server
                             return answer, was_lost
                         why = answer.reason
-                        self._search.leader = answer.leader or ""
+                        self._leader_tracker.leader = answer.leader or ""
                         # A deposed leader doesn't know whether its entries get committed.
-                        was_lost = was_lost or kind is Ask.EXECUTE
+                        was_lost = was_lost or kind is RequestKind.WRITE
                 except Unsent as error:
-                    why = self._unreached(server, reason(error.__cause__ or error))
-                    self._search.lose(server, began)
+                    why = self._unreached(server, describe_os_error(error.__cause__ or error))
+                    self._leader_tracker.lose(server, began)
                 except ConnectionError as error:
                     why, was_lost = str(error), True
-                    self._search.lose(server, began)
+                    self._leader_tracker.lose(server, began)
                 since = min(since, began)
                 self._tell(why, since)
                 await asyncio.sleep(self._rng.uniform(*PAUSE))
@@ -277,7 +287,7 @@ class Requests:
 
     def _unreached(self, server: str, reason: str) -> str:
         known = self._servers().get(server)
-        where = "" if known is None else f" at {place(known.address)}"
+        where = "" if known is None else f" at {format_address(known.address)}"
         return f"{server} can't be reached{where}: {reason or 'no answer'}"
 
     def _tell(self, why: str, since: float) -> None:
@@ -287,11 +297,11 @@ class Requests:
             self._told_at = now
             LOGGER.warning("%s: a call waits for the store: %s", self._name, why)
 
-    def _choose(self, kind: Ask, last: str) -> str:
+    def _choose(self, kind: RequestKind, last: str) -> str:
         """Return the server to ask; "" if none is known."""
-        return self._search.choose(kind, last)
+        return self._leader_tracker.choose(kind, last)
 
-    async def _attempt(self, server: str, kind: Ask, data: bytes) -> Answer:
+    async def _attempt(self, server: str, kind: RequestKind, data: bytes) -> Answer:
         """Ask a server once.
 
         Raises:
@@ -299,21 +309,21 @@ class Requests:
             ConnectionError: It was sent, and may have been executed or not.
         """
         if self._local is not None and server == self._local_id:
-            return await self._ask_local(self._local, kind, data)
-        return await self._channels.ask(server, self._servers().get(server), kind, data)
+            return await self._send_local(self._local, kind, data)
+        return await self._connections.send(server, self._servers().get(server), kind, data)
 
-    async def _ask_local(self, local: StoreService, kind: Ask, data: bytes) -> Answer:
+    async def _send_local(self, local: StoreServer, kind: RequestKind, data: bytes) -> Answer:
         """Ask the server in this process."""
         future: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
-        number = local.ask(kind, data, lambda answer: resolve(future, answer))
-        self._asked_here.add(future)
+        number = local.submit(kind, data, lambda answer: resolve(future, answer))
+        self._pending_local.add(future)
         try:
             return await future
         except asyncio.CancelledError:
             local.forget(number)
             raise
         finally:
-            self._asked_here.discard(future)
+            self._pending_local.discard(future)
 
 
 def data_of(answer: Answer) -> bytes:

@@ -11,13 +11,13 @@ from collections.abc import Callable
 from typing import Final
 
 from memberlist import Address
-from shoal.engine.deadlines import Alarm, Patience
-from shoal.node.cluster.server_tag import Known
-from shoal.node.wire.connection import CONNECT_TIME, Connection
+from shoal.engine.deadlines import DeadlineClock, Timer
+from shoal.node.cluster.server_tag import ServerInfo
+from shoal.node.wire.connection import CONNECT_TIMEOUT, FramedConnection
 from shoal.node.wire.framing import WireError
-from shoal.node.wire.messages import Ask, decode_part, decode_reply, encode_request
+from shoal.node.wire.messages import RequestKind, decode_part, decode_reply, encode_request
 from shoal.node.wire.responses import Answer, Done
-from shoal.node.wire.tls import Session
+from shoal.node.wire.tls import TlsStream
 
 #: Seconds without a byte after which a server that owes an answer gets a `PING`. After as many more
 #: the connection is closed.
@@ -31,7 +31,7 @@ class Unsent(ConnectionError):
     """The request was not sent; `__cause__` says why."""
 
 
-class Channel(Connection):
+class ClientConnection(FramedConnection):
     """A connection to a server, with many requests under way.
 
     Args:
@@ -50,22 +50,22 @@ class Channel(Connection):
         greeting: bytes,
         address: Address,
         on_closed: Callable[[], None],
-        session: Session | None = None,
-        clock: Patience | None = None,
+        session: TlsStream | None = None,
+        clock: DeadlineClock | None = None,
     ) -> None:
         super().__init__()
         self.session = session
         self.address = address
         self._greeting = greeting
         self._on_closed = on_closed
-        self._clock = clock or Patience()
+        self._clock = clock or DeadlineClock()
         self._loop = asyncio.get_running_loop()
         self._is_open: asyncio.Future[None] = self._loop.create_future()
         self._pending: dict[int, asyncio.Future[Answer]] = {}
         self._parts: dict[int, list[bytes]] = {}
         self._count = 0
         self._heard_at = 0.0
-        self._watchdog: Alarm | None = None
+        self._watchdog: Timer | None = None
         self._is_over = False
         self._refusal = ""
 
@@ -80,7 +80,7 @@ class Channel(Connection):
             Unsent: The server can't be reached.
         """
         try:
-            with self._clock.limit(self._clock.time() + CONNECT_TIME):
+            with self._clock.limit(self._clock.time() + CONNECT_TIMEOUT):
                 await self._loop.create_connection(lambda: self, *self.address)
                 await asyncio.shield(self._is_open)
         except OSError as error:
@@ -97,7 +97,7 @@ class Channel(Connection):
             self._is_open.set_exception(ConnectionError(str(error)))
             self._is_open.exception()  # else asyncio logs it if no request waits
 
-    async def ask(self, kind: Ask, data: bytes) -> Answer:
+    async def request(self, kind: RequestKind, data: bytes) -> Answer:
         """Send a request and return its answer.
 
         Raises:
@@ -124,7 +124,7 @@ class Channel(Connection):
         except asyncio.CancelledError:
             self._parts.pop(number, None)
             if self._pending.pop(number, None) is not None:
-                self.write_soon(encode_request(Ask.CANCEL, number))
+                self.write_soon(encode_request(RequestKind.CANCEL, number))
             raise
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -197,7 +197,7 @@ class Channel(Connection):
             return
         if silent >= SILENCE:
             self._count += 1  # a server of an earlier release refuses two with one number
-            self.write(encode_request(Ask.PING, self._count))
+            self.write(encode_request(RequestKind.PING, self._count))
         self._watchdog = self._clock.call_later(SILENCE, self._watch)
 
 
@@ -207,25 +207,30 @@ def resolve(future: asyncio.Future[Answer], answer: Answer) -> None:
         future.set_result(answer)
 
 
-class Channels:
+class ConnectionPool:
     """The connections.
 
     Args:
         greeting: The first frame of each, as bytes.
         encrypt: Returns what encrypts a connection to a server; None for a plain one.
-        clock: See `Channel`.
+        clock: See `ClientConnection`.
     """
 
     def __init__(
-        self, greeting: bytes, encrypt: Callable[[Known], Session | None], clock: Patience
+        self,
+        greeting: bytes,
+        encrypt: Callable[[ServerInfo], TlsStream | None],
+        clock: DeadlineClock,
     ) -> None:
         self._greeting = greeting
         self._encrypt = encrypt
         self._clock = clock
-        self._channels: dict[str, Channel] = {}
+        self._channels: dict[str, ClientConnection] = {}
 
-    async def ask(self, server: str, known: Known | None, kind: Ask, data: bytes) -> Answer:
-        """Send a server a request, and return its answer; errors are those of `Channel`.
+    async def send(
+        self, server: str, known: ServerInfo | None, kind: RequestKind, data: bytes
+    ) -> Answer:
+        """Send a server a request, and return its answer; errors are those of `ClientConnection`.
 
         Args:
             server: The server's id.
@@ -240,7 +245,7 @@ class Channels:
         if channel is None:
             if known is None:
                 raise Unsent("it is no longer known")
-            channel = self._channels[server] = Channel(
+            channel = self._channels[server] = ClientConnection(
                 self._greeting,
                 known.address,
                 lambda: self._closed(server, channel),
@@ -252,13 +257,13 @@ class Channels:
             except BaseException:
                 self._closed(server, channel)
                 raise
-        return await channel.ask(kind, data)
+        return await channel.request(kind, data)
 
     def close(self) -> None:
         """Close all."""
         for channel in list(self._channels.values()):
             channel.close()
 
-    def _closed(self, server: str, channel: Channel | None) -> None:
+    def _closed(self, server: str, channel: ClientConnection | None) -> None:
         if self._channels.get(server) is channel:
             del self._channels[server]

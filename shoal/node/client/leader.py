@@ -8,16 +8,16 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from random import Random
 
-from shoal.engine.deadlines import Patience
-from shoal.node.cluster.server_tag import Known
-from shoal.node.wire.messages import Ask
+from shoal.engine.deadlines import DeadlineClock
+from shoal.node.cluster.server_tag import ServerInfo
+from shoal.node.wire.messages import RequestKind
 
 #: Seconds after which a failed attempt shows that the server is silent, and seconds for which it is
 #: not asked again then, whoever calls it the leader.
 SILENT_AFTER, SILENT_FOR = 0.5, 1.0
 
 
-class Search:
+class LeaderTracker:
     """The search for the leader.
 
     Args:
@@ -31,7 +31,11 @@ class Search:
     """
 
     def __init__(
-        self, servers: Callable[[], Mapping[str, Known]], own: str, rng: Random, clock: Patience
+        self,
+        servers: Callable[[], Mapping[str, ServerInfo]],
+        own: str,
+        rng: Random,
+        clock: DeadlineClock,
     ) -> None:
         self.leader = own
         self._servers = servers
@@ -48,14 +52,14 @@ class Search:
         if now - began > SILENT_AFTER:
             self._silent[server] = now + SILENT_FOR
 
-    def choose(self, kind: Ask, last: str) -> str:
+    def choose(self, kind: RequestKind, last: str) -> str:
         """Return the leader, our own server for reads, or any other; "" if none is known.
 
         Args:
             kind: The kind of the request.
             last: The server that was asked before; "" at first.
         """
-        if kind is not Ask.EXECUTE and self._own and last != self._own:
+        if kind is not RequestKind.WRITE and self._own and last != self._own:
             return self._own
         servers = self._servers()
         if self._silent:

@@ -21,7 +21,7 @@ T = TypeVar("T")
 Outcome: TypeAlias = bytes | ShoalError
 
 #: Returns what a caller wants to have of an outcome, or raises its error.
-Read: TypeAlias = Callable[[Outcome], T]
+Decode: TypeAlias = Callable[[Outcome], T]
 
 
 def plain(outcome: Outcome) -> bytes:
@@ -31,7 +31,7 @@ def plain(outcome: Outcome) -> bytes:
     return outcome
 
 
-class Asked(Generic[T]):
+class PendingRequest(Generic[T]):
     """A request under way; `await` it, or use it as a future.
 
     Args:
@@ -55,7 +55,7 @@ class Asked(Generic[T]):
         "until",
     )
 
-    def __init__(self, read: Read[T], until: float, error: Callable[[str], ShoalError]) -> None:
+    def __init__(self, read: Decode[T], until: float, error: Callable[[str], ShoalError]) -> None:
         self.until = until
         self.on_cancel: Callable[[], object] | None = None
         self._read = read

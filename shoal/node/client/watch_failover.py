@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Final
 
 from shoal.node.wire.responses import Answer, Done, Retry
-from shoal.node.wire.watch_messages import News, encode_news
+from shoal.node.wire.watch_messages import WatchResponse, encode_watch_response
 
 #: Seconds for which servers that don't answer are asked for changes that the others lack.
 SEARCH_TIME: Final = 10.0
@@ -20,7 +20,7 @@ SEARCH_TIME: Final = 10.0
 PAUSE: Final = 0.1
 
 #: The answer to a `WATCH` of a server that no longer has the changes.
-NO_HISTORY: Final = Done(encode_news(News((), None)))
+NO_HISTORY: Final = Done(encode_watch_response(WatchResponse((), None)))
 
 
 async def find_history(

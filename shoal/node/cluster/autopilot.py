@@ -35,7 +35,7 @@ from typing import Final
 from raft import AddLearner, Change, DemoteVoter, PromoteLearner, RemoveMember, Role, Status
 from raft.promotion import CatchUp, Readiness
 from serfevents.members import Status as MemberStatus
-from shoal.node.cluster.server_tag import Known, Stage, name_in
+from shoal.node.cluster.server_tag import ServerInfo, Stage, name_in
 
 #: Election timeouts after which a server that gossip doesn't know is dead if Raft hasn't heard it.
 #: After a restart of all, gossip may know it later than Raft does.
@@ -60,7 +60,7 @@ class Autopilot:
         self._rounds: dict[str, CatchUp] = {}
 
     def next_change(
-        self, status: Status, servers: Mapping[str, Known], now: float
+        self, status: Status, servers: Mapping[str, ServerInfo], now: float
     ) -> Change | None:
         """Return the change to make now, or None.
 
@@ -86,13 +86,13 @@ class Autopilot:
                 return Change([AddLearner(id_)])
         return self._promotion(status, servers, dead, now)
 
-    def _may_join(self, known: Known) -> bool:
+    def _may_join(self, known: ServerInfo) -> bool:
         """Return whether a server is alive, takes part, and belongs to no other cluster."""
         server = known.server
         is_ours = server.stage in (Stage.NEW, Stage.PLEDGED) or server.cluster == self._cluster
         return known.is_alive and server.stage is not Stage.LOOKING and is_ours
 
-    def _dead(self, status: Status, servers: Mapping[str, Known]) -> set[str]:
+    def _dead(self, status: Status, servers: Mapping[str, ServerInfo]) -> set[str]:
         """Return the members of the configuration whose disks are down or lost."""
         here = {known.name for known in servers.values() if known.is_alive}
         dead = set()
@@ -108,7 +108,7 @@ class Autopilot:
 
     @staticmethod
     def _gone(
-        servers: Mapping[str, Known], voters: set[str], learners: set[str], dead: set[str]
+        servers: Mapping[str, ServerInfo], voters: set[str], learners: set[str], dead: set[str]
     ) -> str | None:
         """Return a server that has left, or is dead and not needed as a voter; None without one."""
         is_one_too_many = len(voters) > 2 and len(voters) % 2 == 0
@@ -123,7 +123,7 @@ class Autopilot:
                 return id_
         return None
 
-    def _regressed(self, status: Status, servers: Mapping[str, Known]) -> str | None:
+    def _regressed(self, status: Status, servers: Mapping[str, ServerInfo]) -> str | None:
         """Return a voter that has to copy the log again first, if the others can do without it."""
         voters = set(status.configuration.voters)
         heard = {peer.id for peer in status.peers if peer.silent_for < self._election_timeout}
@@ -135,7 +135,7 @@ class Autopilot:
         return None
 
     def _promotion(
-        self, status: Status, servers: Mapping[str, Known], dead: set[str], now: float
+        self, status: Status, servers: Mapping[str, ServerInfo], dead: set[str], now: float
     ) -> Change | None:
         """Return the change that gives a vote to a learner that is ready for it, or None."""
         configuration = status.configuration

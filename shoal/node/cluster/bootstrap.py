@@ -31,11 +31,11 @@ from hashlib import blake2b
 
 from attrs import evolve, frozen
 
-from shoal.node.cluster.server_tag import Known, Server, Stage
+from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
 
 
 @frozen
-class Pledge:
+class Promise:
     """A server's promise to found a cluster with exactly these servers.
 
     Attributes:
@@ -54,7 +54,7 @@ class Pledge:
 
 
 @frozen
-class Memory:
+class BootstrapState:
     """A server's cluster and pledges; they are on its disk before it announces them.
 
     Attributes:
@@ -65,12 +65,12 @@ class Memory:
     """
 
     id: str
-    pledges: tuple[Pledge, ...] = ()
+    pledges: tuple[Promise, ...] = ()
     cluster: str = ""
     founds: bool = False
 
     @property
-    def pledge(self) -> Pledge | None:
+    def pledge(self) -> Promise | None:
         """The last pledge, which replaces the earlier ones; None if there is none."""
         return self.pledges[-1] if self.pledges else None
 
@@ -81,7 +81,7 @@ class Memory:
             return ()
         return next(pledge.servers for pledge in self.pledges if pledge.cluster == self.cluster)
 
-    def describe(self, port: int, expect: int, *, is_led: bool) -> Server:
+    def describe(self, port: int, expect: int, *, is_led: bool) -> ServerTag:
         """Return what the server announces in its tag.
 
         Args:
@@ -93,13 +93,15 @@ class Memory:
         ballot = 0 if pledge is None else pledge.ballot
         if self.cluster:
             stage = Stage.MEMBER if is_led else Stage.FOUNDING
-            return Server(self.id, port, expect, stage, self.cluster, ballot)
+            return ServerTag(self.id, port, expect, stage, self.cluster, ballot)
         if pledge is None:
-            return Server(self.id, port, expect, Stage.NEW)
-        return Server(self.id, port, expect, Stage.PLEDGED, pledge.cluster, ballot)
+            return ServerTag(self.id, port, expect, Stage.NEW)
+        return ServerTag(self.id, port, expect, Stage.PLEDGED, pledge.cluster, ballot)
 
 
-def next_memory(memory: Memory, expect: int, servers: Mapping[str, Known]) -> Memory | None:
+def next_bootstrap_state(
+    memory: BootstrapState, expect: int, servers: Mapping[str, ServerInfo]
+) -> BootstrapState | None:
     """Return what a server has to write to its disk next, or None if it has to wait.
 
     Args:
@@ -109,22 +111,22 @@ def next_memory(memory: Memory, expect: int, servers: Mapping[str, Known]) -> Me
     """
     if memory.cluster or not expect:
         return None
-    if is_founded(servers):
+    if is_bootstrapped(servers):
         return None  # its leader adds us
     found = _complete(memory, servers)
     if found is not None:
         return evolve(memory, cluster=found.cluster, founds=True)
-    pledge = _next_pledge(memory, expect, servers)
+    pledge = _next_promise(memory, expect, servers)
     return None if pledge is None else evolve(memory, pledges=(*memory.pledges, pledge))
 
 
-def is_founded(servers: Mapping[str, Known]) -> bool:
+def is_bootstrapped(servers: Mapping[str, ServerInfo]) -> bool:
     """Return whether there is a cluster already."""
     members = (Stage.MEMBER, Stage.REGRESSED, Stage.LOOKING)
     return any(known.server.stage in members for known in servers.values())
 
 
-def is_stuck(memory: Memory, expect: int, servers: Mapping[str, Known]) -> bool:
+def is_stuck(memory: BootstrapState, expect: int, servers: Mapping[str, ServerInfo]) -> bool:
     """Return whether enough servers are present, but too few that we pledged to before."""
     present = _present(expect, servers)
     return (
@@ -134,7 +136,7 @@ def is_stuck(memory: Memory, expect: int, servers: Mapping[str, Known]) -> bool:
     )
 
 
-def _complete(memory: Memory, servers: Mapping[str, Known]) -> Pledge | None:
+def _complete(memory: BootstrapState, servers: Mapping[str, ServerInfo]) -> Promise | None:
     """Return the pledge that all its servers have given, or None."""
     last = memory.pledge
     if last is None:
@@ -153,11 +155,13 @@ def _complete(memory: Memory, servers: Mapping[str, Known]) -> Pledge | None:
     return None
 
 
-def _founders(servers: Mapping[str, Known]) -> list[Known]:
+def _founders(servers: Mapping[str, ServerInfo]) -> list[ServerInfo]:
     return [known for known in servers.values() if known.server.stage is Stage.FOUNDING]
 
 
-def _next_pledge(memory: Memory, expect: int, servers: Mapping[str, Known]) -> Pledge | None:
+def _next_promise(
+    memory: BootstrapState, expect: int, servers: Mapping[str, ServerInfo]
+) -> Promise | None:
     """Return the pledge to give now, or None."""
     present = _present(expect, servers)
     if len(present) < expect or not _takes_along_majorities(memory, present):
@@ -169,16 +173,16 @@ def _next_pledge(memory: Memory, expect: int, servers: Mapping[str, Known]) -> P
     same = [
         other.ballot
         for other in others
-        if other.ballot > ballot and other.cluster == Pledge(other.ballot, present).cluster
+        if other.ballot > ballot and other.cluster == Promise(other.ballot, present).cluster
     ]
     if same:
-        return Pledge(max(same), present)
+        return Promise(max(same), present)
     if last is not None and last.servers == present:
         return None
-    return Pledge(max([ballot, *(other.ballot for other in others)]) + 1, present)
+    return Promise(max([ballot, *(other.ballot for other in others)]) + 1, present)
 
 
-def _present(expect: int, servers: Mapping[str, Known]) -> tuple[str, ...]:
+def _present(expect: int, servers: Mapping[str, ServerInfo]) -> tuple[str, ...]:
     """Return the ids of living servers without a cluster that have the same `expect` as we."""
     free = (Stage.NEW, Stage.PLEDGED)
     return tuple(
@@ -188,7 +192,7 @@ def _present(expect: int, servers: Mapping[str, Known]) -> tuple[str, ...]:
     )
 
 
-def _takes_along_majorities(memory: Memory, present: tuple[str, ...]) -> bool:
+def _takes_along_majorities(memory: BootstrapState, present: tuple[str, ...]) -> bool:
     """Return whether a majority of each set that we pledged to is among those present."""
     return all(
         2 * len(set(pledge.servers) & set(present)) > len(pledge.servers)

@@ -22,10 +22,10 @@ from typing import Final
 from serfevents import NameConflictDecided, NameConflictSeen
 
 #: The most seconds for which a server looks around, as when no seed answers.
-LOOKING_MAX: Final = 1.0
+DETECTION_TIMEOUT: Final = 1.0
 
 
-class Lookout:
+class CloneDetector:
     """What a server knows of others with its id.
 
     Args:

@@ -29,16 +29,16 @@ from raft import (
     Stored,
 )
 from serfevents import MembersChanged, NameConflictDecided, NameConflictSeen
-from shoal.node.cluster.bootstrap import Memory, is_stuck, next_memory
-from shoal.node.cluster.clone_detection import LOOKING_MAX, Lookout
+from shoal.node.cluster.bootstrap import BootstrapState, is_stuck, next_bootstrap_state
+from shoal.node.cluster.clone_detection import DETECTION_TIMEOUT, CloneDetector
 from shoal.node.cluster.outputs import (
+    BootstrapStuck,
     ClusterEntered,
     DirectoryCopied,
-    FoundingStuck,
-    StoreMemory,
+    SaveBootstrapState,
 )
-from shoal.node.cluster.reconciler import Caretaker
-from shoal.node.cluster.server_tag import TAG, Known, Stage, find_twin, known_servers
+from shoal.node.cluster.reconciler import Reconciler
+from shoal.node.cluster.server_tag import TAG, ServerInfo, Stage, find_clone, known_servers
 from shoal.node.state.replica import Replica
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.state.snapshots import COMPACT_EVERY
@@ -46,7 +46,7 @@ from shoal.serf.agent import SerfAgent
 
 
 @frozen(kw_only=True)
-class Keeping:
+class ServerOptions:
     """What a member needs to be a server.
 
     Attributes:
@@ -61,7 +61,7 @@ class Keeping:
         takes_tls: Whether the port takes encrypted connections.
     """
 
-    memory: Memory
+    memory: BootstrapState
     port: int
     expect: int
     config: raft.Config = field(factory=raft.Config)
@@ -70,61 +70,6 @@ class Keeping:
     replica: Callable[[], Replica] = Replica
     looks: bool = False
     takes_tls: bool = False
-
-
-class Announcing(SerfAgent):
-    """The part of a `NodeMachine` that knows the servers' tags."""
-
-    servers: dict[str, Known]
-    _tags: dict[str, str]
-    _keeping: Keeping | None
-    _memory: Memory | None
-    _lookout: Lookout
-    _is_led: bool
-    _has_regressed: bool
-
-    @property
-    def takes_part(self) -> bool:
-        """Whether our server may act in the store: not while another may run on the same disk."""
-        return self._lookout.is_clear
-
-    @property
-    def copy_of(self) -> str:
-        """The name of the member that runs on a copy of our disk; "" if there is none."""
-        return self._lookout.twin if self._lookout.has_answered else ""
-
-    def set_tags(self, tags: Mapping[str, str], now: float) -> None:
-        """Replace the application's tags; see `SerfEvents.set_tags`. The tag `shoal` is ours."""
-        before, self._tags = self._tags, check_tags(tags)
-        try:
-            super().set_tags(self._all_tags(), now)
-        except Exception:
-            self._tags = before
-            raise
-
-    def _members_changed(self) -> None:
-        members = self.events.members
-        self.servers = known_servers(members)
-        if self._memory is not None:
-            self._lookout.members_changed(find_twin(members, self._memory.id, self.name))
-
-    def _all_tags(self) -> dict[str, str]:
-        """Return the application's tags and ours, which has only what is on the disk."""
-        if self._memory is None or self._keeping is None:
-            return dict(self._tags)
-        keeping = self._keeping
-        server = self._memory.describe(keeping.port, keeping.expect, is_led=self._is_led)
-        server = server._replace(takes_tls=keeping.takes_tls)
-        if self._has_regressed:
-            server = server._replace(stage=Stage.REGRESSED)
-        if not self.takes_part:
-            server = server._replace(stage=Stage.LOOKING, cluster=self._memory.cluster)
-        return self._tags | {TAG: server.encode()}
-
-    def _announce(self) -> None:
-        if not self.events.is_leaving:
-            super().set_tags(self._all_tags(), self._now)
-            self._members_changed()
 
 
 def check_tags(tags: Mapping[str, str]) -> dict[str, str]:
@@ -139,12 +84,12 @@ def check_tags(tags: Mapping[str, str]) -> dict[str, str]:
 
 
 #: Seconds between two comparisons of the members with Raft's configuration.
-CARE_INTERVAL: Final = 0.2
+RECONCILE_INTERVAL: Final = 0.2
 #: The same while a founder writes its first configuration to the disk.
 HURRY_INTERVAL: Final = 0.01
 
 
-class NodeMachine(Announcing):
+class NodeMachine(SerfAgent):
     """A member of a cluster that may keep the replicated store.
 
     Args:
@@ -161,7 +106,7 @@ class NodeMachine(Announcing):
     Attributes:
         store: The replicated store; None for a member without one.
         servers: All known servers of the store, by their ids.
-        care_interval: Seconds between two looks at the servers, and at the voters among them.
+        reconcile_interval: Seconds between two looks at the servers, and at the voters among them.
 
     Raises:
         ValueError: `tags` has the name `shoal`.
@@ -177,23 +122,23 @@ class NodeMachine(Announcing):
         rng: Random,
         now: float,
         tags: Mapping[str, str] | None = None,
-        keeping: Keeping | None = None,
+        keeping: ServerOptions | None = None,
         **options: Any,
     ) -> None:
         self._tags = check_tags(tags or {})
-        self._keeping = keeping
+        self._server_options = keeping
         self._memory = None if keeping is None else keeping.memory
         self._memory_count = self._memory_written = 0
         self._is_led = False
         self._reported: set[str] = set()
-        self._care_at = now
-        self.care_interval = CARE_INTERVAL
+        self._reconcile_at = now
+        self.reconcile_interval = RECONCILE_INTERVAL
         looks = keeping is not None and keeping.looks
         self._took_part = self._has_regressed = False
         self._may_found = True
-        self._lookout = Lookout(now + LOOKING_MAX if looks else None)
+        self._clone_detector = CloneDetector(now + DETECTION_TIMEOUT if looks else None)
         self.store: ReplicatedStore | None = None
-        self._caretaker: Caretaker | None = None
+        self._reconciler: Reconciler | None = None
         if keeping is not None:
             self.store = ReplicatedStore(
                 keeping.memory.id,
@@ -205,7 +150,7 @@ class NodeMachine(Announcing):
                 replica=keeping.replica(),
             )
             self._is_led = self.store.raft.commit_index > 1
-        self.servers: dict[str, Known] = {}
+        self.servers: dict[str, ServerInfo] = {}
         super().__init__(
             name, address, config, events, rng=rng, now=now, tags=self._all_tags(), **options
         )
@@ -244,9 +189,9 @@ class NodeMachine(Announcing):
         due = super().next_timeout()
         if self.store is None or self._over:
             return due
-        if due is None or self._care_at < due:
-            due = self._care_at
-        own = self.store.next_timeout() if self._lookout.is_clear else None
+        if due is None or self._reconcile_at < due:
+            due = self._reconcile_at
+        own = self.store.next_timeout() if self._clone_detector.is_clear else None
         return due if own is None or due < own else own
 
     def handle_timeout(self, now: float) -> None:
@@ -254,7 +199,7 @@ class NodeMachine(Announcing):
         super().handle_timeout(now)
         if self.store is None or self._over:
             return
-        is_due = self._care_at <= now
+        is_due = self._reconcile_at <= now
         if is_due:
             self._look()
         if self.takes_part:
@@ -263,8 +208,8 @@ class NodeMachine(Announcing):
             if self.takes_part:
                 self._care()
             # After `_care`, as a change of our own tag has just set it to `now`.
-            hurries = self._caretaker is not None and self._caretaker.hurries
-            self._care_at = now + (HURRY_INTERVAL if hurries else self.care_interval)
+            hurries = self._reconciler is not None and self._reconciler.hurries
+            self._reconcile_at = now + (HURRY_INTERVAL if hurries else self.reconcile_interval)
 
     # --- inputs of the store, as of `ReplicatedStore`
 
@@ -284,7 +229,7 @@ class NodeMachine(Announcing):
             Stage.MEMBER,
             cluster,
         ):
-            self._remember(Memory(memory.id, memory.pledges, cluster))
+            self._remember(BootstrapState(memory.id, memory.pledges, cluster))
         return False
 
     def connected(self, server: str, now: float) -> None:
@@ -308,7 +253,7 @@ class NodeMachine(Announcing):
         assert self.store is not None, "a member without a store has no disk"
         self.store.persisted(seq, now)
 
-    def memory_stored(self, number: int, now: float) -> None:
+    def bootstrap_state_saved(self, number: int, now: float) -> None:
         """Note that the memory of `StoreMemory(number)` is durable."""
         if not self._advance(now) or number <= self._memory_written:
             return
@@ -326,8 +271,8 @@ class NodeMachine(Announcing):
     def searched(self, now: float) -> None:
         """Note that the first search for others has ended, whether it found any or not."""
         if self._advance(now):
-            self._lookout.ended()
-            self._care_at = self._now
+            self._clone_detector.ended()
+            self._reconcile_at = self._now
 
     def hand_over(self, now: float) -> None:
         """Have another server lead if ours does, because it is about to stop.
@@ -357,24 +302,24 @@ class NodeMachine(Announcing):
         """Update `servers` as soon as the members change."""
         if isinstance(output, MembersChanged):
             self._members_changed()
-            self._care_at = self._now
+            self._reconcile_at = self._now
         elif isinstance(output, (NameConflictSeen, NameConflictDecided)):
-            self._lookout.name_conflict(output)
+            self._clone_detector.name_conflict(output)
         super()._from_events(output)
 
     def _from_membership(self, output: memberlist.Output) -> None:
         """Note the end of a join, and answers of a member with our id."""
         match output:
             case JoinFinished():
-                self._lookout.ended()
-                self._care_at = self._now
-            case PingCompleted(node=name) if self._lookout.answered(name):
+                self._clone_detector.ended()
+                self._reconcile_at = self._now
+            case PingCompleted(node=name) if self._clone_detector.answered(name):
                 self._outputs.append(DirectoryCopied(name, self._took_part))
         super()._from_membership(output)
 
     def _look(self) -> None:
         """Begin or cease to take part in the store, as `copies` says."""
-        store, lookout, took_part = self.store, self._lookout, self.takes_part
+        store, lookout, took_part = self.store, self._clone_detector, self.takes_part
         assert store is not None
         lookout.look(self._now, is_disputed=self.membership.is_disputed)
         if lookout.twin and not lookout.has_answered:
@@ -391,17 +336,17 @@ class NodeMachine(Announcing):
     def _is_written(self) -> bool:
         return self._memory_written == self._memory_count
 
-    def _remember(self, memory: Memory) -> None:
+    def _remember(self, memory: BootstrapState) -> None:
         self._memory = memory
         self._memory_count += 1
-        self._outputs.append(StoreMemory(self._memory_count, memory))
+        self._outputs.append(SaveBootstrapState(self._memory_count, memory))
 
     def _enter(self, now: float) -> None:
         """Start Raft: as a founder, or by waiting for the leader."""
         memory, store = self._memory, self.store
         assert memory is not None
         assert store is not None
-        self._caretaker = Caretaker(store, memory)
+        self._reconciler = Reconciler(store, memory)
         is_new = not store.raft.last_index
         founders = memory.founders if is_new else ()
         self._outputs.append(ClusterEntered(memory.cluster, founders))
@@ -411,7 +356,7 @@ class NodeMachine(Announcing):
 
     def _care(self) -> None:
         """Do what needs both Raft and membership: found a cluster, elect, change the voters."""
-        memory, store, keeping = self._memory, self.store, self._keeping
+        memory, store, keeping = self._memory, self.store, self._server_options
         assert memory is not None
         assert store is not None
         assert keeping is not None
@@ -426,12 +371,12 @@ class NodeMachine(Announcing):
         if (is_led, has_regressed) != (self._is_led, self._has_regressed):
             self._is_led, self._has_regressed = is_led, has_regressed
             self._announce()
-        assert self._caretaker is not None
-        self._outputs.extend(self._caretaker.care(self.servers, self._now))
+        assert self._reconciler is not None
+        self._outputs.extend(self._reconciler.care(self.servers, self._now))
 
-    def _found(self, memory: Memory, expect: int) -> None:
+    def _found(self, memory: BootstrapState, expect: int) -> None:
         """Take the next step to found a cluster, or report whom it needs."""
-        following = next_memory(memory, expect, self.servers)
+        following = next_bootstrap_state(memory, expect, self.servers)
         if following is not None:
             self._remember(following)
         if following is not None or not is_stuck(memory, expect, self.servers):
@@ -441,4 +386,51 @@ class NodeMachine(Announcing):
         missing = tuple(sorted(needed - here))
         if (ids := " ".join(missing)) not in self._reported:
             self._reported.add(ids)
-            self._outputs.append(FoundingStuck(missing))
+            self._outputs.append(BootstrapStuck(missing))
+
+    # --- the server tag
+
+    @property
+    def takes_part(self) -> bool:
+        """Whether our server may act in the store: not while another may run on the same disk."""
+        return self._clone_detector.is_clear
+
+    @property
+    def copy_of(self) -> str:
+        """The name of the member that runs on a copy of our disk; "" if there is none."""
+        return self._clone_detector.twin if self._clone_detector.has_answered else ""
+
+    def set_tags(self, tags: Mapping[str, str], now: float) -> None:
+        """Replace the application's tags; see `SerfEvents.set_tags`. The tag `shoal` is ours."""
+        before, self._tags = self._tags, check_tags(tags)
+        try:
+            super().set_tags(self._all_tags(), now)
+        except Exception:
+            self._tags = before
+            raise
+
+    def _members_changed(self) -> None:
+        members = self.events.members
+        self.servers = known_servers(members)
+        if self._memory is not None:
+            self._clone_detector.members_changed(find_clone(members, self._memory.id, self.name))
+
+    def _all_tags(self) -> dict[str, str]:
+        """Return the application's tags and ours, which has only what is on the disk."""
+        if self._memory is None or self._server_options is None:
+            return dict(self._tags)
+        keeping = self._server_options
+        server = self._memory.describe(keeping.port, keeping.expect, is_led=self._is_led)
+        server = server._replace(takes_tls=keeping.takes_tls)
+        if self._has_regressed:
+            server = server._replace(stage=Stage.REGRESSED)
+        if not self.takes_part:
+            server = server._replace(stage=Stage.LOOKING, cluster=self._memory.cluster)
+        return self._tags | {TAG: server.encode()}
+
+    def _announce(self) -> None:
+        if not self.events.is_leaving:
+            super().set_tags(self._all_tags(), self._now)
+            self._members_changed()
+
+    memory_stored = bootstrap_state_saved  # the name in version 0.1

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from attrs import frozen
 
-from shoal.node.cluster.bootstrap import Memory
+from shoal.node.cluster.bootstrap import BootstrapState
 
 
 @frozen
-class StoreMemory:
-    """An effect: write `memory` to the disk, then call `memory_stored(number)`.
+class SaveBootstrapState:
+    """An effect: write `memory` to the disk, then call `bootstrap_state_saved(number)`.
 
     Attributes:
-        number: The argument of `memory_stored`.
+        number: The argument of `bootstrap_state_saved`.
         memory: Replaces all that was written before.
     """
 
     number: int
-    memory: Memory
+    memory: BootstrapState
 
 
 @frozen
@@ -34,7 +34,7 @@ class ClusterEntered:
 
 
 @frozen
-class FoundingStuck:
+class BootstrapStuck:
     """An event: enough servers are present, but too few that we pledged to before.
 
     Attributes:

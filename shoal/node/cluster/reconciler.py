@@ -12,13 +12,13 @@ from contextlib import suppress
 import raft
 from raft import CampaignRefused, ChangePending, ChangeRefused, ProposalDropped
 from shoal.node.cluster.autopilot import Autopilot
-from shoal.node.cluster.bootstrap import Memory
+from shoal.node.cluster.bootstrap import BootstrapState
 from shoal.node.cluster.outputs import ClusterForeign
-from shoal.node.cluster.server_tag import Known, Stage
+from shoal.node.cluster.server_tag import ServerInfo, Stage
 from shoal.node.state.replicated_store import ReplicatedStore
 
 
-class Caretaker:
+class Reconciler:
     """The care of one server for its cluster.
 
     Args:
@@ -29,7 +29,7 @@ class Caretaker:
         hurries: Whether `care` is due again at once.
     """
 
-    def __init__(self, store: ReplicatedStore, memory: Memory) -> None:
+    def __init__(self, store: ReplicatedStore, memory: BootstrapState) -> None:
         self._store = store
         self._memory = memory
         timeout = store.raft.config.election_timeout
@@ -40,7 +40,7 @@ class Caretaker:
         self._reported: set[str] = set()
         self.hurries = False
 
-    def care(self, servers: Mapping[str, Known], now: float) -> Iterator[ClusterForeign]:
+    def care(self, servers: Mapping[str, ServerInfo], now: float) -> Iterator[ClusterForeign]:
         """Do what is needed now, and return which servers of other clusters are new."""
         self.hurries = False
         self._knew_leader = self._knew_leader or self._store.raft.leader is not None
@@ -55,7 +55,7 @@ class Caretaker:
                 self._reported.add(id_)
                 yield ClusterForeign(known.name, server.cluster)
 
-    def _hurry_election(self, servers: Mapping[str, Known], now: float) -> None:
+    def _hurry_election(self, servers: Mapping[str, ServerInfo], now: float) -> None:
         """Have the first of the living voters elected at once when a cluster begins or comes back.
 
         Gossip knows the living servers before Raft's election timers run out. If this election
@@ -79,7 +79,7 @@ class Caretaker:
             with suppress(CampaignRefused):
                 store.campaign(now)
 
-    def _change_membership(self, servers: Mapping[str, Known], now: float) -> None:
+    def _change_membership(self, servers: Mapping[str, ServerInfo], now: float) -> None:
         """Propose the next change that the autopilot wants; it is wanted again if that fails."""
         status = self._store.raft.status()
         changed_at = status.configuration_index

@@ -14,7 +14,7 @@ from serfevents.status import Status
 if TYPE_CHECKING:
     from memberlist import Address
     from serfevents import Member
-    from shoal.member.remote_member import Described
+    from shoal.member.remote_member import RemoteMember
 
 #: The tag of servers. Other tags are the application's.
 TAG: Final = "shoal"
@@ -37,7 +37,7 @@ class Stage(Enum):
     """It has a disk that was used before, and looks whether another server runs on a copy."""
 
 
-class Server(NamedTuple):
+class ServerTag(NamedTuple):
     """A server, as its tag describes it.
 
     Attributes:
@@ -70,7 +70,7 @@ class Server(NamedTuple):
         return f"{port} {self.expect} {stage} {cluster} {self.ballot} {self.id}"
 
 
-def parse_server(text: str) -> Server | None:
+def parse_server(text: str) -> ServerTag | None:
     """Return the server that a tag describes, or None if the tag is malformed."""
     parts = text.split(" ", 5)  # the id is last, as names may have blanks
     if len(parts) != 6:
@@ -80,7 +80,7 @@ def parse_server(text: str) -> Server | None:
     if min(numbers) < 0 or not 0 < numbers[0] < 65536 or not 0 < len(id_.encode()) < 256:
         return None
     try:
-        return Server(
+        return ServerTag(
             id_,
             numbers[0],
             numbers[1],
@@ -107,7 +107,7 @@ def _number(text: str) -> int:
     return int(text) if text.isascii() and text.isdecimal() and len(text) < 16 else -1
 
 
-class Known(NamedTuple):
+class ServerInfo(NamedTuple):
     """A server and its member.
 
     Attributes:
@@ -117,7 +117,7 @@ class Known(NamedTuple):
         status: The member's status.
     """
 
-    server: Server
+    server: ServerTag
     name: str
     host: str
     status: Status
@@ -138,25 +138,25 @@ class Known(NamedTuple):
         return self.is_alive + (self.is_alive and self.server.stage is not Stage.LOOKING)
 
 
-def known_servers(members: Iterable[Member | Described]) -> dict[str, Known]:
+def known_servers(members: Iterable[Member | RemoteMember]) -> dict[str, ServerInfo]:
     """Return the servers among members by their ids, in the order of ids.
 
     Of two members with one id the living one counts, as the server has moved or was renamed; of two
     living ones, that which takes part in the store.
     """
-    found: dict[str, Known] = {}
+    found: dict[str, ServerInfo] = {}
     for member in members:
         text = member.tags.get(TAG)
         server = None if text is None else parse_server(text)
         if server is None:
             continue
-        known = Known(server, member.name, member.address[0], member.status)
+        known = ServerInfo(server, member.name, member.address[0], member.status)
         if server.id not in found or known.rank >= found[server.id].rank:
             found[server.id] = known
     return dict(sorted(found.items()))
 
 
-def find_twin(members: Iterable[Member], id_: str, own: str) -> str:
+def find_clone(members: Iterable[Member], id_: str, own: str) -> str:
     """Return the name of a living member but our own that takes part under an id; "" for none."""
     for member in members:
         if member.name != own and member.status is Status.ALIVE:

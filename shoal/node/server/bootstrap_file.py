@@ -1,4 +1,4 @@
-"""A server's cluster and pledges (`Memory`), in a small file beside its log.
+"""A server's cluster and pledges (`BootstrapState`), in a small file beside its log.
 
 Each change appends a record, so that a crash can only cost the last one, which was not announced
 yet. A torn record stays in the file and is skipped. The last whole record counts, and only with the
@@ -14,13 +14,13 @@ from zlib import crc32
 import msgpack
 
 from raft.wal.files import Files
-from shoal.node.cluster.bootstrap import Memory, Pledge
+from shoal.node.cluster.bootstrap import BootstrapState, Promise
 
 _NAME = "cluster"
 _HEAD = 8
 
 
-class MemoryFile:
+class BootstrapFile:
     """The file of one server.
 
     Args:
@@ -49,11 +49,11 @@ class MemoryFile:
         if found is not None and self.was_there:
             self.memory = found
         else:
-            self.write(Memory(f"{name}{suffix}"))
+            self.write(BootstrapState(f"{name}{suffix}"))
 
-    def write(self, memory: Memory) -> None:
+    def write(self, memory: BootstrapState) -> None:
         """Write `memory`, and return once it is durable."""
-        body = encode_memory(memory)
+        body = encode_bootstrap_state(memory)
         is_new = _NAME not in self._files.names()
         record = crc32(body).to_bytes(4, "big") + len(body).to_bytes(4, "big") + body
         self._files.append(_NAME, record)
@@ -63,7 +63,7 @@ class MemoryFile:
         self.memory = memory
 
 
-def encode_memory(memory: Memory) -> bytes:
+def encode_bootstrap_state(memory: BootstrapState) -> bytes:
     """Return a server's memory as bytes.
 
     >>> decode_memory(encode_memory(Memory("n1.8f03", (Pledge(1, ("n1.8f03",)),)))).pledges
@@ -73,13 +73,13 @@ def encode_memory(memory: Memory) -> bytes:
     return bytes(msgpack.packb((memory.id, pledges, memory.cluster, memory.founds)))
 
 
-def decode_memory(data: bytes) -> Memory:
-    """Return the argument of `encode_memory`. The caller has checked the checksum."""
+def decode_bootstrap_state(data: bytes) -> BootstrapState:
+    """Return the argument of `encode_bootstrap_state`. The caller has checked the checksum."""
     id_, pledges, cluster, founds = msgpack.unpackb(data, use_list=False)
-    return Memory(id_, tuple(Pledge(*pledge) for pledge in pledges), cluster, founds)
+    return BootstrapState(id_, tuple(Promise(*pledge) for pledge in pledges), cluster, founds)
 
 
-def _last(data: bytes) -> Memory | None:
+def _last(data: bytes) -> BootstrapState | None:
     """Return the last whole record, or None."""
     at, last = 0, None
     while at + _HEAD < len(data):
@@ -89,7 +89,7 @@ def _last(data: bytes) -> Memory | None:
             begin < end <= len(data)
             and crc32(data[begin:end]).to_bytes(4, "big") == data[at : at + 4]
         ):
-            last, at = decode_memory(data[begin:end]), end
+            last, at = decode_bootstrap_state(data[begin:end]), end
         else:
             at += 1
     return last

@@ -1,7 +1,8 @@
 """A connection that a server or a client has opened to us, and the limits of what it may cost.
 
-A stranger is who has not greeted yet: it has a short time for that. With a key only members can
-greet. `crowd` has the limits of all connections together.
+A new connection must complete the handshake within `HANDSHAKE_TIMEOUT` seconds. If the cluster has
+an encryption key, only peers that hold the key can complete it.
+`ConnectionLimiter` has the limits of all connections together.
 """
 
 from __future__ import annotations
@@ -10,10 +11,12 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from shoal.node.server.tls_policy import Security
-from shoal.node.wire.connection import BACKLOG_MAX, GREETING_TIME, Connection
+from shoal.node.server.limiter import ConnectionLimiter
+from shoal.node.server.log_messages import RateLimitedLog
+from shoal.node.server.tls_policy import TlsPolicy
+from shoal.node.wire.connection import BACKLOG_MAX, HANDSHAKE_TIMEOUT, FramedConnection
 from shoal.node.wire.framing import FRAME_BYTES_MAX, FrameParser, WireError
-from shoal.node.wire.messages import Ask, Greeting, decode_greeting, decode_request, encode_reply
+from shoal.node.wire.messages import Hello, RequestKind, decode_hello, decode_request, encode_reply
 from shoal.node.wire.responses import Answer, Done, Retry
 
 #: The most requests that one client may have under way.
@@ -29,30 +32,23 @@ FRAME_TIME: Final = 60.0
 class Host(Protocol):
     """What a connection needs of its server; `StoreService` is one."""
 
-    security: Security
+    security: TlsPolicy
+    limiter: ConnectionLimiter
+    warnings: RateLimitedLog
 
     def take_in(self, receive: Callable[[bytes], None], data: bytes) -> None:
         """Have bytes received, and what follows from them done."""
 
-    def connected(self, served: Served) -> None:
+    def connected(self, connection: InboundConnection) -> None:
         """Note a connection."""
 
-    def greeted(self, served: Served) -> None:
-        """Note that a connection has said whose it is."""
-
-    def holds(self, served: Served, size: int) -> None:
-        """Note how many bytes of an incomplete frame a connection has sent."""
-
-    def disconnected(self, served: Served) -> None:
+    def disconnected(self, connection: InboundConnection) -> None:
         """Forget a connection."""
 
-    def answered(self, served: Served) -> None:
+    def answered(self, connection: InboundConnection) -> None:
         """Have a connection's answers sent soon."""
 
-    def complain(self, reason: str) -> None:
-        """Log why a connection was closed."""
-
-    def admit(self, greeting: Greeting) -> bool:
+    def admit(self, greeting: Hello) -> bool:
         """Return whether a server's messages are for us."""
 
     def receive(self, server: str, body: bytes) -> None:
@@ -64,23 +60,23 @@ class Host(Protocol):
     def cover(self, kind: int, answer: Answer) -> Answer:
         """Return an answer without what a connection may not see."""
 
-    def ask(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
+    def submit(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
         """Begin a request; `reply` is called once. Return the number for `forget`."""
 
     def forget(self, number: int) -> None:
         """Drop a request."""
 
 
-class Served(Connection):
+class InboundConnection(FramedConnection):
     """A connection that a server or a client opened to us."""
 
-    def __init__(self, service: Host) -> None:
+    def __init__(self, server: Host) -> None:
         super().__init__()
         self._parser = FrameParser(GREETING_BYTES_MAX)
-        self._service = service
-        self._greeting: Greeting | None = None
+        self._server = server
+        self._greeting: Hello | None = None
         self._has_begun = False
-        self._epoch = 0  # see `Security`
+        self._epoch = 0  # see `TlsPolicy`
         # The client's requests under way: our numbers by the client's.
         self._requests: dict[int, int] = {}
         # Closes the connection if its greeting, or a frame, is not complete in time.
@@ -109,15 +105,15 @@ class Served(Connection):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Wait for the greeting (asyncio calls this)."""
         super().connection_made(transport)
-        self._service.connected(self)
-        self._close_in(GREETING_TIME)
+        self._server.connected(self)
+        self._close_in(HANDSHAKE_TIMEOUT)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
         """Forget all requests (asyncio calls this)."""
         self._close_in(None)
-        self._service.disconnected(self)
+        self._server.disconnected(self)
         for number in self._requests.values():
-            self._service.forget(number)
+            self._server.forget(number)
         self._requests.clear()
         self.transport = None
 
@@ -132,8 +128,8 @@ class Served(Connection):
         if not self._has_begun:
             self._has_begun = True
             try:
-                self.session = self._service.security.accepting(data)
-                self._epoch = self._service.security.epoch if self.session else 0
+                self.session = self._server.security.accepting(data)
+                self._epoch = self._server.security.epoch if self.session else 0
             except WireError as error:
                 self.malformed(error)
                 self.close()
@@ -141,7 +137,7 @@ class Served(Connection):
         elif self._is_outdated():
             self.close()  # who has a present key connects again
             return
-        self._service.take_in(super().data_received, data)
+        self._server.take_in(super().data_received, data)
         if self._greeting is not None and (self._parser.waiting or self._deadline is not None):
             self._limit_frame()
 
@@ -153,62 +149,62 @@ class Served(Connection):
         elif self._deadline is None or gathered != self._gathered:
             self._close_in(FRAME_TIME)
         self._gathered = gathered
-        self._service.holds(self, size)
+        self._server.limiter.holds(self, size)
 
     def _is_outdated(self) -> bool:
-        return self.session is not None and self._epoch != self._service.security.epoch
+        return self.session is not None and self._epoch != self._server.security.epoch
 
     def check(self) -> None:
         """End a plain connection that would no longer be taken."""
-        greeting, security = self._greeting, self._service.security
+        greeting, security = self._greeting, self._server.security
         if self.session is None and greeting and not security.admits_plain(greeting, self.host):
             self.close()
 
     def want_to_write(self) -> None:
         """Have the answers sent with those of others."""
-        self._service.answered(self)
+        self._server.answered(self)
 
     def malformed(self, error: WireError) -> None:
         """Log why the connection is closed."""
-        self._service.complain(str(error))
+        self._server.warnings.tell(str(error), asyncio.get_running_loop().time())
 
     def received(self, body: bytes) -> None:
         """Handle a greeting, a server's message or a client's request."""
         greeting = self._greeting
         if greeting is None:
-            self._greet(decode_greeting(body))
+            self._greet(decode_hello(body))
         elif greeting.role == "server":
-            self._service.receive(greeting.id, body)
+            self._server.receive(greeting.id, body)
         else:
             self._request(*decode_request(body))
 
-    def _greet(self, greeting: Greeting) -> None:
-        if self.session is None and not self._service.security.admits_plain(greeting, self.host):
+    def _greet(self, greeting: Hello) -> None:
+        if self.session is None and not self._server.security.admits_plain(greeting, self.host):
             raise WireError("it is not encrypted, and not from a member of the earlier release")
         self._close_in(None)
         self._greeting = greeting
         self._parser.limit = FRAME_BYTES_MAX
-        self._service.greeted(self)
-        if greeting.role == "server" and not self._service.admit(greeting):
+        self._server.limiter.greeted(self)
+        if greeting.role == "server" and not self._server.admit(greeting):
             self.close()  # it connects again, and by then we may belong to its cluster
 
     def _request(self, kind: int, number: int, data: bytes) -> None:
         requests = self._requests
-        if kind == Ask.CANCEL:
+        if kind == RequestKind.CANCEL:
             if number in requests:
-                self._service.forget(requests.pop(number))
-        elif kind == Ask.PING:  # several have one number after a pause of the network
+                self._server.forget(requests.pop(number))
+        elif kind == RequestKind.PING:  # several have one number after a pause of the network
             self._reply_now(number, Done(b""))
         elif number in requests:
             raise WireError("two requests have one number")
         elif len(requests) >= REQUESTS_MAX:
             self._reply_now(number, Retry("too many requests of this client are under way"))
-        elif refusal := self._service.refuse(kind, data):
+        elif refusal := self._server.refuse(kind, data):
             self._reply_now(number, refusal)
         else:
             requests[number] = 0
-            requests[number] = self._service.ask(
-                kind, data, lambda answer: self._reply(number, self._service.cover(kind, answer))
+            requests[number] = self._server.submit(
+                kind, data, lambda answer: self._reply(number, self._server.cover(kind, answer))
             )
 
     def _reply(self, number: int, answer: Answer) -> None:

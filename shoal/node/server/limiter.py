@@ -2,7 +2,7 @@
 
 | connections | |
 |---|---|
-| that have not greeted | are at most `strangers_max`: the oldest gives way to a further one |
+| that have not greeted | are at most `unauthenticated_max`: the oldest gives way to a further one |
 | of clients that ask nothing at the moment | end, the oldest first, while few files are left |
 | whose frames are incomplete | hold at most `PARTS_BYTES_MAX`: the most silent one gives way |
 
@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 from shoal.node.wire.framing import FRAME_BYTES_MAX
 
@@ -22,11 +22,8 @@ try:
 except ImportError:  # on Windows, where nobody keeps a store
     resource = None  # type: ignore[assignment]
 
-if TYPE_CHECKING:
-    from shoal.node.server.inbound import Served
-
 #: The most connections that have not greeted: a thousand members may come at once after a restart.
-STRANGERS_MAX: Final = 1000
+UNAUTHENTICATED_MAX: Final = 1000
 
 #: The most bytes of incomplete frames of all connections together.
 PARTS_BYTES_MAX: Final = 4 * FRAME_BYTES_MAX
@@ -35,58 +32,73 @@ PARTS_BYTES_MAX: Final = 4 * FRAME_BYTES_MAX
 FILES_KEPT: Final = 500
 
 
-class Crowd:
+class Limited(Protocol):
+    """What the limiter needs from a connection."""
+
+    @property
+    def number(self) -> int:
+        """The file descriptor; -1 without one."""
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the connection is a client's and has no request in flight."""
+
+    def close(self) -> None:
+        """Close the connection."""
+
+
+class ConnectionLimiter:
     """The connections to one server."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._is_relieving = False
         # Those that have not greeted, with the time since when; and those that have.
-        self._strangers: dict[Served, float] = {}
-        self._guests: dict[Served, None] = {}
+        self._strangers: dict[Limited, float] = {}
+        self._guests: dict[Limited, None] = {}
         # How much of an incomplete frame each has sent; who sent something last is the last one.
-        self._parts: dict[Served, int] = {}
+        self._parts: dict[Limited, int] = {}
         self._parts_size = 0
 
-    def entered(self, served: Served) -> None:
+    def entered(self, connection: Limited) -> None:
         """Give a new connection a place."""
-        self._strangers[served] = self._loop.time()
+        self._strangers[connection] = self._loop.time()
         self._relieve_soon()
         files = files_max()
         kept = min(FILES_KEPT, files // 2)
-        if served.number < files - kept:  # a new file gets the lowest number that is free
+        if connection.number < files - kept:  # a new file gets the lowest number that is free
             return
         idle = [*islice((guest for guest in self._guests if guest.is_idle), 2)]
-        if not idle and served.number >= files - kept // 4:
-            idle = [served]
+        if not idle and connection.number >= files - kept // 4:
+            idle = [connection]
         for each in idle:
             self._end(each)
 
-    def greeted(self, served: Served) -> None:
+    def greeted(self, connection: Limited) -> None:
         """Note that a connection has said whose it is."""
-        self._strangers.pop(served, None)
-        self._guests[served] = None
+        self._strangers.pop(connection, None)
+        self._guests[connection] = None
 
-    def holds(self, served: Served, size: int) -> None:
+    def holds(self, connection: Limited, size: int) -> None:
         """Note how many bytes of an incomplete frame a connection has sent."""
-        self._parts_size += size - self._parts.pop(served, 0)
+        self._parts_size += size - self._parts.pop(connection, 0)
         if size:
-            self._parts[served] = size
+            self._parts[connection] = size
         while self._parts_size > PARTS_BYTES_MAX:
             self._end(next(iter(self._parts)))
 
-    def left(self, served: Served) -> None:
+    def left(self, connection: Limited) -> None:
         """Forget a connection."""
-        self._strangers.pop(served, None)
-        self._guests.pop(served, None)
-        self.holds(served, 0)
+        self._strangers.pop(connection, None)
+        self._guests.pop(connection, None)
+        self.holds(connection, 0)
 
-    def _end(self, served: Served) -> None:
-        self.left(served)
-        served.close()
+    def _end(self, connection: Limited) -> None:
+        self.left(connection)
+        connection.close()
 
     def _relieve_soon(self) -> None:
-        if len(self._strangers) > strangers_max() and not self._is_relieving:
+        if len(self._strangers) > unauthenticated_max() and not self._is_relieving:
             self._is_relieving = True
             # A timer runs after the loop has read what has come: it may be a greeting.
             self._loop.call_later(0, self._relieve, self._loop.time())
@@ -94,16 +106,16 @@ class Crowd:
     def _relieve(self, until: float) -> None:
         """End the oldest strangers, as far as they came before `until`."""
         self._is_relieving = False
-        surplus = max(0, len(self._strangers) - strangers_max())
-        for served, since in [*islice(self._strangers.items(), surplus)]:
+        surplus = max(0, len(self._strangers) - unauthenticated_max())
+        for connection, since in [*islice(self._strangers.items(), surplus)]:
             if since <= until:
-                self._end(served)
+                self._end(connection)
         self._relieve_soon()
 
 
-def strangers_max() -> int:
+def unauthenticated_max() -> int:
     """Return how many connections that have not greeted there may be at once."""
-    return min(STRANGERS_MAX, files_max() // 4)
+    return min(UNAUTHENTICATED_MAX, files_max() // 4)
 
 
 def files_max() -> int:

@@ -15,7 +15,7 @@ from raft import (
 )
 
 #: Seconds from one complaint about connections to the next of the same kind.
-COMPLAINT_PAUSE: Final = 60.0
+REPEAT_INTERVAL: Final = 60.0
 
 
 def narrate(event: object) -> str:
@@ -45,7 +45,7 @@ def narrate(event: object) -> str:
     return line
 
 
-class Complaints:
+class RateLimitedLog:
     """Why connections were closed: each reason once a minute, as strangers may be many."""
 
     def __init__(self, logger: logging.Logger, name: str) -> None:
@@ -56,5 +56,5 @@ class Complaints:
     def tell(self, reason: str, now: float) -> None:
         """Log a reason, unless it was logged a moment ago."""
         if self._next.get(reason, now) <= now:
-            self._next[reason] = now + COMPLAINT_PAUSE
+            self._next[reason] = now + REPEAT_INTERVAL
             self._logger.warning("%s: closed a connection: %s", self._name, reason)

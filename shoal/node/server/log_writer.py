@@ -1,27 +1,36 @@
-"""How a server writes to its disk: on one thread, and what gathers meanwhile with one sync.
+"""How a server writes to its disk: on one thread, with one fsync for all pending log writes.
 
-The event loop never writes, however quick the disk is: one that stalls would stop all members and
-nodes of the process.
+The event loop never writes, however fast the disk is, because a stalled disk would stop all members
+and nodes of the process. `InlineLogWriter` is the exception for servers that own their process.
 """
 
 from __future__ import annotations
 
 import asyncio
-from abc import ABC, abstractmethod
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from queue import SimpleQueue
 from threading import Thread
 from time import perf_counter
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from raft import Persist
-from shoal.node.cluster.outputs import StoreMemory
-from shoal.node.server.bootstrap_file import MemoryFile
+from shoal.node.cluster.outputs import SaveBootstrapState
+from shoal.node.server.bootstrap_file import BootstrapFile
 from shoal.node.server.metrics import Timings
 from shoal.storage.log_directory import LogDirectory
 
 _T = TypeVar("_T")
+
+#: Seconds in which a fast disk completes a write, unless the CPU is busy.
+FAST: Final = 0.002
+
+#: Seconds after which a write counts as stalled.
+STALLED: Final = 0.1
+
+#: How many recent writes decide whether the disk is fast.
+WINDOW: Final = 8
 
 
 class Worker:
@@ -33,11 +42,11 @@ class Worker:
         self._thread.start()
 
     def submit(self, function: Callable[[_T], None], argument: _T) -> None:
-        """Have `function(argument)` called on the thread; it must not raise."""
+        """Schedule `function(argument)` on the thread; the function must not raise."""
         self._work.put((function, argument))
 
     def end(self) -> None:
-        """Have the thread end after all calls so far."""
+        """End the thread after all calls submitted so far."""
         self._work.put(None)
 
     def join(self) -> None:
@@ -50,72 +59,129 @@ class Worker:
             function(argument)
 
 
-class DiskWriting(ABC):
-    """The part of a `StoreService` that owns its disk.
+class LogWriter:
+    """Writes a server's log and bootstrap state. All callbacks run on the event loop.
 
     Args:
         disk: The directory of the log.
-        memory: The file with the server's cluster and pledges.
+        bootstrap_file: The file with the server's cluster ID and bootstrap promises.
+        timings: Records the duration of each fsync.
+        on_written: Called with `seq` when everything up to `Persist(seq)` is durable.
+        on_saved: Called with `number` when `SaveBootstrapState(number)` is durable.
         on_failure: Called with the error if a write fails.
-
-    Attributes:
-        timings: How long the disk took, and what else is timed.
     """
 
     def __init__(
-        self, disk: LogDirectory, memory: MemoryFile, on_failure: Callable[[BaseException], None]
+        self,
+        disk: LogDirectory,
+        bootstrap_file: BootstrapFile,
+        timings: Timings,
+        on_written: Callable[[int], None],
+        on_saved: Callable[[int], None],
+        on_failure: Callable[[BaseException], None],
     ) -> None:
         self._disk = disk
-        self._memory = memory
+        self._bootstrap_file = bootstrap_file
+        self._timings = timings
+        self._on_written = on_written
+        self._on_saved = on_saved
         self._on_failure = on_failure
         self._loop = asyncio.get_running_loop()
-        self.timings = Timings(self._loop.time())
-        self._writer = self._make_writer()
+        self._worker = self._make_worker()
         self._is_writing = False
-        # What to write next.
-        self._persists: list[Persist] = []
+        self._pending: list[Persist] = []
 
-    @abstractmethod
-    def _written(self, seq: int) -> None:
-        """Note that everything up to `Persist(seq)` is durable."""
+    def append(self, persist: Persist) -> None:
+        """Queue a log write for the next `flush`."""
+        self._pending.append(persist)
 
-    @abstractmethod
-    def _memory_stored(self, number: int) -> None:
-        """Note that the memory of `StoreMemory(number)` is durable."""
+    def flush(self) -> int | None:
+        """Start writing the queued `Persist`s with one fsync, unless a write is in flight.
 
-    def _make_writer(self) -> Worker:
-        """Return what writes to the disk; simulations have another."""
+        Returns:
+            The durable `seq` if the write completed during the call; `on_written` is then not
+            called. Otherwise None.
+        """
+        if not self._pending or self._is_writing:
+            return None
+        persists, self._pending = self._pending, []
+        self._is_writing = True
+        return self._write(persists)
+
+    def save(self, request: SaveBootstrapState) -> None:
+        """Write the bootstrap state, after the log writes that have started."""
+        self._worker.submit(self._save_on_thread, request)
+
+    async def close(self) -> None:
+        """Close the directory after the writes in flight. The call may be cancelled."""
+        self._worker.submit(LogDirectory.close, self._disk)
+        self._worker.end()
+        await asyncio.to_thread(self._worker.join)
+
+    def _make_worker(self) -> Worker:
+        """Return the thread that writes; simulations override this."""
         return Worker("shoal-disk")
 
-    def _write(self) -> None:
-        """Write the gathered `Persist`s with one sync, on the disk's thread."""
-        persists, self._persists = self._persists, []
-        self._is_writing = True
-        self._writer.submit(self._write_on_thread, persists)
+    def _write(self, persists: list[Persist]) -> int | None:
+        self._worker.submit(self._write_on_thread, persists)
+        return None
 
     def _write_on_thread(self, persists: list[Persist]) -> None:
+        if (seq := self._write_now(persists)) is not None:
+            self._report(self._written, seq)
+
+    def _write_now(self, persists: list[Persist]) -> int | None:
+        """Write and sync; return the durable `seq`, or None after reporting a failure."""
         began = perf_counter()
         try:
             seq = self._disk.write(persists)
         except BaseException as error:  # noqa: BLE001 - after any error the server must stop
             self._report(self._on_failure, error)
-        else:
-            self._synced(perf_counter() - began)
-            self._report(self._written, seq)
+            return None
+        self._synced(perf_counter() - began)
+        return seq
 
     def _synced(self, seconds: float) -> None:
-        """Note how long a write took."""
-        self.timings.syncs.observe(seconds)
+        self._timings.syncs.observe(seconds)
 
-    def _store_memory(self, wanted: StoreMemory) -> None:
+    def _written(self, seq: int) -> None:
+        self._is_writing = False
+        self._on_written(seq)
+
+    def _save_on_thread(self, request: SaveBootstrapState) -> None:
         try:
-            self._memory.write(wanted.memory)
+            self._bootstrap_file.write(request.memory)
         except BaseException as error:  # noqa: BLE001 - as for the log
             self._report(self._on_failure, error)
         else:
-            self._report(self._memory_stored, wanted.number)
+            self._report(self._on_saved, request.number)
 
     def _report(self, function: Callable[..., None], argument: object) -> None:
-        """Call a function on the loop, unless the loop has ended meanwhile."""
+        """Call a function on the event loop, unless the loop has closed."""
         with suppress(RuntimeError):
             self._loop.call_soon_threadsafe(function, argument)
+
+
+class InlineLogWriter(LogWriter):
+    """Writes on the event loop while the disk is fast, for a server that owns its process.
+
+    Handing a write to a thread takes longer than a fast write, especially on a shared CPU. A disk
+    that stalls blocks the loop once, as if the process were paused; after that the thread writes
+    until the disk is fast again. The thread always writes snapshots.
+    """
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._times = deque([0.0], WINDOW)
+
+    def _write(self, persists: list[Persist]) -> int | None:
+        is_large = any(persist.snapshot is not None for persist in persists)
+        if is_large or min(self._times) > FAST or max(self._times) > STALLED:
+            return super()._write(persists)
+        seq = self._write_now(persists)
+        self._is_writing = seq is None  # nothing more is written after a failure
+        return seq
+
+    def _synced(self, seconds: float) -> None:
+        super()._synced(seconds)
+        self._times.append(seconds)

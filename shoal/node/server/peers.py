@@ -9,26 +9,26 @@ from collections.abc import Callable
 from typing import Final
 
 from memberlist import Address, NodeState
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 from shoal.node.cluster.machine import NodeMachine
-from shoal.node.server.tls_policy import Security
+from shoal.node.server.tls_policy import TlsPolicy
 from shoal.node.wire.connection import (
     BACKLOG_MAX,
-    CONNECT_TIME,
+    CONNECT_TIMEOUT,
     EARLY_MAX,
     RECONNECT,
-    Connection,
+    FramedConnection,
 )
 from shoal.node.wire.framing import FrameParser, WireError
-from shoal.node.wire.messages import Greeting, encode_greeting
-from shoal.node.wire.tls import Session
+from shoal.node.wire.messages import Hello, encode_hello
+from shoal.node.wire.tls import TlsStream
 
 #: Seconds after which it is told that a server's store can't be reached. If the server has crashed,
 #: gossip suspects it by then.
 UNREACHED: Final = 5.0
 
 
-class Link(Connection):
+class PeerConnection(FramedConnection):
     """Our connection to one server for Raft's messages. A message that can't be sent is dropped.
 
     Args:
@@ -48,7 +48,7 @@ class Link(Connection):
         greeting: bytes,
         find: Callable[[], Address | None],
         on_lost: Callable[[], None],
-        encrypt: Callable[[], Session | None] = lambda: None,
+        encrypt: Callable[[], TlsStream | None] = lambda: None,
         on_failed: Callable[[Address, float, str], None] = lambda *_: None,
     ) -> None:
         super().__init__()
@@ -153,7 +153,7 @@ class Link(Connection):
         since = self._failing_since
         try:
             self.session = self._encrypt()
-            async with asyncio.timeout(CONNECT_TIME):
+            async with asyncio.timeout(CONNECT_TIMEOUT):
                 await self._loop.create_connection(lambda: self, *address)
                 await self._begun
         except OSError as error:
@@ -166,7 +166,7 @@ class Link(Connection):
                 self._drop_early()
 
 
-class Links:
+class PeerConnections:
     """The connections of one server to all others.
 
     Args:
@@ -179,7 +179,7 @@ class Links:
     def __init__(
         self,
         machine: NodeMachine,
-        security: Security,
+        security: TlsPolicy,
         logger: logging.Logger,
         on_lost: Callable[[str], None],
     ) -> None:
@@ -187,7 +187,7 @@ class Links:
         self._security = security
         self._logger = logger
         self._on_lost = on_lost
-        self._links: dict[str, Link] = {}
+        self._links: dict[str, PeerConnection] = {}
         self._alive: set[str] = set()  # the servers that gossip believes alive
         self._unreached: set[Address] = set()  # those that were told
 
@@ -220,11 +220,11 @@ class Links:
             if link.session is None:
                 link.close()
 
-    def _make(self, server: str) -> Link:
+    def _make(self, server: str) -> PeerConnection:
         assert self._machine.store is not None
-        greeting = Greeting("server", self._machine.store.raft.id, self._machine.cluster)
-        return Link(
-            encode_greeting(greeting),
+        greeting = Hello("server", self._machine.store.raft.id, self._machine.cluster)
+        return PeerConnection(
+            encode_hello(greeting),
             lambda: self._find(server),
             lambda: self._on_lost(server),
             lambda: self._security.connecting(self._machine.servers.get(server)),
@@ -248,4 +248,4 @@ class Links:
             "%s: gossip reaches %s, but its store can't be reached at %s: %s. "
             "Open that port in the firewall, or let the server announce the one that leads to it"
         )
-        self._logger.warning(text, self._machine.name, known.name, place(at), reason)
+        self._logger.warning(text, self._machine.name, known.name, format_address(at), reason)

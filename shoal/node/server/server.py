@@ -17,19 +17,20 @@ from typing import Final, Protocol
 from raft import EntriesCommitted, LeaderChanged, Persist, SendMessage
 from raft.codec import DecodeError, decode, encode
 from shoal.node.cluster.machine import NodeMachine
-from shoal.node.cluster.outputs import StoreMemory
-from shoal.node.server.bootstrap_file import MemoryFile
-from shoal.node.server.inbound import Served
-from shoal.node.server.limiter import Crowd
-from shoal.node.server.log_messages import Complaints, narrate
-from shoal.node.server.log_writer import DiskWriting
-from shoal.node.server.peers import Links
-from shoal.node.server.tls_policy import Security
-from shoal.node.server.watches import Reply, Waiting
+from shoal.node.cluster.outputs import SaveBootstrapState
+from shoal.node.server.bootstrap_file import BootstrapFile
+from shoal.node.server.inbound import InboundConnection
+from shoal.node.server.limiter import ConnectionLimiter
+from shoal.node.server.log_messages import RateLimitedLog, narrate
+from shoal.node.server.log_writer import LogWriter
+from shoal.node.server.metrics import Timings
+from shoal.node.server.peers import PeerConnections
+from shoal.node.server.tls_policy import TlsPolicy
+from shoal.node.server.watches import PendingWatches, Reply
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.connection import BACKLOG
 from shoal.node.wire.framing import WireError, frame
-from shoal.node.wire.messages import Ask, Greeting
+from shoal.node.wire.messages import Hello, RequestKind
 from shoal.node.wire.responses import Answer, Answered, Done, Refused, Retry
 from shoal.storage.log_directory import LogDirectory
 
@@ -44,7 +45,7 @@ class Answering(Protocol):
         """Write them."""
 
 
-class StoreService(DiskWriting):
+class StoreServer:
     """The part of a node that only servers have.
 
     Args:
@@ -57,26 +58,34 @@ class StoreService(DiskWriting):
         on_failure: Called with the error if a write to the disk fails.
         relay: Answers requests for another cluster; it never raises.
         security: Decides which connections are encrypted.
+        log_writer: The class that writes to the disk.
 
     Attributes:
         timings: How long its disk, its writes and its elections took.
         is_over: Whether it has been halted.
+        limiter: Limits what inbound connections cost.
+        warnings: Logs why a connection was closed, each reason once a minute.
     """
 
     def __init__(
         self,
         machine: NodeMachine,
         disk: LogDirectory,
-        memory: MemoryFile,
+        memory: BootstrapFile,
         pump: Callable[[], None],
         wake_by: Callable[[float | None], None],
         logger: logging.Logger,
         on_failure: Callable[[BaseException], None],
         relay: Callable[[bytes], Awaitable[Answer]],
-        security: Security,
+        security: TlsPolicy,
+        log_writer: type[LogWriter] = LogWriter,
     ) -> None:
         assert machine.store is not None
-        super().__init__(disk, memory, on_failure)
+        self._loop = asyncio.get_running_loop()
+        self.timings = Timings(self._loop.time())
+        self._log_writer = log_writer(
+            disk, memory, self.timings, self._written, self._bootstrap_state_saved, on_failure
+        )
         self._machine = machine
         self._store: ReplicatedStore = machine.store
         self._pump = pump
@@ -87,21 +96,23 @@ class StoreService(DiskWriting):
         self._is_scheduled = self._is_member_due = False
         self.is_over = False
         self._outgoing: dict[str, list[bytes]] = {}
-        self._links = Links(machine, security, logger, self._lost)
-        self._connections: set[Served] = set()
-        self._crowd = Crowd()
-        self._complaints = Complaints(logger, machine.name)
+        self._peers = PeerConnections(machine, security, logger, self._lost)
+        self._connections: set[InboundConnection] = set()
+        self.limiter = ConnectionLimiter()
+        self.warnings = RateLimitedLog(logger, machine.name)
         self._is_sealed = False  # whether plain connections were closed for good
         self._answered: list[Answering] = []
         self._waiting: dict[int, Reply] = {}
         self._relayed: dict[int, asyncio.Task[None]] = {}
         self._relay_numbers = count(_RELAYED)
-        self._news = Waiting(self._store.watches, self.schedule_flush)
+        self._watches = PendingWatches(self._store.watches, self.schedule_flush)
         self._server: asyncio.Server | None = None
 
     async def listen(self, listener: socket.socket) -> None:
         """Accept connections from now on."""
-        self._server = await self._loop.create_server(lambda: Served(self), sock=listener)
+        self._server = await self._loop.create_server(
+            lambda: InboundConnection(self), sock=listener
+        )
         # asyncio has just set it to 100, which strangers fill: members would wait for seconds.
         listener.listen(BACKLOG)
 
@@ -114,28 +125,25 @@ class StoreService(DiskWriting):
     def halt(self) -> None:
         """Close all connections, and send and receive nothing from now on."""
         self.is_over = True
-        self._news.close()
+        self._watches.close()
         for task in self._relayed.values():
             task.cancel()
-        self._links.end()
-        for served in list(self._connections):
-            served.close()
+        self._peers.end()
+        for connection in list(self._connections):
+            connection.close()
         if self._server is not None:
             self._server.close()
 
     async def close(self) -> None:
         """Close everything, after the writes under way. It may be cancelled."""
         self.halt()
-        # On the thread that writes, behind its last write.
-        self._writer.submit(LogDirectory.close, self._disk)
-        self._writer.end()
-        await asyncio.to_thread(self._writer.join)
+        await self._log_writer.close()
         if self._server is not None:
             await self._server.wait_closed()
 
     # --- requests, from connections and from this process
 
-    def ask(self, kind: int, data: bytes, reply: Reply) -> int:
+    def submit(self, kind: int, data: bytes, reply: Reply) -> int:
         """Begin a request; `reply` is called once, later. Return the number for `forget`."""
         now = self._loop.time()
         store = self._store
@@ -143,22 +151,22 @@ class StoreService(DiskWriting):
             self._loop.call_soon(reply, self._absence())
             return 0
         self.schedule_flush()
-        if kind == Ask.EXECUTE:
+        if kind == RequestKind.WRITE:
             number = store.execute(data, now)
             self.timings.requested(number, now)
-        elif kind == Ask.READ:
+        elif kind == RequestKind.READ:
             number = store.query(data, now)
-        elif kind == Ask.WAIT:
-            return -self._news.wait(data, reply)
-        elif kind == Ask.WATCH:
-            return -self._news.watch(data, reply)
-        elif kind == Ask.RELAY:
+        elif kind == RequestKind.WAIT:
+            return -self._watches.wait(data, reply)
+        elif kind == RequestKind.WATCH:
+            return -self._watches.watch(data, reply)
+        elif kind == RequestKind.RELAY:
             number = next(self._relay_numbers)
             task = self._relayed[number] = self._loop.create_task(self._pass_on(data, reply))
             task.add_done_callback(lambda _: self._relayed.pop(number))
             return number
         else:
-            answer = store.replica.query(data) if kind == Ask.STALE else Done(b"")
+            answer = store.replica.query(data) if kind == RequestKind.STALE else Done(b"")
             self._loop.call_soon(reply, answer)
             return 0
         self._waiting[number] = reply
@@ -173,7 +181,7 @@ class StoreService(DiskWriting):
     def forget(self, number: int) -> None:
         """Drop a request, whose answer is no longer needed."""
         if number < 0:
-            self._news.forget(-number)
+            self._watches.forget(-number)
         elif number in self._relayed:
             self._relayed[number].cancel()
         elif number in self._waiting:
@@ -227,15 +235,16 @@ class StoreService(DiskWriting):
             if self._is_member_due:
                 self._is_member_due = False
                 self._pump()
-            self._news.answer()
+            self._watches.answer()
         finally:
             self._is_scheduled = False
         self._write_answers()
         for to, frames in self._outgoing.items():
-            self._links.send(to, frames)
+            self._peers.send(to, frames)
         self._outgoing.clear()
-        if self._persists and not self._is_writing:
-            self._write()
+        if (seq := self._log_writer.flush()) is not None:
+            store.persisted(seq, self._loop.time())
+            self.schedule_flush()
         self._wake_by(store.next_timeout())
 
     def _write_answers(self) -> None:
@@ -249,14 +258,14 @@ class StoreService(DiskWriting):
             case SendMessage():
                 self._outgoing.setdefault(output.to, []).append(frame(encode(output.message)))
             case Persist():
-                self._persists.append(output)
+                self._log_writer.append(output)
             case Answered(request, answer):
                 if request == self.timings.request:
                     self.timings.answered(answer, self._loop.time())
                 self._waiting.pop(request)(answer)
                 return
-            case StoreMemory():
-                self._writer.submit(self._store_memory, output)
+            case SaveBootstrapState():
+                self._log_writer.save(output)
                 return
             case EntriesCommitted():
                 return  # the store has applied them
@@ -269,12 +278,11 @@ class StoreService(DiskWriting):
         self.schedule_flush()
 
     def _written(self, seq: int) -> None:
-        self._is_writing = False
         self._store.persisted(seq, self._loop.time())
         self._flush()
 
-    def _memory_stored(self, number: int) -> None:
-        self._machine.memory_stored(number, self._loop.time())
+    def _bootstrap_state_saved(self, number: int) -> None:
+        self._machine.bootstrap_state_saved(number, self._loop.time())
         self._schedule_member()
 
     # --- other servers
@@ -287,12 +295,12 @@ class StoreService(DiskWriting):
         """Note that other servers are known, or have moved."""
         if self.security.is_sealed and not self._is_sealed:
             self._is_sealed = True
-            self._links.end_plain()
-            for served in self._connections:
-                served.check()
-        self._links.servers_changed()
+            self._peers.end_plain()
+            for connection in self._connections:
+                connection.check()
+        self._peers.servers_changed()
 
-    def admit(self, greeting: Greeting) -> bool:
+    def admit(self, greeting: Hello) -> bool:
         """Return whether a server's messages are for us."""
         self._machine.connected(greeting.id, self._loop.time())
         admitted = self._machine.admit(greeting.id, greeting.cluster, self._loop.time())
@@ -310,21 +318,13 @@ class StoreService(DiskWriting):
         self._store.receive(message, self._loop.time())
         self.schedule_flush()
 
-    def connected(self, served: Served) -> None:
+    def connected(self, connection: InboundConnection) -> None:
         """Note a connection, to close it at the end; after `halt` it is closed at once."""
-        self._connections.add(served)
+        self._connections.add(connection)
         if self.is_over:
-            served.close()
+            connection.close()
         else:
-            self._crowd.entered(served)
-
-    def greeted(self, served: Served) -> None:
-        """Note that a connection has said whose it is."""
-        self._crowd.greeted(served)
-
-    def holds(self, served: Served, size: int) -> None:
-        """Note how many bytes of an incomplete frame a connection has sent."""
-        self._crowd.holds(served, size)
+            self.limiter.entered(connection)
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:
         """Return why the state can't be asked this by a connection; None if it can."""
@@ -332,7 +332,7 @@ class StoreService(DiskWriting):
 
     def cover(self, kind: int, answer: Answer) -> Answer:
         """Return an answer for a connection, without what it may not show."""
-        is_covered = kind == Ask.WAIT and not self._store.replica.tells_waiting
+        is_covered = kind == RequestKind.WAIT and not self._store.replica.tells_waiting
         return Done(b"") if is_covered and isinstance(answer, Done) else answer
 
     def answered(self, client: Answering) -> None:
@@ -340,11 +340,7 @@ class StoreService(DiskWriting):
         self._answered.append(client)
         self.schedule_flush()
 
-    def disconnected(self, served: Served) -> None:
+    def disconnected(self, connection: InboundConnection) -> None:
         """Forget a connection."""
-        self._connections.discard(served)
-        self._crowd.left(served)
-
-    def complain(self, reason: str) -> None:
-        """Log why a connection was closed; each reason once a minute, as strangers may be many."""
-        self._complaints.tell(reason, self._loop.time())
+        self._connections.discard(connection)
+        self.limiter.left(connection)

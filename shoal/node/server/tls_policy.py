@@ -12,17 +12,17 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from serfevents.members import Member, Status
-from shoal.node.cluster.server_tag import Known
+from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.wire.certificates import Certificates
 from shoal.node.wire.framing import WireError
-from shoal.node.wire.messages import Greeting
-from shoal.node.wire.tls import HELLO, Session
+from shoal.node.wire.messages import Hello
+from shoal.node.wire.tls import HELLO, TlsStream
 
 if TYPE_CHECKING:  # its module takes long to load, and commands only ask
     from shoal.node.cluster.machine import NodeMachine
 
 
-class Security:
+class TlsPolicy:
     """The rules for the connections of one node.
 
     Args:
@@ -69,7 +69,7 @@ class Security:
             self._keys = keys
         return self._epoch
 
-    def connecting(self, known: Known | None) -> Session | None:
+    def connecting(self, known: ServerInfo | None) -> TlsStream | None:
         """Return what encrypts a connection to a server; None for a plain one."""
         if self._certificates is None:
             return None
@@ -77,7 +77,7 @@ class Security:
             return None
         return self._certificates.connecting()
 
-    def accepting(self, data: bytes) -> Session | None:
+    def accepting(self, data: bytes) -> TlsStream | None:
         """Return what encrypts a connection that begins with these bytes; None for a plain one.
 
         Raises:
@@ -93,7 +93,7 @@ class Security:
             raise WireError("it is not encrypted: does it lack the key?")
         return None
 
-    def admits_plain(self, greeting: Greeting, host: str) -> bool:
+    def admits_plain(self, greeting: Hello, host: str) -> bool:
         """Return whether a plain connection is that of a member of the release before."""
         if self._certificates is None or self._certificates.allows_plain:
             return True

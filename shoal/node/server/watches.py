@@ -20,11 +20,11 @@ from shoal.node.state.replica import ANSWER_BYTES_MAX
 from shoal.node.wire.responses import Answer, Done, Oversized, Refused
 from shoal.node.wire.watch_messages import (
     WAIT_MAX,
-    News,
-    Place,
+    Cursor,
+    WatchResponse,
     decode_wait,
     decode_watch,
-    encode_news,
+    encode_watch_response,
 )
 
 #: The most bytes that an event has beside its key and its value.
@@ -33,7 +33,7 @@ _EVENT_BYTES: Final = 128
 Reply: TypeAlias = Callable[[Answer], None]
 
 
-def next_news(watches: Watches, number: int, place: Place) -> News | None:
+def next_response(watches: Watches, number: int, place: Cursor) -> WatchResponse | None:
     """Return the next changes of a watch, as many as fit into an answer; None if there are none.
 
     Args:
@@ -45,11 +45,11 @@ def next_news(watches: Watches, number: int, place: Place) -> News | None:
     while (batch := watches.poll(number)) is not None:
         assert isinstance(batch, WatchBatch)
         if batch.final:  # the store no longer keeps the next changes
-            return News((), None)
+            return WatchResponse((), None)
         if batch.kind == "progress":
             if batch.more:
                 continue
-            return News((), Place(max(batch.revision + 1, place.revision)))
+            return WatchResponse((), Cursor(max(batch.revision + 1, place.revision)))
         events = batch.events[known:]
         known -= min(known, len(batch.events))
         if events or not batch.fragment:
@@ -57,29 +57,29 @@ def next_news(watches: Watches, number: int, place: Place) -> News | None:
     return None
 
 
-def _cut(events: Sequence[Event], batch: WatchBatch, place: Place) -> News:
+def _cut(events: Sequence[Event], batch: WatchBatch, place: Cursor) -> WatchResponse:
     """Return the first events, as many as fit, and the place of the next."""
     size = 0
     for at, event in enumerate(events):
         size += _EVENT_BYTES + len(event.key)
         size += 0 if event.entry is None else len(event.entry.value)
         if size > ANSWER_BYTES_MAX and at:
-            return News(tuple(events[:at]), _behind(events[:at], event.revision, place))
+            return WatchResponse(tuple(events[:at]), _behind(events[:at], event.revision, place))
     if batch.fragment:
-        return News(tuple(events), _behind(events, events[-1].revision, place))
-    return News(tuple(events), Place(batch.revision + 1))
+        return WatchResponse(tuple(events), _behind(events, events[-1].revision, place))
+    return WatchResponse(tuple(events), Cursor(batch.revision + 1))
 
 
-def _behind(sent: Sequence[Event], revision: int, place: Place) -> Place:
+def _behind(sent: Sequence[Event], revision: int, place: Cursor) -> Cursor:
     """Return the place after the events in `sent`, when the next event is of this revision."""
     count = sum(event.revision == revision for event in sent)
-    return Place(revision, count + (place.seen if revision == place.revision else 0))
+    return Cursor(revision, count + (place.seen if revision == place.revision else 0))
 
 
 # --- waiting requests
 
 
-class Waiting:
+class PendingWatches:
     """The requests that wait for changes of one server's copy.
 
     Args:
@@ -93,7 +93,7 @@ class Waiting:
         self._loop = asyncio.get_running_loop()
         self._locks = LockQueues(watches, self._loop.time)
         # By the numbers of `watches`; the place is that of a `WATCH`, None for a `WAIT`.
-        self._replies: dict[int, tuple[Reply, Place | None]] = {}
+        self._replies: dict[int, tuple[Reply, Cursor | None]] = {}
         self._timer: asyncio.TimerHandle | None = None
 
     def wait(self, data: bytes, reply: Reply) -> int:
@@ -155,12 +155,12 @@ class Waiting:
                 continue
             reply, place = self._replies[number]
             if place is not None:
-                news = next_news(watches, number, place)
+                news = next_response(watches, number, place)
                 if news is not None:
                     if news.place is not None:
                         watches.cancel(number)
                     del self._replies[number]
-                    reply(Done(encode_news(news)))
+                    reply(Done(encode_watch_response(news)))
                 continue
             done = watches.poll(number)
             assert isinstance(done, WaitDone)

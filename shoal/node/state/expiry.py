@@ -18,7 +18,7 @@ from shoal.node.state.replica import Replica, upkeep_entry
 TICK_INTERVAL: Final = 0.5
 
 
-class Ticks:
+class ExpiryProposer:
     """The entries that one server proposes by itself while it leads.
 
     Args:

@@ -39,7 +39,7 @@ from raft import (
     SnapshotInstalled,
     Stored,
 )
-from shoal.node.state.expiry import Ticks, milliseconds
+from shoal.node.state.expiry import ExpiryProposer, milliseconds
 from shoal.node.state.replica import Replica, request_entry
 from shoal.node.state.snapshots import COMPACT_EVERY, Snapshots
 from shoal.node.wire.responses import Answer, Answered, Refused, Retry
@@ -102,7 +102,7 @@ class ReplicatedStore:
         self._snapshots = Snapshots(self.raft, self.replica, compact_every)
         # The term of the last entry that was applied since the start.
         self._applied_term = 0
-        self._ticks = Ticks(self.raft, self.replica, now)
+        self._ticks = ExpiryProposer(self.raft, self.replica, now)
         # Whether the state may have changed since the last `_upkeep`.
         self._has_applied = True
         # The latest `now` of any call; an earlier one counts as this.

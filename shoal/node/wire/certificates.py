@@ -25,10 +25,10 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.x509.oid import NameOID
 
-from shoal.node.wire.tls import Session
+from shoal.node.wire.tls import TlsStream
 
 if TYPE_CHECKING:
-    from shoal.node.cluster.server_tag import Known
+    from shoal.node.cluster.server_tag import ServerInfo
 
 #: Separates this use of a key from all others.
 _PURPOSE: Final = b"shoal: authority for connections between nodes"
@@ -47,10 +47,10 @@ class Certificates(Protocol):
     def allows_plain(self) -> bool:
         """Whether anybody may connect without encryption."""
 
-    def accepting(self) -> Session:
+    def accepting(self) -> TlsStream:
         """Return what encrypts a connection that another node opens."""
 
-    def connecting(self) -> Session | None:
+    def connecting(self) -> TlsStream | None:
         """Return what encrypts a connection to a server; None for a plain one."""
 
 
@@ -63,13 +63,13 @@ class Pair:
         """Return the present contexts."""
         raise NotImplementedError
 
-    def accepting(self) -> Session:
+    def accepting(self) -> TlsStream:
         """Return what encrypts a connection that another node opens."""
-        return Session(self.contexts()[0], accepts=True)
+        return TlsStream(self.contexts()[0], accepts=True)
 
-    def connecting(self) -> Session | None:
+    def connecting(self) -> TlsStream | None:
         """Return what encrypts a connection to a server."""
-        return Session(self.contexts()[1], accepts=False)
+        return TlsStream(self.contexts()[1], accepts=False)
 
 
 class KeyCertificates(Pair):
@@ -171,10 +171,10 @@ def read_tls(tls: object, *, serves: bool) -> Certificates:
         raise ValueError(f"tls: can't use {', '.join(map(str, tls))}: {error}") from error
 
 
-def encrypting(certificates: Certificates | None) -> Callable[[Known], Session | None]:
+def encrypting(certificates: Certificates | None) -> Callable[[ServerInfo], TlsStream | None]:
     """Return what encrypts connections to the servers that take it; others get plain ones."""
 
-    def encrypt(known: Known) -> Session | None:
+    def encrypt(known: ServerInfo) -> TlsStream | None:
         takes = certificates is not None and known.server.takes_tls
         return certificates.connecting() if certificates is not None and takes else None
 

@@ -11,7 +11,7 @@ import ssl
 from typing import Final, cast
 
 from shoal.node.wire.framing import FrameParser, WireError
-from shoal.node.wire.tls import Session
+from shoal.node.wire.tls import TlsStream
 
 #: The most bytes that wait for a socket. Beyond them Raft's messages are dropped, which Raft allows
 #: for, and clients have to ask again.
@@ -24,11 +24,11 @@ BACKLOG: Final = 1024
 EARLY_MAX: Final = 64
 
 #: Seconds that a new connection has to send its greeting.
-GREETING_TIME: Final = 5.0
+HANDSHAKE_TIMEOUT: Final = 5.0
 
 #: Seconds that a connection may take to be made. The system repeats a lost request after 1 s, and
 #: then waits longer each time; so a new attempt gets through sooner once a network is back.
-CONNECT_TIME: Final = 2.0
+CONNECT_TIMEOUT: Final = 2.0
 
 #: Seconds after which a connection breaks if the other side doesn't acknowledge what was sent. The
 #: system would try for 15 minutes, less and less often.
@@ -38,7 +38,7 @@ SILENCE_MAX: Final = 2.0
 RECONNECT: Final = 0.2
 
 
-class Connection(asyncio.Protocol):
+class FramedConnection(asyncio.Protocol):
     """One connection; subclasses define what a frame means.
 
     While the other side doesn't read what we send, we don't read from it either.
@@ -50,7 +50,7 @@ class Connection(asyncio.Protocol):
 
     def __init__(self) -> None:
         self.transport: asyncio.Transport | None = None
-        self.session: Session | None = None
+        self.session: TlsStream | None = None
         self._parser = FrameParser()
         self._frames: list[bytes] = []
         self._frames_size = 0

@@ -102,7 +102,7 @@ ENTRY_HEAD_MAX: Final = 64
 _ROOM: Final = 1 << 16
 
 
-def fitting(config: Config | None) -> Config:
+def clamp_to_frame_size(config: Config | None) -> Config:
     """Return Raft's configuration with messages that fit into frames.
 
     >>> from raft import Config

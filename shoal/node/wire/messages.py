@@ -19,7 +19,15 @@ from typing import Final, NamedTuple, assert_never
 import msgpack
 
 from shoal.node.wire.framing import FRAME_BYTES_MAX, WireError, frame
-from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused, Retry
+from shoal.node.wire.responses import (
+    Answer,
+    Done,
+    Gone,
+    Opened,
+    Oversized,
+    Refused,
+    Retry,
+)
 
 VERSION: Final = 2
 
@@ -27,17 +35,18 @@ _HEAD: Final = 9
 _CLUSTER_MAX: Final = 64
 
 
-class Ask(IntEnum):
+class RequestKind(IntEnum):
     """The kinds of requests."""
 
-    EXECUTE = 0
+    WRITE = 0
     """A request of a session, as `raft.sessions` encodes it; the leader executes it once."""
+    EXECUTE = WRITE  # the name in version 0.1
     READ = 1
     """A read, answered linearizably by any server."""
     STALE = 2
     """A read, answered from the server's own copy, which may be behind."""
     WAIT = 3
-    """A read, answered once the answer may have changed: see `encode_wait` of `watch_codec`."""
+    """A read, answered once the answer may have changed: see `encode_wait` in `watch_messages`."""
     CANCEL = 4
     """The client no longer waits for the request of this number. No reply."""
     PING = 5
@@ -48,7 +57,7 @@ class Ask(IntEnum):
     """A request for another cluster; the application defines how a server answers it."""
 
 
-class Greeting(NamedTuple):
+class Hello(NamedTuple):
     """The first frame of a connection.
 
     Attributes:
@@ -62,7 +71,7 @@ class Greeting(NamedTuple):
     cluster: str = ""
 
 
-def encode_greeting(greeting: Greeting) -> bytes:
+def encode_hello(greeting: Hello) -> bytes:
     """Return the first frame of a connection.
 
     >>> decode_greeting(encode_greeting(Greeting("server", "n1.8f03", "c4d2"))[4:])
@@ -71,7 +80,7 @@ def encode_greeting(greeting: Greeting) -> bytes:
     return frame(msgpack.packb((VERSION, greeting.role, greeting.id, greeting.cluster)))
 
 
-def decode_greeting(body: bytes) -> Greeting:
+def decode_hello(body: bytes) -> Hello:
     """Return the greeting in a frame.
 
     Raises:
@@ -85,11 +94,11 @@ def decode_greeting(body: bytes) -> Greeting:
         case (2, ("server" | "client") as role, str(id_), str(cluster)) if (
             0 < len(id_) < 256 and len(cluster) <= _CLUSTER_MAX
         ):
-            return Greeting(role, id_, cluster)
+            return Hello(role, id_, cluster)
     raise WireError(f"not a greeting of version {VERSION}")
 
 
-def encode_request(kind: Ask, number: int, data: bytes = b"") -> bytes:
+def encode_request(kind: RequestKind, number: int, data: bytes = b"") -> bytes:
     """Return a request as a frame.
 
     >>> decode_request(encode_request(Ask.READ, 7, b"get a")[4:])
@@ -111,7 +120,7 @@ def decode_request(body: bytes) -> tuple[int, int, bytes]:
     Raises:
         WireError: `body` is not a request.
     """
-    if len(body) < _HEAD or body[0] > Ask.RELAY:
+    if len(body) < _HEAD or body[0] > RequestKind.RELAY:
         raise WireError("not a request")
     return body[0], int.from_bytes(body[1:_HEAD], "big"), body[_HEAD:]
 

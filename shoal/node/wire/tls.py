@@ -16,7 +16,7 @@ HELLO: Final = 0x16
 _RECORD_BYTES: Final = 1 << 14
 
 
-class Session:
+class TlsStream:
     """One side of a TLS connection.
 
     Args:

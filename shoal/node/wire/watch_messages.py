@@ -27,7 +27,7 @@ _FOR_LOCK: Final = 1 << 63
 
 
 @frozen
-class Place:
+class Cursor:
     """A place in the history: the next change for a client.
 
     Attributes:
@@ -40,7 +40,7 @@ class Place:
 
 
 @frozen
-class News:
+class WatchResponse:
     """The answer to a watch.
 
     Attributes:
@@ -49,7 +49,7 @@ class News:
     """
 
     events: tuple[Event, ...]
-    place: Place | None
+    place: Cursor | None
 
 
 def encode_wait(index: int, timeout: float | None, command: bytes) -> bytes:
@@ -83,7 +83,7 @@ def decode_wait(data: bytes) -> tuple[int, float | None, bytes]:
     return int.from_bytes(data[:8], "big"), timeout, data[16:]
 
 
-def encode_watch(start: str, end: str | None, place: Place, timeout: float) -> bytes:
+def encode_watch(start: str, end: str | None, place: Cursor, timeout: float) -> bytes:
     """Return the data of a `WATCH`, for the keys from `start` up to but not including `end`.
 
     >>> decode_watch(encode_watch("a", None, Place(7, 2), 2.5))
@@ -92,7 +92,7 @@ def encode_watch(start: str, end: str | None, place: Place, timeout: float) -> b
     return bytes(msgpack.packb((start, end, place.revision, place.seen, float(timeout))))
 
 
-def decode_watch(data: bytes) -> tuple[str, str | None, Place, float]:
+def decode_watch(data: bytes) -> tuple[str, str | None, Cursor, float]:
     """Return the arguments of `encode_watch`.
 
     Raises:
@@ -106,19 +106,19 @@ def decode_watch(data: bytes) -> tuple[str, str | None, Place, float]:
         case (str(start), (str() | None) as end, int(revision), int(seen), float(timeout)) if (
             revision > 0 and seen >= 0 and timeout > 0
         ):
-            return start, end, Place(revision, seen), min(timeout, WAIT_MAX)
+            return start, end, Cursor(revision, seen), min(timeout, WAIT_MAX)
     raise WireError("not a watch")
 
 
-def encode_news(news: News) -> bytes:
+def encode_watch_response(news: WatchResponse) -> bytes:
     """Return the answer to a `WATCH` as bytes."""
     place = news.place
     events = [(event.key, event.revision, event.entry, int(event.cause)) for event in news.events]
     return bytes(msgpack.packb((events, place and (place.revision, place.seen))))
 
 
-def decode_news(data: bytes) -> News:
-    """Return the argument of `encode_news`.
+def decode_watch_response(data: bytes) -> WatchResponse:
+    """Return the argument of `encode_watch_response`.
 
     >>> news = News((Event("delete", "a", 7, None, None, Cause.TTL),), Place(8))
     >>> decode_news(encode_news(news)) == news
@@ -136,4 +136,4 @@ def decode_news(data: bytes) -> News:
         )
         for key, revision, entry, cause in rows
     ]
-    return News(tuple(events), None if place is None else Place(*place))
+    return WatchResponse(tuple(events), None if place is None else Cursor(*place))

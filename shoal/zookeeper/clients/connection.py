@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from kvstore.dialects.zookeeper.values import Code, WatchedEvent, ZookeeperError
 from shoal.errors import ShoalError
-from shoal.net.addresses import place
+from shoal.net.addresses import format_address
 from shoal.zookeeper.clients.sessions import Sessions
 from shoal.zookeeper.clients.traffic import Traffic, total
 from shoal.zookeeper.settings import Settings
@@ -68,7 +68,7 @@ class Connection(asyncio.Protocol):
         self._session = 0
         self._is_leaving = False
         self._identities: list[tuple[str, str]] = []
-        self._asker: Asker | None = None
+        self._client: Asker | None = None
         self._deadline: asyncio.TimerHandle | None = None
         self._has_room = asyncio.Event()  # whether the client reads its answers
         self._has_room.set()
@@ -80,7 +80,7 @@ class Connection(asyncio.Protocol):
     def place(self) -> str:
         """Where the client is."""
         host, port = self._transport.get_extra_info("peername")[:2]
-        return place((host, port))
+        return format_address((host, port))
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Take the socket."""
@@ -153,10 +153,10 @@ class Connection(asyncio.Protocol):
         if self._session:
             self._sessions.heard(self._session)
         is_free = self._work is None and self._has_room.is_set()
-        if is_free and self._asker is not None and len(packet) >= _HEAD.size:
+        if is_free and self._client is not None and len(packet) >= _HEAD.size:
             xid, op = _HEAD.unpack_from(packet)
             if op in READS or op in {Op.PING, Op.AUTH}:
-                self._answer_here(self._asker, xid, op, packet)
+                self._answer_here(self._client, xid, op, packet)
                 return
         self._queue.append(packet)
         self._queued += len(packet)
@@ -172,9 +172,9 @@ class Connection(asyncio.Protocol):
         try:
             while self._queue and not self._transport.is_closing():
                 await self._has_room.wait()
-                if self._asker is None:
+                if self._client is None:
                     await self._begin(self._next())
-                elif not await self._answer_next(self._asker):
+                elif not await self._answer_next(self._client):
                     self.close()
         except (ShoalError, TimeoutError, JuteError, struct.error):
             # The client tries again, at another server.
@@ -298,7 +298,7 @@ class Connection(asyncio.Protocol):
         if former is not None:
             sessions.copy.zookeeper.watches.forget(session)
             former.close()
-        self._asker = Asker(
+        self._client = Asker(
             sessions.copy, sessions.copy.zookeeper.session(session), self._identities, self.notify
         )
         assert self._deadline is not None

@@ -15,7 +15,7 @@ import msgpack
 from kvstore.dialects.zookeeper.quotas import exceeded
 from kvstore.dialects.zookeeper.values import WatchedEvent
 from shoal.errors import CannotStart, ShoalError
-from shoal.frontend.node import FacadeNode
+from shoal.frontend.node import FrontendNode
 from shoal.parsing.text import printable
 from shoal.zookeeper.clients.traffic import Traffic, total
 from shoal.zookeeper.settings import Settings
@@ -45,7 +45,7 @@ QUOTA_PAUSE: Final = 60.0
 LEADERLESS: Final = 2.0
 
 
-class ZookeeperNode(FacadeNode):
+class ZookeeperNode(FrontendNode):
     """The node of a ZooKeeper."""
 
     replica = ZookeeperReplica

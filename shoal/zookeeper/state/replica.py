@@ -19,7 +19,7 @@ from kvstore.dialects.zookeeper import CONFIG, Zookeeper
 from kvstore.dialects.zookeeper.nodes import session_id
 from kvstore.dialects.zookeeper.values import Code, ErrorResult, ZookeeperError
 from kvstore.results import TickOk
-from shoal.frontend.replica import REQUEST, FacadeReplica
+from shoal.frontend.replica import REQUEST, FrontendReplica
 from shoal.node.state.replica import CannotRestore
 from shoal.zookeeper.state.access import AccessLists, Identities, Permits
 from shoal.zookeeper.state.loading import Row, load
@@ -50,7 +50,7 @@ def encode_request(kind: int, *fields: object) -> bytes:
     return REQUEST + bytes(msgpack.packb((kind, *fields)))
 
 
-class ZookeeperReplica(FacadeReplica):
+class ZookeeperReplica(FrontendReplica):
     """The nodes, sessions and access lists, as one server has them.
 
     Attributes:

@@ -18,10 +18,10 @@ from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
 from shoal.consul.command.main import run
 from shoal.consul.testing import Server, server
-from shoal.node.client.connection import Channel
-from shoal.node.wire.messages import Ask, Greeting, encode_greeting
+from shoal.node.client.connection import ClientConnection
+from shoal.node.wire.messages import Hello, RequestKind, encode_hello
 from shoal.node.wire.responses import Answer, Done, Refused
-from shoal.node.wire.watch_messages import Place, encode_wait, encode_watch
+from shoal.node.wire.watch_messages import Cursor, encode_wait, encode_watch
 from tests.interop.programs.running import ask
 from tests.shoal.handshake import shake_hands
 
@@ -37,18 +37,18 @@ def test_only_calls_of_an_agent_are_answered() -> None:
     get = encode_command(Get("secret"))
     put = encode_request(Command(1, 1, 1, encode_command(Put("secret", b"other"))))
     asked = {
-        Ask.STALE: get,
-        Ask.READ: get,
-        Ask.EXECUTE: put,
-        Ask.WATCH: encode_watch("", "z", Place(1), 1.0),
-        Ask.WAIT: encode_wait(0, 0.01, get),
+        RequestKind.STALE: get,
+        RequestKind.READ: get,
+        RequestKind.WRITE: put,
+        RequestKind.WATCH: encode_watch("", "z", Cursor(1), 1.0),
+        RequestKind.WAIT: encode_wait(0, 0.01, get),
     }
 
     async def say(port: int) -> list[Answer]:
-        greeting = encode_greeting(Greeting("client", "guest"))
-        channel = Channel(greeting, ("127.0.0.1", port), lambda: None)
+        greeting = encode_hello(Hello("client", "guest"))
+        channel = ClientConnection(greeting, ("127.0.0.1", port), lambda: None)
         await channel.open()
-        answers = [await channel.ask(kind, data) for kind, data in asked.items()]
+        answers = [await channel.request(kind, data) for kind, data in asked.items()]
         channel.close()
         return answers
 

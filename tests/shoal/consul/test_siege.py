@@ -17,7 +17,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from memberlist.wire.codec import encode_ping
-from shoal.node.wire.messages import Greeting, encode_greeting
+from shoal.node.wire.messages import Hello, encode_hello
 from tests.benchmarks.processor_time import used
 from tests.shoal.consul.processes import PATIENCE, Solo, ask
 
@@ -184,7 +184,7 @@ def test_who_lists_all_keys_holds_up_no_probe(consul: Solo) -> None:
 
 @pytest.mark.usefixtures("many_files")
 def test_where_few_files_are_allowed_nobody_takes_them_all() -> None:
-    greeting = encode_greeting(Greeting("client", "guest"))
+    greeting = encode_hello(Hello("client", "guest"))
     with Solo() as agent:
         resource.prlimit(agent.process.pid, resource.RLIMIT_NOFILE, (512, 512))
         for name in STREAMS:

@@ -18,7 +18,7 @@ from shoal.etcd.services.tokens import Tokens
 from shoal.etcd.state.replica import EtcdReplica
 from shoal.etcd.state.requests import encode_request
 from shoal.etcd.state.users import Users
-from shoal.node.wire.messages import Ask
+from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Refused
 from tests.shoal.etcd.client import Client
 
@@ -137,8 +137,8 @@ def test_other_nodes_can_not_go_past_the_rights_by_the_stores_own_commands() -> 
     get, put = (encode_command(command) for command in (Get("a"), Put("a", b"")))
     request = encode_request("Range", "", b"")
 
-    assert isinstance(replica.refuse(Ask.READ, get), Refused)
-    assert isinstance(replica.refuse(Ask.EXECUTE, Session(1).command(put)[1]), Refused)
-    assert isinstance(replica.refuse(Ask.WATCH, b""), Refused)
-    assert replica.refuse(Ask.READ, request) is None
-    assert replica.refuse(Ask.EXECUTE, Session(1).command(request)[1]) is None
+    assert isinstance(replica.refuse(RequestKind.READ, get), Refused)
+    assert isinstance(replica.refuse(RequestKind.WRITE, Session(1).command(put)[1]), Refused)
+    assert isinstance(replica.refuse(RequestKind.WATCH, b""), Refused)
+    assert replica.refuse(RequestKind.READ, request) is None
+    assert replica.refuse(RequestKind.WRITE, Session(1).command(request)[1]) is None

@@ -8,7 +8,7 @@ from typing import Final
 from shoal.consul.command.acl.output import Record
 from shoal.consul.command.line import CommandError, Line
 from shoal.consul.rules.policies import BadRules, translate
-from shoal.parsing.text import read_saved
+from shoal.parsing.text import read_text_file
 
 #: The lists of the HTTP interface, by what they list.
 PLURALS: Final = {
@@ -88,7 +88,7 @@ def read_value(value: str) -> str:
     if not value.startswith("@"):
         return value
     try:
-        return read_saved(value[1:])
+        return read_text_file(value[1:])
     except (OSError, ValueError) as error:
         raise CommandError(f"Error loading rules from {value[1:]}: {error}") from None
 

@@ -8,10 +8,10 @@ from typing import cast
 import pytest
 from attrs import define
 
-from shoal.node.server import limiter as crowd
-from shoal.node.server.inbound import FRAME_TIME, Served
-from shoal.node.server.limiter import PARTS_BYTES_MAX, Crowd
-from shoal.node.wire.messages import Ask, Greeting, encode_greeting, encode_reply, encode_request
+from shoal.node.server import limiter
+from shoal.node.server.inbound import FRAME_TIME, InboundConnection
+from shoal.node.server.limiter import PARTS_BYTES_MAX, ConnectionLimiter
+from shoal.node.wire.messages import Hello, RequestKind, encode_hello, encode_reply, encode_request
 from shoal.node.wire.responses import Done
 from tests.shoal.test_node_races import PORT, Backend, explore
 
@@ -28,8 +28,8 @@ class Visitor:
         self.is_closed = True
 
 
-def enter(room: Crowd, visitor: Visitor, *, greets: bool = True) -> Served:
-    served = cast("Served", visitor)
+def enter(room: ConnectionLimiter, visitor: Visitor, *, greets: bool = True) -> InboundConnection:
+    served = cast("InboundConnection", visitor)
     room.entered(served)
     if greets:
         room.greeted(served)
@@ -43,15 +43,15 @@ def closed(visitors: list[Visitor]) -> list[int]:
 def test_whoever_greets_in_time_is_taken_in_however_many_come_at_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(crowd, "STRANGERS_MAX", 2)
+    monkeypatch.setattr(limiter, "UNAUTHENTICATED_MAX", 2)
 
     async def story() -> None:
-        room, visitors = Crowd(), [Visitor() for _ in range(6)]
+        room, visitors = ConnectionLimiter(), [Visitor() for _ in range(6)]
         for visitor in visitors:
             enter(room, visitor, greets=False)
         assert not closed(visitors)  # their greetings may wait to be read
 
-        room.greeted(cast("Served", visitors[0]))
+        room.greeted(cast("InboundConnection", visitors[0]))
         await asyncio.sleep(0.01)
 
         assert closed(visitors) == [1, 2, 3]
@@ -61,7 +61,7 @@ def test_whoever_greets_in_time_is_taken_in_however_many_come_at_once(
 
 def test_incomplete_frames_have_a_limit_together() -> None:
     async def story() -> None:
-        room, visitors = Crowd(), [Visitor() for _ in range(5)]
+        room, visitors = ConnectionLimiter(), [Visitor() for _ in range(5)]
         served = [enter(room, visitor) for visitor in visitors]
         for each in served[:4]:
             room.holds(each, PARTS_BYTES_MAX // 4)
@@ -77,10 +77,13 @@ def test_incomplete_frames_have_a_limit_together() -> None:
 def test_who_asks_nothing_gives_way_when_few_files_are_left(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(crowd, "files_max", lambda: 1000)
+    monkeypatch.setattr(limiter, "files_max", lambda: 1000)
 
     async def story() -> None:
-        room, visitors = Crowd(), [Visitor(is_idle=False), *(Visitor() for _ in range(4))]
+        room, visitors = (
+            ConnectionLimiter(),
+            [Visitor(is_idle=False), *(Visitor() for _ in range(4))],
+        )
         for visitor in visitors:
             enter(room, visitor)
 
@@ -92,7 +95,7 @@ def test_who_asks_nothing_gives_way_when_few_files_are_left(
         for visitor in visitors:
             visitor.is_idle = False
         busy, last = Visitor(number=600, is_idle=False), Visitor(number=999)
-        room = Crowd()
+        room = ConnectionLimiter()
         enter(room, busy)
         enter(room, last)
         assert (busy.is_closed, last.is_closed) == (False, True)
@@ -105,8 +108,8 @@ def test_a_client_that_always_sends_is_not_too_slow() -> None:
 
     async def story(_: Backend) -> None:
         reader, writer = await asyncio.open_connection("server", PORT)
-        writer.write(encode_greeting(Greeting("client", "busy")))
-        ping = encode_request(Ask.PING, 1)
+        writer.write(encode_hello(Hello("client", "busy")))
+        ping = encode_request(RequestKind.PING, 1)
         writer.write(ping[:5])
         for _second in range(int(FRAME_TIME) + 5):
             await asyncio.sleep(1.0)

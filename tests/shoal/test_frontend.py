@@ -12,11 +12,11 @@ import pytest
 from raft import Role
 from raft.sessions import OUTSTANDING_MAX, Session
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
-from shoal.engine.deadlines import Patience
-from shoal.frontend.node import FacadeNode
-from shoal.node.client.local import Direct
+from shoal.engine.deadlines import DeadlineClock
+from shoal.frontend.node import FrontendNode
+from shoal.node.client.local import LocalClient
 from shoal.node.client.pending import plain
-from shoal.node.wire.messages import Ask
+from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Gone, Retry
 
 
@@ -24,7 +24,7 @@ def test_who_catches_up_waits_for_the_own_copy_whoever_answered() -> None:
     class Node:
         """A node whose question another server answers, which has two more entries."""
 
-        until = FacadeNode.until
+        until = FrontendNode.until
 
         def __init__(self) -> None:
             self.copy = self
@@ -41,7 +41,7 @@ def test_who_catches_up_waits_for_the_own_copy_whoever_answered() -> None:
 
     async def story() -> list[bool]:
         node = Node()
-        waiting = asyncio.create_task(FacadeNode.catch_up(cast("Any", node)))
+        waiting = asyncio.create_task(FrontendNode.catch_up(cast("Any", node)))
         done = []
         for _ in range(2):
             await asyncio.sleep(0.01)
@@ -56,24 +56,25 @@ def test_who_catches_up_waits_for_the_own_copy_whoever_answered() -> None:
 class Cluster:
     """Our own server, which answers when the test says so, and all others, which answer at once."""
 
-    def __init__(self, patience: float = 30.0) -> None:
-        self.patience = patience
-        self.clock = Patience()
-        self.asked: list[tuple[Ask, Callable[[Answer], None]]] = []
+    def __init__(self, timeout: float = 30.0) -> None:
+        self.timeout = timeout
+        self.clock = DeadlineClock()
+        self.asked: list[tuple[RequestKind, Callable[[Answer], None]]] = []
         self.elsewhere: list[str] = []
         self.leads = True
         cluster = cast("Any", self)
-        self.direct = Direct(cluster, cluster, cluster)
+        self.local_client = LocalClient(cluster, cluster, cluster)
 
     @property
     def store(self) -> Any:
         role = Role.LEADER if self.leads else Role.FOLLOWER
         return SimpleNamespace(raft=SimpleNamespace(role=role))
 
-    def ask(self, *arguments: Any, kind: Ask = Ask.READ, patience: float = 0.0) -> Any:
-        if len(arguments) == 3:
-            self.asked.append((arguments[0], arguments[2]))
-            return 0
+    def submit(self, kind, _data, reply):
+        self.asked.append((kind, reply))
+        return 0
+
+    def read(self, request, *, kind=RequestKind.READ, timeout=0.0):
         return self._say("read")
 
     def check_size(self, request: bytes) -> None:
@@ -82,7 +83,7 @@ class Cluster:
     async def register(self) -> Session:
         return Session(5)
 
-    def change(self, request: bytes, patience: float = 0.0) -> Any:
+    def write(self, request: bytes, timeout: float = 0.0) -> Any:
         return self._say("changed")
 
     def repeat(self, session: Session, serial: int, entry: bytes, until: float) -> Any:
@@ -97,10 +98,10 @@ def tell(story: Callable[[], Coroutine[Any, Any, None]]) -> None:
     asyncio.run(story())
 
 
-async def opened(patience: float = 30.0) -> Cluster:
+async def opened(timeout: float = 30.0) -> Cluster:
     """Return a cluster with a session: the first change opens it."""
-    cluster = Cluster(patience)
-    assert await cluster.direct.change(b"first", plain) == b"changed"
+    cluster = Cluster(timeout)
+    assert await cluster.local_client.write(b"first", plain) == b"changed"
     cluster.elsewhere.clear()
     return cluster
 
@@ -108,14 +109,14 @@ async def opened(patience: float = 30.0) -> Cluster:
 def test_our_own_server_answers_while_it_leads_and_another_does_otherwise() -> None:
     async def story() -> None:
         cluster = await opened()
-        change, read = cluster.direct.change(b"", plain), cluster.direct.ask(b"", plain)
-        assert [kind for kind, _ in cluster.asked] == [Ask.EXECUTE, Ask.READ]
+        change, read = cluster.local_client.write(b"", plain), cluster.local_client.read(b"", plain)
+        assert [kind for kind, _ in cluster.asked] == [RequestKind.WRITE, RequestKind.READ]
         for _, reply in cluster.asked:
             reply(Done(b"here"))
         assert [await change, await read] == [b"here", b"here"]
 
         cluster.leads = False
-        assert await cluster.direct.change(b"", plain) == b"changed"
+        assert await cluster.local_client.write(b"", plain) == b"changed"
         assert cluster.elsewhere == ["changed"]
 
     tell(story)
@@ -124,8 +125,8 @@ def test_our_own_server_answers_while_it_leads_and_another_does_otherwise() -> N
 def test_a_command_that_may_be_lost_is_repeated_and_one_without_a_session_begun_anew() -> None:
     async def story() -> None:
         cluster = await opened()
-        changes = [cluster.direct.change(b"", plain) for _ in range(2)]
-        read = cluster.direct.ask(b"", plain)
+        changes = [cluster.local_client.write(b"", plain) for _ in range(2)]
+        read = cluster.local_client.read(b"", plain)
         answers: list[Answer] = [Retry("another leads"), Gone(), Retry("no leader")]
         for (_, reply), answer in zip(cluster.asked, answers, strict=True):
             reply(answer)
@@ -138,11 +139,11 @@ def test_a_command_that_may_be_lost_is_repeated_and_one_without_a_session_begun_
 def test_more_commands_than_a_session_takes_get_another_one() -> None:
     async def story() -> None:
         cluster = await opened()
-        changes = [cluster.direct.change(b"", plain) for _ in range(OUTSTANDING_MAX + 1)]
+        changes = [cluster.local_client.write(b"", plain) for _ in range(OUTSTANDING_MAX + 1)]
         assert await changes[-1] == b"changed"
         assert len(cluster.asked) == OUTSTANDING_MAX
 
-        changes.append(cluster.direct.change(b"", plain))
+        changes.append(cluster.local_client.write(b"", plain))
         assert len(cluster.asked) == OUTSTANDING_MAX + 1
         for _, reply in cluster.asked:
             reply(Done(b"here"))
@@ -153,18 +154,18 @@ def test_more_commands_than_a_session_takes_get_another_one() -> None:
 
 def test_who_waits_too_long_or_for_a_server_that_stops_gets_an_error() -> None:
     async def story() -> None:
-        cluster = await opened(patience=0.01)
+        cluster = await opened(timeout=0.01)
         with pytest.raises(OutcomeUnknown, match="did not answer"):
-            await cluster.direct.change(b"", plain)
+            await cluster.local_client.write(b"", plain)
         with pytest.raises(NoAnswer, match="did not answer"):
-            await cluster.direct.ask(b"", plain)
+            await cluster.local_client.read(b"", plain)
         cluster.asked[0][1](Done(b"late"))
 
         cluster = await opened()
-        change = cluster.direct.change(b"", plain)
-        cluster.direct.end("it stops")
+        change = cluster.local_client.write(b"", plain)
+        cluster.local_client.end("it stops")
         with pytest.raises(OutcomeUnknown, match="it stops"):
             await change
-        assert await cluster.direct.change(b"", plain) == b"changed"
+        assert await cluster.local_client.write(b"", plain) == b"changed"
 
     tell(story)

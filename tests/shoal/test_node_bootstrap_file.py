@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from raft.testing import DiskStopped, SimulatedDisk
-from shoal.node.cluster.bootstrap import Memory, Pledge
-from shoal.node.server.bootstrap_file import MemoryFile
+from shoal.node.cluster.bootstrap import BootstrapState, Promise
+from shoal.node.server.bootstrap_file import BootstrapFile
 
 LOG = bytes(range(16))
 
@@ -18,15 +18,15 @@ def test_what_was_written_outlives_any_crash(sector: int) -> None:
     for seed in range(300):
         rng = Random(seed)
         disk = SimulatedDisk(rng, sector)
-        written = begun = Memory("n1.000102030405")
+        written = begun = BootstrapState("n1.000102030405")
         for ballot in range(1, 8):
             disk.stop_at = disk.operations + rng.randint(0, 12)
             try:
-                file = MemoryFile(disk, "n1", LOG)
+                file = BootstrapFile(disk, "n1", LOG)
                 assert file.memory in (written, begun), f"seed {seed}"
                 while True:
                     written = file.memory
-                    begun = Memory(written.id, (*written.pledges, Pledge(ballot, ("n1",))))
+                    begun = BootstrapState(written.id, (*written.pledges, Promise(ballot, ("n1",))))
                     file.write(begun)
             except DiskStopped:
                 disk.crash()
@@ -34,8 +34,8 @@ def test_what_was_written_outlives_any_crash(sector: int) -> None:
 
 def test_a_server_that_has_lost_its_log_is_another_one() -> None:
     disk = SimulatedDisk(Random(1))
-    MemoryFile(disk, "n1", LOG).write(Memory("n1.000102030405", cluster="c1"))
-    assert MemoryFile(disk, "n1", LOG).memory.cluster == "c1"
+    BootstrapFile(disk, "n1", LOG).write(BootstrapState("n1.000102030405", cluster="c1"))
+    assert BootstrapFile(disk, "n1", LOG).memory.cluster == "c1"
 
-    assert MemoryFile(disk, "n1", bytes(16)).memory == Memory("n1.000000000000")
-    assert MemoryFile(disk, "n1", bytes(16)).memory == Memory("n1.000000000000")
+    assert BootstrapFile(disk, "n1", bytes(16)).memory == BootstrapState("n1.000000000000")
+    assert BootstrapFile(disk, "n1", bytes(16)).memory == BootstrapState("n1.000000000000")

@@ -1,0 +1,50 @@
+"""Choose a subcommand by its name, and print the list of subcommands."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Mapping, Sequence
+
+
+def choose(
+    words: Sequence[str],
+    program: str,
+    about: str,
+    commands: Mapping[str, str],
+    call: Callable[[str, Sequence[str]], int],
+) -> int:
+    """Call the command that the first word names with the other words; return the exit code.
+
+    Args:
+        words: The arguments of `program`.
+        program: The beginning of the command line, such as `shoal kv`.
+        about: The purpose of all commands, in one line.
+        commands: The purpose of each command, by name.
+        call: Runs a command, given its name and its arguments.
+    """
+    match words:
+        case ["-h" | "--help" | "-help", *_] | ["help"]:
+            print(usage(program, about, commands))
+            return 0
+        case ["help", name, *rest] if name in commands:
+            return call(name, [*(word for word in rest if word[:1] != "-"), "--help"])
+        case [name, *rest] if name in commands:
+            return call(name, rest)
+        case ["help", name, *_] | [name, *_]:
+            import difflib  # noqa: PLC0415 - nobody else needs it
+
+            close = difflib.get_close_matches(name, commands, 1)
+            complaint = f"no command {name!r}" + (f", but {close[0]!r}" if close else "")
+        case _:
+            complaint = "which command?"
+    print(f"{program}: {complaint} (see {program} --help)", file=sys.stderr)
+    return 2
+
+
+def usage(program: str, about: str, commands: Mapping[str, str]) -> str:
+    """Return the list of commands, as `--help` prints it."""
+    widest = max(map(len, commands))
+    lines = [f"usage: {program} COMMAND ...", "", about, ""]
+    lines += [f"  {name:<{widest}}  {story}" for name, story in commands.items()]
+    lines += ["", f"`{program} COMMAND --help` describes one command."]
+    return "\n".join(lines)
