@@ -1,0 +1,64 @@
+"""A replicated state machine on top of `Raft`: the recommended way to build a service.
+
+The user supplies an application with `apply`, `snapshot` and `restore`, a transport for bytes, and
+storage. This package restores the state at startup, takes snapshots and compacts the log, forwards
+commands to the leader, executes a retried command once, matches results to requests, serves
+linearizable queries, and adds, promotes and removes servers. `raft/README.md` is its manual.
+
+>>> from random import Random
+>>> from raft import Configuration, Persist
+>>> class Total:
+...     value = 0
+...     def apply(self, index, command):
+...         self.value += int(command)
+...         return self.snapshot()
+...     def snapshot(self):
+...         return b"%d" % self.value
+...     def restore(self, data):
+...         self.value = int(data)
+>>> initial = Configuration(voters=["n1"])
+>>> server = InlineStateMachine(Total(), "n1", rng=Random(), now=0.0, initial=initial)
+>>> request = server.submit(b"5", 0.0)
+>>> for now in (0.0, 2.0):
+...     server.handle_timeout(now)
+...     while (output := server.poll()) is not None:
+...         match output:
+...             case Persist(seq):
+...                 server.persisted(seq, now)
+...             case RequestCompleted(_, result):
+...                 print(result)
+b'5'
+"""
+
+from __future__ import annotations
+
+from raft.statemachine.applier import Application, Applier
+from raft.statemachine.inline import InlineStateMachine
+from raft.statemachine.machine import ReplicatedStateMachine
+from raft.statemachine.outputs import (
+    Apply,
+    Output,
+    Query,
+    RequestCompleted,
+    RequestFailed,
+    Restore,
+    TakeSnapshot,
+    Task,
+)
+from raft.statemachine.settings import Settings
+
+__all__ = [
+    "Application",
+    "Applier",
+    "Apply",
+    "InlineStateMachine",
+    "Output",
+    "Query",
+    "ReplicatedStateMachine",
+    "RequestCompleted",
+    "RequestFailed",
+    "Restore",
+    "Settings",
+    "TakeSnapshot",
+    "Task",
+]

@@ -1,0 +1,158 @@
+"""Runs the tasks of a replicated state machine on the user's application object."""
+
+from __future__ import annotations
+
+from typing import Any, Protocol, cast
+
+from raft.entries import Entries
+from raft.sessions.outcomes import Duplicate, Execute, Outcome
+from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot, Task
+from raft.statemachine.state import SessionState, read_header
+from raft.stored import Snapshot, SnapshotData
+
+
+class Application(Protocol):
+    """The user's state. The same commands must produce the same state and results everywhere.
+
+    Optional methods:
+
+    - `query(query: bytes) -> Any` evaluates a query and must not change the state.
+    - `save_checkpoint(checkpoint: bytes) -> None` and `load_checkpoint() -> bytes | None` are
+      required if the state survives a restart. `save_checkpoint` commits the checkpoint in one
+      transaction with all changes since its previous call. `load_checkpoint` returns the last
+      committed checkpoint, or None.
+    """
+
+    def apply(self, index: int, command: bytes, /) -> bytes | None:
+        """Execute a command and return its result; None stands for `b""`."""
+
+    def snapshot(self) -> bytes:
+        """Return the whole state."""
+
+    def restore(self, data: bytes, /) -> None:
+        """Replace the whole state with one that `snapshot` returned."""
+
+
+class Applier(SessionState):
+    """Calls an application for each task, and executes a retried command only once.
+
+    An applier shares no state with its machine, so it may run on another thread. It also satisfies
+    `raft.testing.Application`.
+
+    Args:
+        application: The state: empty, unless it has `load_checkpoint`.
+
+    Raises:
+        TypeError: The application lacks a required method.
+    """
+
+    __slots__ = ("_is_durable", "application")
+
+    def __init__(self, application: Application) -> None:
+        super().__init__()
+        if isinstance(application, type):
+            raise TypeError(f"application must be an instance, not the class {application!r}")
+        durable = ("load_checkpoint", "save_checkpoint")
+        self._is_durable = any(hasattr(application, name) for name in durable)
+        for name in ("apply", "snapshot", "restore", *(durable if self._is_durable else ())):
+            if not callable(getattr(application, name, None)):
+                raise TypeError(f"{type(application).__name__} must have a method `{name}`")
+        self.application = cast("Any", application)  # It may have the optional methods.
+        if self._is_durable and (checkpoint := self.application.load_checkpoint()):
+            self.index, self.sessions, _ = read_header(checkpoint)
+
+    @property
+    def digest(self) -> object:
+        """The application's `digest` attribute, which `raft.testing` compares; or None."""
+        return getattr(self.application, "digest", None)
+
+    def run(self, task: Task) -> Any:
+        """Run a task and return the result to pass to `finished`.
+
+        An exception of the application propagates. Unless the task is a `Query`, the state is then
+        undefined and the server must stop.
+
+        Raises:
+            ValueError: An earlier task was skipped or has failed.
+            TypeError: The application returned a value of the wrong type.
+        """
+        match task:
+            case Apply(entries):
+                return self._apply_all(entries)
+            case Query(_, query):
+                return self.application.query(query)
+            case TakeSnapshot(index):
+                self._check_reached(index)
+                # A durable state can be ahead of the log that is being replayed.
+                return self.snapshot() if self.index == index else None
+            case Restore(snapshot):
+                return self._install(snapshot)
+            case _:
+                raise TypeError(f"task must be a Task, not {type(task).__name__}")
+
+    def apply(self, index: int, entry: bytes) -> bytes | Outcome | None:
+        """Apply one entry.
+
+        Returns:
+            The result of a command, whether executed now or earlier; the outcome of any other
+            request of `raft.sessions`; None for an internal entry.
+        """
+        outcome = self.begin(index, entry)
+        if type(outcome) is Execute:
+            result = self.application.apply(index, outcome.payload)
+            result = b"" if result is None else _check_bytes(result, "apply")
+            self.sessions.executed(result)
+            return result
+        if isinstance(outcome, bytes):
+            self.application.apply(index, outcome)
+            return None
+        return outcome.response if type(outcome) is Duplicate else outcome
+
+    def snapshot(self) -> bytes:
+        """Return the session table and the application's state."""
+        return self.header() + _check_bytes(self.application.snapshot(), "snapshot")
+
+    def restore(self, data: SnapshotData) -> None:
+        """Replace the session table and the application's state with a `snapshot`."""
+        index, sessions, offset = read_header(data)
+        self.application.restore(bytes(data[offset:]))
+        self.index, self.sessions = index, sessions
+
+    def _apply_all(self, entries: Entries) -> tuple[object, ...]:
+        """Apply the entries that the state does not include yet."""
+        self._check_reached(entries.first_index - 1)
+        included = self.index
+        results = [
+            self.apply(index, entry) if index > included else None
+            for index, entry in entries.commands()
+        ]
+        if entries.last_index > included:
+            self._advance(entries.last_index)
+        return tuple(results)
+
+    def _install(self, snapshot: Snapshot) -> None:
+        """Restore a snapshot, unless the state already includes it."""
+        if snapshot.index > self.index:
+            if snapshot.data:  # A witness receives snapshots without data.
+                self.restore(snapshot.data)
+            self._advance(snapshot.index)
+
+    def _advance(self, index: int) -> None:
+        self.index = index
+        if self._is_durable:
+            self.application.save_checkpoint(self.header())
+
+    def _check_reached(self, index: int) -> None:
+        if self.index < index:
+            raise ValueError(
+                f"the task needs the state at index {index}, but the state is at index"
+                f" {self.index}: run every task, in order"
+            )
+
+
+def _check_bytes(value: object, method: str) -> bytes:
+    if not isinstance(value, bytes):
+        raise TypeError(
+            f"the application's `{method}` must return bytes, not {type(value).__name__}"
+        )
+    return value

@@ -1,0 +1,158 @@
+"""The commands submitted at one server, from submission to result.
+
+The server is a client of `raft.sessions`: it registers one session and sends every command in that
+session, so retries are executed once. It learns each result from its own replica, by recognizing
+the entry's bytes, so the leader sends no responses.
+
+Source: Raft dissertation 6.2 (routing requests to the leader) and 6.3 (sessions).
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable
+from math import inf
+from random import Random
+from typing import Any
+
+from attrs import define
+
+from raft.sessions.client import Session, SessionFull
+from raft.sessions.outcomes import SessionRegistered
+from raft.sessions.requests import Register, encode_request
+from raft.statemachine.outbox import Outbox
+from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed
+from raft.statemachine.state import milliseconds, request_entry
+
+
+@define
+class _Command:
+    """One pending command.
+
+    Attributes:
+        session: The session in which it was sent; None while it is queued.
+        maybe_skipped: Whether a snapshot replaced entries since it was sent. Otherwise this server
+            has seen every committed copy of the entry.
+    """
+
+    number: int
+    payload: bytes
+    context: Any
+    deadline: float
+    session: Session | None = None
+    serial: int = 0
+    entry: bytes = b""
+    maybe_skipped: bool = False
+
+
+class Commands:
+    """The pending commands of one server.
+
+    Args:
+        outbox: Delivers the entries.
+        rng: Generates nonces that no other server and no earlier process of this server uses.
+        emit: Queues an output.
+
+    Attributes:
+        pending: All commands by request number, in the order of their deadlines.
+    """
+
+    def __init__(self, outbox: Outbox, rng: Random, emit: Callable[[Output], None]) -> None:
+        self._outbox = outbox
+        self._rng = rng
+        self._emit = emit
+        self.pending: OrderedDict[int, _Command] = OrderedDict()
+        # Commands that wait for a session, or for room in the session's window.
+        self._queued: OrderedDict[int, _Command] = OrderedDict()
+        self._sent: dict[bytes, _Command] = {}
+        self._session: Session | None = None
+        self._registration: bytes | None = None
+
+    @property
+    def due(self) -> float:
+        """When the oldest command times out; infinite if there is none."""
+        return next(iter(self.pending.values())).deadline if self.pending else inf
+
+    def submit(self, number: int, payload: bytes, context: Any, deadline: float) -> None:
+        """Queue a command for `send`."""
+        self.pending[number] = self._queued[number] = _Command(number, payload, context, deadline)
+
+    def send(self, now: float) -> None:
+        """Send as many queued commands as the session allows; register a session if needed."""
+        session = self._session
+        if session is None:
+            if self._queued and self._registration is None:
+                nonce = self._rng.getrandbits(63)
+                self._registration = request_entry(encode_request(Register()), nonce)
+                self._outbox.add(self._registration, now)
+            return
+        while self._queued:
+            command = next(iter(self._queued.values()))
+            try:
+                command.serial, request = session.command(command.payload)
+            except SessionFull:
+                return
+            del self._queued[command.number]
+            command.session, command.entry = session, request_entry(request, milliseconds(now))
+            self._sent[command.entry] = command
+            self._outbox.add(command.entry, now)
+
+    def on_applied(self, entry: bytes, result: object) -> None:
+        """Handle the result of an entry, if the entry is one of this server's."""
+        command = self._sent.get(entry)
+        if command is None:
+            if entry == self._registration and isinstance(result, SessionRegistered):
+                self._session = Session(result.session)
+                self._end_registration()
+        elif isinstance(result, bytes):
+            self._remove(command)
+            self._emit(RequestCompleted(command.number, result, command.context))
+        else:
+            self._on_session_expired(command)
+
+    def on_restored(self) -> None:
+        """Record that a snapshot may have hidden the execution of the commands in flight."""
+        for command in self._sent.values():
+            command.maybe_skipped = True
+
+    def handle_timeout(self, now: float) -> None:
+        """Fail the commands whose deadline has passed."""
+        while self.due <= now:
+            self._fail(next(iter(self.pending.values())), "the command timed out")
+        if not self.pending:
+            self._end_registration()
+
+    def _on_session_expired(self, command: _Command) -> None:
+        """Repeat a command in a new session, if it has certainly not been executed."""
+        if command.session is self._session:
+            self._session = None
+        if command.maybe_skipped:
+            self._fail(command, "the session expired before the result was known")
+        else:
+            self._withdraw(command)
+            self._queued[command.number] = command
+
+    def _fail(self, command: _Command, reason: str) -> None:
+        was_sent = command.session is not None
+        self._remove(command)
+        self._emit(RequestFailed(command.number, reason, was_sent, command.context))
+
+    def _remove(self, command: _Command) -> None:
+        del self.pending[command.number]
+        if command.session is None:
+            del self._queued[command.number]
+        else:
+            self._withdraw(command)
+
+    def _withdraw(self, command: _Command) -> None:
+        """Stop sending a command, and free its serial number."""
+        assert command.session is not None
+        command.session.answered(command.serial)
+        command.session = None
+        del self._sent[command.entry]
+        self._outbox.discard(command.entry)
+
+    def _end_registration(self) -> None:
+        if self._registration is not None:
+            self._outbox.discard(self._registration)
+            self._registration = None

@@ -1,0 +1,518 @@
+"""The replicated state machine: `Raft`, plus everything between its log and an application.
+
+Owns the order of the application's tasks, the snapshot policy, and the matching of requests to
+results. It never calls the application, and has no sockets, clock, threads or disk.
+
+Source: Raft dissertation 5.1 (snapshots), 6.3 (sessions) and 6.4 (read-only queries).
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from math import inf
+from random import Random
+from typing import Any, Final
+
+from attrs import evolve
+
+from raft.arguments import check_configuration, check_time, check_type
+from raft.config import Config
+from raft.entries import Entries, LogId, LogIds
+from raft.errors import Drop, NotLeader, ProposalDropped, ReadRefused
+from raft.membership.changes import Change, SingleChange, check_id
+from raft.membership.configuration import Configuration
+from raft.messages import AppendEntries, Message, Propose
+from raft.outputs import (
+    ConfigurationChanged,
+    EntriesCommitted,
+    Persist,
+    ProposalsExpired,
+    ProposalsLost,
+    ReadFailed,
+    ReadReady,
+    SendMessage,
+    SnapshotInstalled,
+)
+from raft.raft import Raft
+from raft.statemachine.commands import Commands
+from raft.statemachine.membership import Goal, Membership
+from raft.statemachine.outbox import Outbox
+from raft.statemachine.outputs import (
+    Apply,
+    Output,
+    Query,
+    RequestCompleted,
+    RequestFailed,
+    Restore,
+    TakeSnapshot,
+    Task,
+)
+from raft.statemachine.settings import Settings
+from raft.statemachine.state import INTERNAL, MEMBERSHIP, milliseconds, request_entry
+from raft.stored import NOTHING_STORED, Snapshot, SnapshotData, Stored
+
+#: Maximum number of bytes by which a log entry is larger than its command.
+ENTRY_OVERHEAD: Final = 44
+
+_DEFAULT_CONFIG: Final = Config()
+_DEFAULT_SETTINGS: Final = Settings()
+_WITH_ENTRIES: Final = (AppendEntries, Propose)
+_WITNESS: Final = "a witness has no application state: send the request to another server"
+
+
+class ReplicatedStateMachine:
+    """One server of a replicated service, under the same contract as `Raft`.
+
+    The driver sends each `SendMessage`, writes each `Persist` and reports it with `persisted`, and
+    runs each `Task` in order and reports it with `finished`. Every accepted request ends with one
+    `RequestCompleted` or `RequestFailed`. The events of `Raft` are passed on for information.
+
+    Args:
+        id: The server's id. A server that lost its disk must use a new one.
+        config: The settings of Raft.
+        rng: The only source of randomness: `Random()` in production.
+        now: The current time, in seconds on a monotonic clock.
+        stored: The log and the snapshot, as the storage loaded them.
+        settings: The snapshot policy, timeouts and limits.
+        initial: The configuration of a new cluster. It is used only if `stored` is empty, so pass
+            it at every start of an initial server. Omit it for a server that joins later.
+        snapshot_due: A pure predicate that replaces `Settings.is_snapshot_due`.
+
+    Attributes:
+        raft: The server's `Raft`, for queries such as `leader` and `status()`. Never call its
+            `poll`, `propose`, `forward`, `read` or `compact`.
+        settings: The settings.
+    """
+
+    def __init__(
+        self,
+        id: str,  # noqa: A002  # as in `Raft`
+        config: Config = _DEFAULT_CONFIG,
+        *,
+        rng: Random,
+        now: float,
+        stored: Stored = NOTHING_STORED,
+        settings: Settings = _DEFAULT_SETTINGS,
+        initial: Configuration | None = None,
+        snapshot_due: Callable[[int, int, int], bool] | None = None,
+    ) -> None:
+        check_type(settings, Settings, "settings")
+        self.settings = settings
+        self.raft = raft = Raft(id, self._adjusted(config), rng=rng, now=now, stored=stored)
+        self._now = now
+        self._outputs: deque[Output] = deque()
+        self._snapshot_due = snapshot_due or settings.is_snapshot_due
+        # Starts above the numbers of an earlier process, if that process used the same clock.
+        self._number = milliseconds(now) << 20
+        # The number and the context of `execute` requests, by term and index.
+        self._proposals: dict[tuple[int, int], tuple[int, Any]] = {}
+        # Queries that wait for a read index, by Raft's read number; and those handed to the driver.
+        self._reads: dict[int, Query] = {}
+        self._queries: set[int] = set()
+        # The last index covered by a queued task, and by a finished task.
+        self._dispatched = self._applied = min(stored.applied, raft.last_index)
+        self._snapshot_task: TakeSnapshot | None = None
+        self._size_since_snapshot = 0
+        self._is_witness = id in raft.configuration.witnesses
+        # The seed includes the log's position: an entry that an earlier process of this server
+        # applied has changed that position, so its nonce is not generated again.
+        position = (raft.term, raft.last_index, raft.term_at(raft.last_index))
+        nonces = Random(f"{rng.getrandbits(64)} {id} {now} {position}")
+        emit, self._outbox = self._outputs.append, Outbox(raft)
+        self._commands = Commands(self._outbox, nonces, emit)
+        self._membership = Membership(raft, self._outbox, nonces, emit, settings.membership_timeout)
+        if stored.snapshot is not None and stored.applied <= stored.snapshot.index:
+            self._applied = 0
+            self._restore(stored.snapshot)
+        if initial is not None and not (raft.term or raft.last_index):
+            raft.bootstrap(initial, now)
+        elif initial is not None:
+            check_configuration(initial)
+
+    # --- queries
+
+    @property
+    def applied_index(self) -> int:
+        """The last index that the application is known to have applied."""
+        return self._applied
+
+    def check_invariants(self) -> None:
+        """Assert what must always hold; for tests."""
+        self.raft.check_invariants()
+        assert self._applied <= self._dispatched <= self.raft.applied_index
+
+    # --- outputs and time
+
+    def poll(self) -> Output | None:
+        """Return the oldest output not yet fetched, or None."""
+        if self._outputs:
+            return self._outputs.popleft()
+        # Raft is polled only now, so that its messages and writes are as large as possible.
+        output = self.raft.poll()
+        if output is not None and type(output) is not SendMessage and type(output) is not Persist:
+            self._translate(output)
+        return output
+
+    def next_timeout(self) -> float | None:
+        """Return when `handle_timeout` is due, or None."""
+        due = self.raft.next_timeout()
+        if not self._commands.pending and self._membership.due == inf:
+            return due
+        own = min(self._outbox.due, self._commands.due, self._membership.due)
+        return own if due is None else min(due, own)
+
+    def handle_timeout(self, now: float) -> None:
+        """Do what is due at `now`; an early call changes nothing."""
+        now = self._clock(now)
+        self.raft.handle_timeout(now)
+        self._follow_leader()
+        self._commands.handle_timeout(now)
+        self._commands.send(now)
+        self._membership.handle_timeout(now)
+        self._outbox.handle_timeout(now)
+
+    # --- inputs from the driver
+
+    def receive(self, message: Message, now: float) -> None:
+        """Handle a message from a peer; see `Raft.receive`."""
+        now = self._clock(now)
+        if type(message) in _WITH_ENTRIES and self._is_overloaded:
+            return  # The sender repeats the message, as it does after a loss.
+        self.raft.receive(message, now)
+        self._follow_leader()
+
+    def persisted(self, seq: int, now: float) -> None:
+        """Report that everything up to `Persist(seq)` is durable."""
+        self.raft.persisted(seq, self._clock(now))
+        self._follow_leader()
+
+    def unreachable(self, peer: str, now: float) -> None:
+        """Report that the connection to a peer failed; optional, see `Raft.unreachable`."""
+        self.raft.unreachable(peer, self._clock(now))
+        self._follow_leader()
+
+    def finished(self, task: Task, result: Any, now: float) -> None:
+        """Report that the application has run a task.
+
+        Args:
+            task: The task, as `poll` returned it.
+            result: What `Applier.run` returned for the task.
+            now: The current time.
+
+        Raises:
+            ValueError: The task was already reported, or an earlier task was not.
+            TypeError: `task` or `result` has the wrong type.
+        """
+        now = self._clock(now)
+        if type(task) is Apply:
+            self._on_applied(task.entries, result, now)
+        elif type(task) is Query:
+            _check_open(task.request in self._queries, task)
+            self._queries.remove(task.request)
+            self._outputs.append(RequestCompleted(task.request, result, task.context))
+        elif type(task) is TakeSnapshot:
+            self._on_snapshot(task, result, now)
+        elif type(task) is Restore:
+            _check_open(self._applied < task.snapshot.index <= self._dispatched, task)
+            self._applied, self._size_since_snapshot = task.snapshot.index, 0
+            self._commands.on_restored()
+        else:
+            raise TypeError(f"task must be a Task, not {type(task).__name__}")
+
+    # --- requests
+
+    def submit(self, command: bytes, now: float, *, context: Any = None) -> int:
+        """Execute a command exactly once on every server. Any server accepts commands.
+
+        The server forwards the command to the leader and retries until `Settings.request_timeout`.
+        Commands that are pending at the same time may be executed in any order.
+
+        Args:
+            command: The argument of the application's `apply`.
+            now: The current time.
+            context: Any value; the event that ends the request carries it.
+
+        Returns:
+            The request number.
+
+        Raises:
+            ProposalDropped: The command is too large, or too many commands are pending.
+        """
+        _check_bytes(command, "command")
+        if len(command) + ENTRY_OVERHEAD > self.raft.config.payload_size_max:
+            raise ProposalDropped(Drop.TOO_LARGE)
+        self._check_accepting(len(self._commands.pending))
+        now, number = self._clock(now), self._next_number()
+        if self._is_witness:
+            self._outputs.append(RequestFailed(number, _WITNESS, False, context))
+            return number
+        self._commands.submit(number, command, context, now + self.settings.request_timeout)
+        self._commands.send(now)
+        return number
+
+    def query(self, query: bytes, now: float, *, context: Any = None, lease: bool = False) -> int:
+        """Evaluate a query on this server, on a state that includes every completed command.
+
+        The request fails if no leader confirms the read within `Config.read_timeout`.
+
+        Args:
+            query: The argument of the application's `query`.
+            now: The current time.
+            context: Any value; the event that ends the request carries it.
+            lease: Whether the leader may rely on its lease; see `Raft.read`.
+
+        Returns:
+            The request number.
+
+        Raises:
+            ReadRefused: Too many queries are pending, or leases are disabled.
+        """
+        _check_bytes(query, "query")
+        if len(self._reads) + len(self._queries) >= self.settings.requests_max:
+            raise ReadRefused("too many queries are pending (Settings.requests_max)")
+        read = self.raft.read(self._clock(now), lease=lease)
+        number = self._next_number()
+        self._reads[read] = Query(number, query, context)
+        return number
+
+    def execute(self, request: bytes, now: float, *, context: Any = None) -> int:
+        """Propose a request of a client that has its own `raft.sessions.Session`; leader only.
+
+        The server neither forwards nor retries the request. The client may repeat it at any later
+        leader, and the command is still executed once.
+
+        Args:
+            request: The request, as `raft.sessions` encodes it.
+            now: The current time.
+            context: Any value; the event that ends the request carries it.
+
+        Returns:
+            The request number. The result is what `Applier.apply` returns.
+
+        Raises:
+            ProposalDropped: This server is not the leader (`NotLeader`), or rejects the entry.
+        """
+        _check_bytes(request, "request")
+        now = self._clock(now)
+        entry = self._propose(request_entry(request, milliseconds(now)), now)
+        number = self._next_number()
+        self._proposals[entry.term, entry.index] = (number, context)
+        return number
+
+    def propose_internal(self, command: bytes, now: float) -> LogId:
+        """Propose a command of the leader itself, such as a clock tick, without retry or result.
+
+        Raises:
+            ProposalDropped: This server is not the leader (`NotLeader`), or rejects the entry.
+        """
+        _check_bytes(command, "command")
+        return self._propose(INTERNAL + command, self._clock(now))
+
+    def add_server(self, server: str, now: float, *, context: Any = None) -> int:
+        """Add a server as a learner, and promote it to a voter once it has caught up.
+
+        Any server accepts the request, which completes when `server` is a voter.
+
+        Returns:
+            The request number.
+
+        Raises:
+            ProposalDropped: Too many membership changes are pending.
+        """
+        return self._request_membership(Goal(check_id(server), True), context, now)
+
+    def remove_server(self, server: str, now: float, *, context: Any = None) -> int:
+        """Remove a server from the cluster; otherwise like `add_server`."""
+        return self._request_membership(Goal(check_id(server), False), context, now)
+
+    # --- inputs from operators; see the methods of `Raft`
+
+    def bootstrap(self, configuration: Configuration, now: float) -> None:
+        """Bootstrap a new cluster; the alternative to the constructor's `initial`."""
+        self.raft.bootstrap(configuration, self._clock(now))
+        self._follow_leader()
+
+    def change(
+        self,
+        change: Change | Iterable[SingleChange],
+        now: float,
+        *,
+        expected_index: int | None = None,
+    ) -> LogId:
+        """Propose any configuration change; leader only."""
+        log_id = self.raft.change(change, self._clock(now), expected_index=expected_index)
+        self._follow_leader()
+        return log_id
+
+    def campaign(self, now: float) -> None:
+        """Start an election without waiting for the election timeout."""
+        self.raft.campaign(self._clock(now))
+        self._follow_leader()
+
+    def transfer(self, to: str, now: float) -> None:
+        """Transfer leadership to another server."""
+        self.raft.transfer(to, self._clock(now))
+        self._follow_leader()
+
+    def step_down(self, now: float) -> None:
+        """Give up leadership, and ask the most up-to-date follower to take over."""
+        self.raft.step_down(self._clock(now))
+        self._follow_leader()
+
+    def reload(self, config: Config, now: float) -> None:
+        """Use another `Config` from now on."""
+        self.raft.reload(self._adjusted(config), self._clock(now))
+        self._follow_leader()
+
+    # --- internals: requests
+
+    def _adjusted(self, config: Config) -> Config:
+        check_type(config, Config, "config")
+        return evolve(config, forwarding=True) if self.settings.forwarding else config
+
+    def _clock(self, now: float) -> float:
+        """Return the latest time of any input."""
+        if check_time(now) > self._now:
+            self._now = now
+        return self._now
+
+    def _follow_leader(self) -> None:
+        """Follow up on an input to Raft, which may have changed the leader."""
+        if self._commands.pending or self._membership.pending:
+            self._outbox.follow_leader(self._now)
+
+    def _next_number(self) -> int:
+        self._number += 1
+        return self._number
+
+    @property
+    def _is_overloaded(self) -> bool:
+        """Whether too many committed entries wait for the application."""
+        raft, limit = self.raft, self.settings.unapplied_max
+        if raft.applied_index - self._applied <= limit:
+            return False
+        return raft.snapshot is None or raft.applied_index - raft.snapshot.index > limit
+
+    def _check_accepting(self, pending: int) -> None:
+        raft = self.raft
+        if not self.settings.forwarding and raft.leader != raft.id:
+            raise NotLeader(raft.leader)
+        if pending >= self.settings.requests_max:
+            raise _too_many("too many requests are pending (Settings.requests_max)")
+
+    def _propose(self, entry: bytes, now: float) -> LogId:
+        if self._is_overloaded:
+            raise _too_many("too many entries wait for the application (Settings.unapplied_max)")
+        return self.raft.propose(entry, now)
+
+    def _request_membership(self, goal: Goal, context: Any, now: float) -> int:
+        self._check_accepting(len(self._membership.pending))
+        now, number = self._clock(now), self._next_number()
+        if self._is_witness:
+            self._outputs.append(RequestFailed(number, _WITNESS, False, context))
+        else:
+            self._membership.request(number, goal, context, now)
+        return number
+
+    # --- internals: events of Raft
+
+    def _translate(self, event: Output) -> None:
+        """Queue the tasks and request outcomes that follow from an event of Raft."""
+        if type(event) is EntriesCommitted:
+            self._dispatched = event.entries.last_index
+            self._outputs.append(Apply(event.entries))
+            return
+        match event:
+            case ReadReady(read):
+                self._dispatch_query(self._reads.pop(read))
+            case ReadFailed(read, reason):
+                self._fail_query(self._reads.pop(read), reason.value)
+            case SnapshotInstalled(snapshot) if snapshot.index > self._dispatched:
+                self._restore(snapshot)
+            case ProposalsLost(ids):
+                self._fail_proposals(ids, indeterminate=False)
+            case ProposalsExpired(ids):
+                self._fail_proposals(ids, indeterminate=True)
+            case ConfigurationChanged(configuration) if self.raft.id in configuration.witnesses:
+                self._is_witness = True
+            case _:
+                pass
+
+    def _restore(self, snapshot: Snapshot) -> None:
+        self._dispatched = snapshot.index
+        self._outputs.append(Restore(snapshot))
+
+    def _dispatch_query(self, query: Query) -> None:
+        if self._is_witness:
+            self._fail_query(query, _WITNESS)
+        else:
+            self._queries.add(query.request)
+            self._outputs.append(query)
+
+    def _fail_query(self, query: Query, reason: str) -> None:
+        self._outputs.append(RequestFailed(query.request, reason, False, query.context))
+
+    def _fail_proposals(self, ids: LogIds, *, indeterminate: bool) -> None:
+        for index in range(ids.first, ids.last + 1):
+            if (waiting := self._proposals.pop((ids.term, index), None)) is not None:
+                number, context = waiting
+                reason = "another leader took over"
+                self._outputs.append(RequestFailed(number, reason, indeterminate, context))
+
+    # --- internals: finished tasks
+
+    def _on_applied(self, entries: Entries, results: Any, now: float) -> None:
+        """Match results to requests, and request a snapshot if one is due."""
+        last = entries.last_index
+        if entries.first_index != self._applied + 1 or last > self._dispatched:
+            _check_open(False, Apply(entries))
+        count = len(entries.payloads) - len(entries.marks)
+        if not isinstance(results, (tuple, list)) or len(results) != count:
+            raise TypeError(f"result must be a tuple with one element for each of {count} commands")
+        self._applied = last
+        self._size_since_snapshot += entries.size
+        self._match(entries, results, now)
+        if self._snapshot_task is None:
+            snapshot = self.raft.snapshot
+            index, size = (0, 0) if snapshot is None else (snapshot.index, len(snapshot.data))
+            if last > index and self._snapshot_due(last - index, self._size_since_snapshot, size):
+                self._snapshot_task = TakeSnapshot(self._dispatched)
+                self._size_since_snapshot = 0
+                self._outputs.append(self._snapshot_task)
+
+    def _match(self, entries: Entries, results: Iterable[object], now: float) -> None:
+        proposals, commands = self._proposals, self._commands
+        for (index, entry), result in zip(entries.commands(), results, strict=True):
+            if proposals and (waiting := proposals.pop((entries.term_at(index), index), None)):
+                self._outputs.append(RequestCompleted(waiting[0], result, waiting[1]))
+            elif entry[:1] == MEMBERSHIP:
+                self._membership.on_applied(entry, entries.term_at(index), now)
+            elif commands.pending:
+                commands.on_applied(entry, result)
+        if commands.pending:
+            commands.send(now)
+
+    def _on_snapshot(self, task: TakeSnapshot, data: SnapshotData | None, now: float) -> None:
+        """Compact the log, unless a leader's snapshot has overtaken this one."""
+        _check_open(task == self._snapshot_task, task)
+        latest = self.raft.snapshot
+        if data is not None and (latest is None or latest.index < task.index):
+            self.raft.compact(task.index, data, now)
+        self._snapshot_task = None
+
+
+def _check_bytes(value: object, name: str) -> None:
+    if type(value) is not bytes:
+        raise TypeError(f"{name} must be bytes, not {type(value).__name__}")
+
+
+def _check_open(is_open: bool, task: Task) -> None:
+    if not is_open:
+        raise ValueError(f"{task} is not the next unfinished task: report each once, in order")
+
+
+def _too_many(message: str) -> ProposalDropped:
+    error = ProposalDropped(Drop.TOO_MANY)
+    error.args = (message,)
+    return error

@@ -1,0 +1,209 @@
+"""Adds and removes servers on request, at any server and across leader changes.
+
+A request travels to the leader as a log entry. The leader of that entry's term then makes the
+configuration changes: it adds a new server as a learner, and promotes the learner once it has
+caught up. The requesting server repeats the entry until its own configuration shows the result.
+
+Source: Raft dissertation 4.2.1.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from math import inf
+from random import Random
+from typing import Any
+
+import msgpack
+from attrs import define, frozen
+
+from raft.errors import RaftError
+from raft.membership.changes import (
+    AddLearner,
+    Change,
+    ChangeRefused,
+    PromoteLearner,
+    RemoveMember,
+    SingleChange,
+    check_id,
+)
+from raft.membership.configuration import Configuration
+from raft.promotion import CatchUp, Readiness
+from raft.raft import Raft
+from raft.statemachine.outbox import Outbox
+from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed
+from raft.statemachine.state import MEMBERSHIP
+
+_NONCE_BYTES = 8
+
+
+@frozen
+class Goal:
+    """The requested standing of one server: a voter if `is_member`, otherwise no member."""
+
+    server: str
+    is_member: bool
+
+    def encode(self, nonce: bytes) -> bytes:
+        """Return the log entry that requests this goal."""
+        return MEMBERSHIP + nonce + bytes(msgpack.packb((self.server, self.is_member)))
+
+    @classmethod
+    def decode(cls, entry: bytes) -> Goal | None:
+        """Return the goal of a log entry, or None if the entry is malformed."""
+        try:
+            fields = msgpack.unpackb(entry[1 + _NONCE_BYTES :], max_array_len=8, max_map_len=0)
+            server, is_member = fields
+            return cls(check_id(server), is_member is True)
+        except (ValueError, TypeError):
+            return None
+
+    def next_step(self, configuration: Configuration) -> SingleChange | None:
+        """Return the next change towards the goal, or None if the goal is reached."""
+        server = self.server
+        if not self.is_member:
+            return RemoveMember(server) if server in configuration.members else None
+        if server in configuration.voters:
+            return None
+        return PromoteLearner(server) if server in configuration.learners else AddLearner(server)
+
+
+@define
+class _Request:
+    """A request of this server.
+
+    Attributes:
+        is_committed: Whether its entry was applied here. Until then the local configuration may be
+            older than the request.
+    """
+
+    number: int
+    goal: Goal
+    context: Any
+    deadline: float
+    is_committed: bool = False
+
+
+@define
+class _Assignment:
+    """A goal that this server pursues as the leader of `term`."""
+
+    goal: Goal
+    term: int
+    deadline: float
+    catch_up: CatchUp | None = None
+
+
+class Membership:
+    """The membership requests of one server, and the requests that it carries out as the leader.
+
+    Args:
+        raft: The server's Raft.
+        outbox: Delivers the entries.
+        rng: Generates nonces.
+        emit: Queues an output.
+        timeout: How long a request may take.
+
+    Attributes:
+        pending: This server's requests, by their entries.
+        due: When `handle_timeout` must be called next; infinite if there is nothing to do.
+    """
+
+    def __init__(
+        self,
+        raft: Raft,
+        outbox: Outbox,
+        rng: Random,
+        emit: Callable[[Output], None],
+        timeout: float,
+    ) -> None:
+        self._raft = raft
+        self._outbox = outbox
+        self._rng = rng
+        self._emit = emit
+        self._timeout = timeout
+        self.pending: dict[bytes, _Request] = {}
+        self._assignments: dict[str, _Assignment] = {}
+        self.due = inf
+
+    def request(self, number: int, goal: Goal, context: Any, now: float) -> None:
+        """Begin a request."""
+        entry = goal.encode(self._rng.randbytes(_NONCE_BYTES))
+        self.pending[entry] = _Request(number, goal, context, now + self._timeout)
+        self._outbox.add(entry, now)
+        self.due = min(self.due, now + self._raft.config.heartbeat_interval)
+
+    def on_applied(self, entry: bytes, term: int, now: float) -> None:
+        """Handle a membership entry of any server."""
+        raft = self._raft
+        if (request := self.pending.get(entry)) is not None:
+            request.is_committed = True
+        if self._is_leader_of(term) and (goal := Goal.decode(entry)) is not None:
+            known = self._assignments.get(goal.server)
+            if known is None or (known.goal, known.term) != (goal, term):
+                self._assignments[goal.server] = _Assignment(goal, term, now + self._timeout)
+            self.due = min(self.due, now + raft.config.heartbeat_interval)
+
+    def handle_timeout(self, now: float) -> None:
+        """Advance the leader's assignments, and report the requests that have ended."""
+        if now < self.due:
+            return
+        for server, assignment in list(self._assignments.items()):
+            if not self._pursue(assignment, now):
+                del self._assignments[server]
+        for entry, request in list(self.pending.items()):
+            if (outcome := self._outcome(request, now)) is not None:
+                del self.pending[entry]
+                self._outbox.discard(entry)
+                self._emit(outcome)
+        is_busy = self.pending or self._assignments
+        self.due = now + self._raft.config.heartbeat_interval if is_busy else inf
+
+    def _is_leader_of(self, term: int) -> bool:
+        return (self._raft.leader, self._raft.term) == (self._raft.id, term)
+
+    def _pursue(self, assignment: _Assignment, now: float) -> bool:
+        """Propose the next step if it is possible now; return whether the assignment continues."""
+        raft = self._raft
+        step = assignment.goal.next_step(raft.configuration)
+        if step is None or now >= assignment.deadline or not self._is_leader_of(assignment.term):
+            return False
+        if self._refusal(step):
+            return False
+        if not isinstance(step, PromoteLearner) or self._has_caught_up(assignment, now):
+            with suppress(RaftError):  # Another change or a leadership transfer is in progress.
+                raft.change([step], now)
+        return True
+
+    def _has_caught_up(self, assignment: _Assignment, now: float) -> bool:
+        raft = self._raft
+        rounds = assignment.catch_up or CatchUp(
+            assignment.goal.server, raft.config.election_timeout
+        )
+        readiness = rounds.observe(raft.status(), now)
+        assignment.catch_up = None if readiness is Readiness.TOO_SLOW else rounds
+        return readiness is Readiness.READY
+
+    def _refusal(self, step: SingleChange) -> str:
+        """Return why the current configuration forbids a step, or an empty string."""
+        configuration = self._raft.configuration
+        try:
+            configuration.apply(Change([step]))
+        except ChangeRefused as refused:
+            return "" if configuration.is_joint else str(refused)
+        return ""
+
+    def _outcome(self, request: _Request, now: float) -> RequestCompleted | RequestFailed | None:
+        """Return the event that ends a request, or None if the request continues."""
+        if request.is_committed:
+            step = request.goal.next_step(self._raft.configuration)
+            if step is None:
+                return RequestCompleted(request.number, None, request.context)
+            if refusal := self._refusal(step):
+                # A repeated entry may still reach a leader whose configuration allows the step.
+                return RequestFailed(request.number, refusal, True, request.context)
+        if now < request.deadline:
+            return None
+        reason = "the membership change timed out"
+        return RequestFailed(request.number, reason, True, request.context)

@@ -1,0 +1,65 @@
+"""Delivers entries to the leader's log at least once, through leader changes and message loss."""
+
+from __future__ import annotations
+
+from math import inf
+
+from raft.errors import ProposalDropped
+from raft.raft import Raft
+
+
+class Outbox:
+    """The entries that this server proposes or forwards repeatedly, until they are discarded.
+
+    Attributes:
+        due: When `handle_timeout` must be called next; infinite if no retry is scheduled.
+    """
+
+    def __init__(self, raft: Raft) -> None:
+        self._raft = raft
+        self._retry_at: dict[bytes, float] = {}
+        # The leader and the term that received the entries.
+        self._leadership: tuple[str | None, int] = (None, 0)
+        self.due = inf
+
+    def add(self, entry: bytes, now: float) -> None:
+        """Send an entry now if a leader is known, and again until it is discarded."""
+        self.follow_leader(now)
+        self._send(entry, now)
+
+    def discard(self, entry: bytes) -> None:
+        """Stop sending an entry. Copies in flight may still be committed."""
+        self._retry_at.pop(entry, None)
+        if not self._retry_at:
+            self.due = inf
+
+    def follow_leader(self, now: float) -> None:
+        """Send all entries again if the leader has changed."""
+        leadership = (self._raft.leader, self._raft.term)
+        if leadership != self._leadership:
+            self._leadership = leadership
+            self._resend(inf, now)
+
+    def handle_timeout(self, now: float) -> None:
+        """Send the entries whose retry is due."""
+        if self.due <= now:
+            self._resend(now, now)
+
+    def _resend(self, until: float, now: float) -> None:
+        for entry in [entry for entry, at in self._retry_at.items() if at <= until]:
+            self._send(entry, now)
+        self.due = min(self._retry_at.values(), default=inf)
+
+    def _send(self, entry: bytes, now: float) -> None:
+        raft = self._raft
+        retry_at = inf  # The leader's own log loses an entry only if the leader changes.
+        try:
+            if raft.leader == raft.id:
+                raft.propose(entry, now)
+            elif raft.leader is not None:
+                raft.forward((entry,), now)
+                retry_at = now + raft.config.election_timeout
+        except ProposalDropped:
+            retry_at = now + raft.config.heartbeat_interval
+        self._retry_at[entry] = retry_at
+        self.due = min(self.due, retry_at)

@@ -1,0 +1,106 @@
+"""The outputs that a replicated state machine adds to the outputs of `Raft`.
+
+Tasks are effects for the application. The driver runs them in order, on any thread, and reports
+each with `finished`. Events report the outcome of requests. The classes on hot paths are not
+frozen; treat them as immutable.
+"""
+
+from __future__ import annotations
+
+from typing import Any, TypeAlias
+
+from attrs import define, frozen
+
+from raft.entries import Entries
+from raft.outputs import Output as RaftOutput
+from raft.stored import Snapshot
+
+
+@define
+class Apply:
+    """Apply committed entries. The task's result has one element per `entries.commands()`.
+
+    Attributes:
+        entries: The entries that directly follow the previous `Apply` or `Restore`.
+    """
+
+    entries: Entries
+
+
+@define
+class Query:
+    """Evaluate a linearizable query. The task's result becomes the result of the request.
+
+    Attributes:
+        request: The number that `query` returned.
+        query: The argument of `query`.
+        context: The `context` of the request.
+    """
+
+    request: int
+    query: bytes
+    context: Any = None
+
+
+@frozen
+class TakeSnapshot:
+    """Serialize the state. The task's result is the data, or None to skip this snapshot.
+
+    The state must be captured before the next task runs. Unlike other tasks, this one may be
+    reported out of order, so serialization may continue in the background.
+
+    Attributes:
+        index: The last index that the earlier tasks have applied.
+    """
+
+    index: int
+
+
+@frozen
+class Restore:
+    """Replace the state with a snapshot, at startup or from the leader. The result is None.
+
+    Attributes:
+        snapshot: The snapshot.
+    """
+
+    snapshot: Snapshot
+
+
+@define
+class RequestCompleted:
+    """A request succeeded.
+
+    Attributes:
+        request: The number that the input returned.
+        result: The application's result for a command or a query; None for a membership change.
+        context: The `context` of the request.
+    """
+
+    request: int
+    result: Any
+    context: Any = None
+
+
+@frozen
+class RequestFailed:
+    """A request ended without a result.
+
+    Attributes:
+        request: The number that the input returned.
+        reason: A description of the failure.
+        indeterminate: Whether the request may have taken effect, or may still take effect. If
+            false, the request has no effect and can safely be repeated.
+        context: The `context` of the request.
+    """
+
+    request: int
+    reason: str
+    indeterminate: bool
+    context: Any = None
+
+
+Task: TypeAlias = Apply | Query | TakeSnapshot | Restore
+"""Work for the application; `isinstance(output, Task)` selects it."""
+
+Output: TypeAlias = RaftOutput | Task | RequestCompleted | RequestFailed

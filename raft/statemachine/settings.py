@@ -1,0 +1,68 @@
+"""The settings of a replicated state machine, in addition to the `Config` of its Raft server."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from attrs import Attribute, field, frozen
+
+#: A snapshot by entry count waits until the new entries have 1/4 of the last snapshot's size.
+_GROWTH_DIVISOR = 4
+
+
+def _positive(_: object, attribute: Attribute[Any], value: Any) -> None:
+    """Validate a positive, finite number; it must be an integer if its default is one."""
+    is_whole = type(attribute.default) is int
+    if type(value) is not int and (is_whole or type(value) is not float):
+        expected = "an integer" if is_whole else "a number"
+        raise TypeError(f"{attribute.name} must be {expected}, not {value!r}")
+    if not 0 < value < 1 << 62:
+        raise ValueError(f"{attribute.name} must be positive and finite, not {value!r}")
+
+
+def _flag(_: object, attribute: Attribute[Any], value: object) -> None:
+    if not isinstance(value, bool):
+        raise TypeError(f"{attribute.name} must be a bool, not {value!r}")
+
+
+@frozen(kw_only=True)
+class Settings:
+    """Snapshot policy, timeouts and limits. Durations are seconds, sizes are bytes.
+
+    Servers of one cluster may use different settings.
+
+    Attributes:
+        snapshot_entries: Take a snapshot after this many entries, once their total size is also
+            a quarter of the last snapshot's size. The second condition keeps the cost of
+            snapshots proportional to the cost of the writes.
+        snapshot_bytes: Take a snapshot after this many bytes of entries, regardless of their
+            number. This bounds the log in memory.
+        request_timeout: How long `submit` retries a command before the request fails.
+        membership_timeout: How long `add_server` and `remove_server` may take, including the time
+            that a new server needs to catch up.
+        requests_max: Maximum number of pending requests of each kind: commands, queries and
+            membership changes.
+        unapplied_max: Maximum number of committed entries that may wait for a slow application.
+            Beyond it, the server accepts no new entries until the application has caught up.
+        forwarding: Whether followers forward requests to the leader. If true, this overrides
+            `Config.forwarding`. If false, only the leader accepts commands and membership changes.
+    """
+
+    snapshot_entries: int = field(default=10_000, validator=_positive)
+    snapshot_bytes: int = field(default=32 << 20, validator=_positive)
+    request_timeout: float = field(default=10.0, validator=_positive)
+    membership_timeout: float = field(default=600.0, validator=_positive)
+    requests_max: int = field(default=16_384, validator=_positive)
+    unapplied_max: int = field(default=1 << 17, validator=_positive)
+    forwarding: bool = field(default=True, validator=_flag)
+
+    def is_snapshot_due(self, entries: int, size: int, snapshot_size: int) -> bool:
+        """Return whether the default policy calls for a snapshot.
+
+        Args:
+            entries: Number of entries applied since the last snapshot.
+            size: Total size of these entries.
+            snapshot_size: Size of the last snapshot; 0 if there is none.
+        """
+        has_grown = size * _GROWTH_DIVISOR >= snapshot_size
+        return size >= self.snapshot_bytes or (entries >= self.snapshot_entries and has_grown)

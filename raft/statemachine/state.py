@@ -1,0 +1,99 @@
+"""The replicated state that surrounds every application's state, and the formats of both.
+
+    entry      kind (1 byte), followed by
+               REQUEST     the proposer's time in milliseconds (8 bytes, big-endian) and a request
+                           of `raft.sessions`; a `Register` request may carry a nonce as its time
+               INTERNAL    a command that the leader proposed without a session
+               MEMBERSHIP  a request to the leader to add or remove a server
+    snapshot   version (1 byte), index (7 bytes), size of the session table (8 bytes), the session
+               table, the application's snapshot
+
+Both formats have version 0. The upper four bits of an entry's first byte are its version.
+
+Source: Raft dissertation 6.3 (sessions are part of the replicated state).
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raft.sessions.outcomes import Outcome, RequestMalformed
+from raft.sessions.table import Sessions
+from raft.stored import SnapshotData
+
+#: The version of the entry and snapshot formats.
+VERSION: Final = 0
+REQUEST, INTERNAL, MEMBERSHIP = b"\x00", b"\x01", b"\x02"
+_WORD: Final = 8
+_REQUEST_OFFSET: Final = 1 + _WORD
+_TIME_MAX: Final = (1 << 63) - 1
+
+
+def milliseconds(now: float) -> int:
+    """Return a driver's time in the unit and range of the log."""
+    return min(max(0, int(now * 1000)), _TIME_MAX)
+
+
+def request_entry(request: bytes, milliseconds: int) -> bytes:
+    """Return the log entry for a request of `raft.sessions`, stamped with the proposer's time."""
+    return REQUEST + milliseconds.to_bytes(_WORD, "big") + request
+
+
+def entry_time(entry: bytes) -> int:
+    """Return the proposer's time of a request entry, in milliseconds."""
+    return int.from_bytes(entry[1:_REQUEST_OFFSET], "big")
+
+
+def read_header(data: SnapshotData) -> tuple[int, Sessions, int]:
+    """Return a snapshot's index, its session table, and the offset of the application's data.
+
+    Raises:
+        ValueError: `data` is not a snapshot of this version.
+    """
+    if len(data) < 2 * _WORD or data[0] != VERSION:
+        raise ValueError(
+            f"not a snapshot of raft.statemachine, version {VERSION}: it begins with"
+            f" {bytes(data[:_WORD])!r}"
+        )
+    offset = 2 * _WORD + int.from_bytes(data[_WORD : 2 * _WORD], "big")
+    sessions = Sessions.restore(bytes(data[2 * _WORD : offset]))
+    return int.from_bytes(data[:_WORD], "big"), sessions, offset
+
+
+class SessionState:
+    """The base of every replica: decides which entries the application must execute.
+
+    Attributes:
+        index: The index of the last applied entry.
+        sessions: The client sessions, with the results of their latest commands.
+    """
+
+    __slots__ = ("index", "sessions")
+
+    def __init__(self) -> None:
+        self.index = 0
+        self.sessions = Sessions()
+
+    def begin(self, index: int, entry: bytes) -> Outcome | bytes:
+        """Begin to apply an entry. A malformed entry has an outcome too, the same everywhere.
+
+        Returns:
+            `Execute` for a new command: execute its payload and pass the result to
+            `sessions.executed`. The command itself for an internal entry, which has no result.
+            Any other outcome needs no execution.
+        """
+        self.index = index
+        kind = entry[:1]
+        if kind == REQUEST and len(entry) >= _REQUEST_OFFSET:
+            return self.sessions.apply(index, entry[_REQUEST_OFFSET:])
+        if kind == INTERNAL:
+            return entry[1:]
+        version = entry[0] >> 4 if entry else VERSION
+        if version == VERSION:
+            return RequestMalformed("not an entry of this version")
+        return RequestMalformed(f"an entry of version {version}, not {VERSION}")
+
+    def header(self) -> bytes:
+        """Return the part of a snapshot that precedes the application's data."""
+        table = self.sessions.export()
+        return self.index.to_bytes(_WORD, "big") + len(table).to_bytes(_WORD, "big") + table
