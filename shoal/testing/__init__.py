@@ -21,6 +21,6 @@ the manual.
 
 from shoal.testing.cluster import Cluster
 from shoal.testing.errors import CannotSimulate, Stuck
-from shoal.testing.running import faults
+from shoal.testing.runner.decorator import faults
 
 __all__ = ["CannotSimulate", "Cluster", "Stuck", "faults"]

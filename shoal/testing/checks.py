@@ -15,11 +15,11 @@ from weakref import WeakKeyDictionary
 
 from kvstore.testing import Model, Recorder, Registers, check
 from shoal.testing.holders import NOTICE, PRINTS, Holders, Threads, named
-from shoal.testing.loop import HERE
-from shoal.testing.strand import current
+from shoal.testing.sim.loop import HERE
+from shoal.testing.sim.thread import current
 
 if TYPE_CHECKING:
-    from shoal.testing.world import World
+    from shoal.testing.sim.world import World
 
 _T = TypeVar("_T")
 

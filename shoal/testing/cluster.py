@@ -15,16 +15,16 @@ from attrs import evolve
 
 from shoal.errors import ShoalError
 from shoal.testing.checks import Checks
-from shoal.testing.faults import CALM, Fault
 from shoal.testing.holders import ENDS, FAILS, PRINTS, STARTS
-from shoal.testing.host import Host, current
-from shoal.testing.loop import Part
-from shoal.testing.modules import Modules
-from shoal.testing.program import arguments as find_arguments
-from shoal.testing.program import call, fresh
-from shoal.testing.strand import Strand
-from shoal.testing.threads import last
-from shoal.testing.world import World
+from shoal.testing.patches.imports import Modules
+from shoal.testing.patches.threads import last
+from shoal.testing.sim.fault_plan import CALM, Fault
+from shoal.testing.sim.host import Host, current
+from shoal.testing.sim.loop import Part
+from shoal.testing.sim.program import arguments as find_arguments
+from shoal.testing.sim.program import call, fresh
+from shoal.testing.sim.thread import SimulatedThread
+from shoal.testing.sim.world import World
 
 Program = Callable[..., object]
 
@@ -164,7 +164,7 @@ class Cluster(Checks):
             self.tell(host.name, f"reports {what}")
         await last(process)
         if process.exits:
-            await _outcome(Strand(process.exit).run())
+            await _outcome(SimulatedThread(process.exit).run())
         if what:
             self._end(host, what)
         else:
@@ -195,7 +195,7 @@ class Cluster(Checks):
         if iscoroutinefunction(self._main):
             await self._call(host)
         else:
-            result = await Strand(lambda: self._call(host)).run()
+            result = await SimulatedThread(lambda: self._call(host)).run()
             if isawaitable(result):
                 await result
 

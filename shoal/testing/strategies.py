@@ -34,12 +34,12 @@ from hypothesis.strategies import SearchStrategy
 
 import shoal
 import shoal.sync
-from shoal.testing import running
 from shoal.testing.cluster import Cluster
-from shoal.testing.faults import CALM, KINDS, Fault
-from shoal.testing.forms import Test
-from shoal.testing.report import tell
-from shoal.testing.running import Failed
+from shoal.testing.runner import decorator
+from shoal.testing.runner.decorator import Failed
+from shoal.testing.runner.frameworks import Test
+from shoal.testing.runner.report import format_failure
+from shoal.testing.sim.fault_plan import CALM, KINDS, Fault
 
 __all__ = ["Call", "Fault", "Scenario", "calls", "faults", "play", "scenarios"]
 
@@ -247,9 +247,9 @@ def play(scenario: Scenario, test: Test) -> Cluster:
     """
     names = tuple(f"n{number}" for number in range(1, scenario.servers + 1))
     try:
-        return running.play(test, scenario.seed, names, planned=scenario.faults)
+        return decorator.play(test, scenario.seed, names, planned=scenario.faults)
     except Failed as failed:
         error = failed.__cause__
         assert error is not None
-        error.add_note(tell(failed.cluster))
+        error.add_note(format_failure(failed.cluster))
         raise error from None

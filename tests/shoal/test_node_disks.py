@@ -16,10 +16,10 @@ from shoal import Node
 from shoal.command.main import main
 from shoal.storage.log_directory import Directory
 from shoal.testing import Cluster
-from shoal.testing.faults import KINDS, Fault, Start
-from shoal.testing.host import Host
-from shoal.testing.running import play as play_simulated
-from shoal.testing.world import World
+from shoal.testing.runner.decorator import play as play_simulated
+from shoal.testing.sim.fault_plan import KINDS, Fault, Start
+from shoal.testing.sim.host import Host
+from shoal.testing.sim.world import World
 from tests.shoal.test_node import node, play, three, where
 
 
@@ -92,7 +92,7 @@ def test_a_store_at_rest_survives_a_power_cut_after_its_voters_have_changed(
     monkeypatch.setitem(
         KINDS, "power", ("{host} loses its disk as all lose power", cut_power, (1, 1))
     )
-    monkeypatch.setattr("shoal.testing.running.plan", lambda *_: faults)
+    monkeypatch.setattr("shoal.testing.runner.decorator.plan", lambda *_: faults)
 
     async def test(cluster: Cluster) -> None:
         await cluster.run(read_once, virtual_minutes=1.5)

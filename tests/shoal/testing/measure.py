@@ -12,7 +12,7 @@ import argparse
 import logging
 import time
 
-from shoal.testing.running import Failed
+from shoal.testing.runner.decorator import Failed
 from tests.shoal.testing.cases import CASES
 from tests.shoal.testing.mistakes import Case, Program, run
 

@@ -14,7 +14,7 @@ from attrs import frozen
 import shoal
 from kvstore.commands import Operation, Touch
 from shoal.testing import Cluster
-from shoal.testing.running import play
+from shoal.testing.runner.decorator import play
 
 Program = Callable[..., Coroutine[Any, Any, None]]
 Promise = Callable[[Cluster], Awaitable[None] | None]

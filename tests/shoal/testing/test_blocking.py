@@ -24,10 +24,11 @@ import pytest
 
 import shoal
 import shoal.sync
-from shoal.testing import CannotSimulate, Cluster, strand
-from shoal.testing.faults import Fault
-from shoal.testing.report import tell
-from shoal.testing.running import Failed, play
+from shoal.testing import CannotSimulate, Cluster
+from shoal.testing.runner.decorator import Failed, play
+from shoal.testing.runner.report import format_failure
+from shoal.testing.sim import thread as strand
+from shoal.testing.sim.fault_plan import Fault
 
 NAMES = ("n1", "n2", "n3")
 
@@ -103,7 +104,7 @@ def test_who_works_on_after_the_lock_was_lost_is_found() -> None:
     with pytest.raises(Failed) as failed:
         cut_off_leader(lambda _: True)
     assert "both hold 'leads'" in str(failed.value.__cause__)
-    told = tell(failed.value.cluster)
+    told = format_failure(failed.value.cluster)
     assert " n1 is cut off for 10 s\n" in told
     assert " n1 prints leads\n" in told
     assert re.search(r" n[23] prints leads", told)

@@ -14,9 +14,9 @@ import pytest
 import shoal
 from kvstore.testing import Read, Write
 from shoal.testing import Cluster
-from shoal.testing.faults import Fault
-from shoal.testing.running import Failed, play
-from shoal.testing.world import World
+from shoal.testing.runner.decorator import Failed, play
+from shoal.testing.sim.fault_plan import Fault
+from shoal.testing.sim.world import World
 
 Story = list[tuple[float, str, str]]
 

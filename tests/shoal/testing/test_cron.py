@@ -10,7 +10,7 @@ import cron
 import pytest
 
 import shoal.testing
-from shoal.testing.running import play
+from shoal.testing.runner.decorator import play
 
 
 @shoal.testing.faults(servers=3, seeds=3)

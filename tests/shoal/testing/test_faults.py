@@ -16,9 +16,10 @@ from pathlib import Path
 import pytest
 
 import shoal
-from shoal.testing import Cluster, faults, running
-from shoal.testing.report import tell
-from shoal.testing.running import Failed, play
+from shoal.testing import Cluster, faults
+from shoal.testing.runner import decorator as running
+from shoal.testing.runner.decorator import Failed, play
+from shoal.testing.runner.report import format_failure
 
 NAMES = ("n1", "n2", "n3")
 
@@ -73,7 +74,7 @@ def test_a_failure_tells_what_each_process_did_then() -> None:
 
     with pytest.raises(Failed) as failed:
         play(test, 1, NAMES)
-    _, told = tell(failed.value.cluster).split("What happened:\n")
+    _, told = format_failure(failed.value.cluster).split("What happened:\n")
     lines = [line.split(" s  ")[-1].strip() for line in told.splitlines()]
     assert lines == [
         *("...", "n1 prints job 18", "n1 prints job 19", "n1 stands still", "n2 prints job 20"),
@@ -101,7 +102,7 @@ def test_a_failure_of_a_plain_assert_tells_of_what_it_names() -> None:
 
     with pytest.raises(Failed) as failed:
         play(test, 1, ("n1",), planned=[])
-    _, told = tell(failed.value.cluster).split("What happened:\n")
+    _, told = format_failure(failed.value.cluster).split("What happened:\n")
     assert [line.split(" s  ")[-1].strip() for line in told.splitlines()] == [
         *("...", "n1 prints sees order-19", "n1 reports no order"),
         *("n1 prints takes order-20", "n1 reports no order", "n1 prints sees order-21"),
@@ -120,7 +121,7 @@ def test_a_program_that_fails_is_shown_at_its_end() -> None:
 
     with pytest.raises(Failed) as failed:
         play(test, 1, ("n1",), planned=[])
-    assert tell(failed.value.cluster).endswith("n1 ends with ValueError: no more than 4")
+    assert format_failure(failed.value.cluster).endswith("n1 ends with ValueError: no more than 4")
 
 
 def test_a_long_test_is_not_tried_for_ever_with_fewer_faults(
@@ -178,7 +179,7 @@ def test_a_seed_is_the_same_run_each_time() -> None:
 
 STORY = """
 import cron, hashlib
-from shoal.testing.running import play
+from shoal.testing.runner.decorator import play
 
 async def test(cluster):
     await cluster.run(cron.main, virtual_minutes=0.8)
@@ -260,7 +261,7 @@ def test_a_program_that_fails_later_fails_the_test(runs: int) -> None:
     with pytest.raises(Failed) as failed:
         play(test, 1, NAMES)
     assert str(failed.value.__cause__) == "too late"
-    assert "ends with ValueError: too late" in tell(failed.value.cluster)
+    assert "ends with ValueError: too late" in format_failure(failed.value.cluster)
 
 
 def test_an_error_at_the_end_does_not_keep_the_simulation() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from shoal.testing import Cluster
-from shoal.testing.running import play
+from shoal.testing.runner.decorator import play
 
 NAMES = ("n1", "n2", "n3")
 

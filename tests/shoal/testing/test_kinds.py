@@ -14,9 +14,9 @@ import pytest
 
 import shoal
 from shoal.testing import Cluster
-from shoal.testing.faults import CALM, KINDS, Fault, plan
-from shoal.testing.host import AFTER, BEFORE
-from shoal.testing.running import play
+from shoal.testing.runner.decorator import play
+from shoal.testing.sim.fault_plan import CALM, KINDS, Fault, plan
+from shoal.testing.sim.host import AFTER, BEFORE
 
 NAMES = ("n1", "n2", "n3")
 

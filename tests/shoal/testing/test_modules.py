@@ -18,7 +18,7 @@ import pytest
 import kvstore
 import shoal.sync
 from shoal.testing import Cluster
-from shoal.testing.running import play
+from shoal.testing.runner.decorator import play
 
 #: A package as people write it: what it knows of itself lies in several modules.
 FILES = {
@@ -199,7 +199,7 @@ def test_a_library_has_for_each_process_what_that_has_registered(
 BLOCKING = """
 import time
 import shoal.sync
-from shoal.testing.running import play
+from shoal.testing.runner.decorator import play
 
 def program(name):
     with shoal.sync.Node(name, directory=name) as node:

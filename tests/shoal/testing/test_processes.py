@@ -8,8 +8,8 @@ import time
 
 import pytest
 
-from shoal.testing import processes
-from shoal.testing.processes import check_all
+from shoal.testing.runner import parallel as processes
+from shoal.testing.runner.parallel import check_all
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="forks are not safe elsewhere")
 

@@ -25,7 +25,7 @@ import aiohttp
 import pytest
 
 from shoal.testing import CannotSimulate, Cluster
-from shoal.testing.running import Failed, play
+from shoal.testing.runner.decorator import Failed, play
 
 
 @pytest.fixture(scope="module")

@@ -17,7 +17,7 @@ import pytest
 import shoal
 import shoal.sync
 from shoal.testing import Cluster
-from shoal.testing.running import play
+from shoal.testing.runner.decorator import play
 
 
 @pytest.fixture(autouse=True)

@@ -15,8 +15,8 @@ from raft.testing import Disk
 from shoal.engine.backend import CHOSEN
 from shoal.node.cluster.bootstrap import BootstrapState
 from shoal.testing.errors import refuse
-from shoal.testing.loop import HERE, Process
-from shoal.testing.strand import current as current_strand
+from shoal.testing.sim.loop import HERE, Process
+from shoal.testing.sim.thread import current as current_strand
 
 if TYPE_CHECKING:
     from shoal.member.core import MemberCore

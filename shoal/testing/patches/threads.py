@@ -17,9 +17,9 @@ from contextlib import suppress
 from typing import Any, Final
 
 from shoal.testing.errors import refuse
-from shoal.testing.loop import HERE, Loop, Process
-from shoal.testing.modules import is_own
-from shoal.testing.strand import Strand, current, outside
+from shoal.testing.patches.imports import is_own
+from shoal.testing.sim.loop import HERE, Loop, Process
+from shoal.testing.sim.thread import SimulatedThread, current, outside
 
 _START: Final = threading.Thread.start
 _JOIN: Final = threading.Thread.join
@@ -122,8 +122,8 @@ def _init(thread: threading.Thread, *args: Any, **options: Any) -> None:
         _INIT(thread, *args, **options)
 
 
-def _strand(thread: threading.Thread) -> Strand[None] | None:
-    strand: Strand[None] | None = vars(thread).get("_simulated")
+def _strand(thread: threading.Thread) -> SimulatedThread[None] | None:
+    strand: SimulatedThread[None] | None = vars(thread).get("_simulated")
     return strand
 
 
@@ -137,7 +137,7 @@ def starter(loop: Callable[[], Loop]) -> Callable[[threading.Thread], None]:
             return
         if _strand(thread) is not None:
             raise RuntimeError("threads can only be started once")
-        strand = Strand(thread.run, thread)
+        strand = SimulatedThread(thread.run, thread)
         vars(thread)["_simulated"] = strand
         here.process.threads.append(thread)
         loop().create_task(_live(strand, thread.name))
@@ -145,7 +145,7 @@ def starter(loop: Callable[[], Loop]) -> Callable[[threading.Thread], None]:
     return start
 
 
-async def _live(strand: Strand[None], name: str) -> None:
+async def _live(strand: SimulatedThread[None], name: str) -> None:
     """Run a thread; its error ends nothing else."""
     try:
         await strand.run()
@@ -167,7 +167,7 @@ def _join(thread: threading.Thread, timeout: float | None = None) -> None:
         own.wait(_wait(strand, timeout))
 
 
-async def _wait(strand: Strand[None], seconds: float | None) -> None:
+async def _wait(strand: SimulatedThread[None], seconds: float | None) -> None:
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             await strand.has_ended.wait()

@@ -8,8 +8,8 @@ from types import FunctionType, ModuleType
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from shoal.testing.modules import is_installed, is_python, is_shoal
-from shoal.testing.threads import locks
+from shoal.testing.patches.imports import is_installed, is_python, is_shoal
+from shoal.testing.patches.threads import locks
 
 #: What is replaced: a module or class, a name of it, and the simulated thing.
 Change = tuple[Any, str, object]

@@ -14,14 +14,14 @@ from typing import Any, Final, overload
 from shoal.engine.backend import CHOSEN
 from shoal.testing.cluster import Cluster
 from shoal.testing.errors import CannotSimulate
-from shoal.testing.faults import Fault, plan
-from shoal.testing.forms import Test, formed, is_failure
-from shoal.testing.loop import HERE
-from shoal.testing.modules import watch_all
-from shoal.testing.processes import check_all
-from shoal.testing.report import drawn, moment, note, tell
-from shoal.testing.system import simulated
-from shoal.testing.world import World
+from shoal.testing.patches.imports import watch_all
+from shoal.testing.patches.stdlib import simulated
+from shoal.testing.runner.frameworks import Test, formed, is_failure
+from shoal.testing.runner.parallel import check_all
+from shoal.testing.runner.report import drawn, format_failure, moment, note
+from shoal.testing.sim.fault_plan import Fault, plan
+from shoal.testing.sim.loop import HERE
+from shoal.testing.sim.world import World
 
 #: The variable of the environment that repeats one seed.
 SEED: Final = "SHOAL_SEED"
@@ -200,7 +200,9 @@ def check(
         which = ",".join(map(str, numbers))
         if HASHES in os.environ:  # which decides the order of a set of texts
             command = f"{HASHES}={os.environ[HASHES]} {command}"
-        error.add_note(f"Repeat it: {SEED}={seed}:{which} {command}\n{tell(failed.cluster)}")
+        error.add_note(
+            f"Repeat it: {SEED}={seed}:{which} {command}\n{format_failure(failed.cluster)}"
+        )
         if picture is not None:
             with suppress(Failed):
                 play(test, seed, names, numbers, (picture, moment(failed.cluster)))

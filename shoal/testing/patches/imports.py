@@ -21,9 +21,9 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
-from shoal.testing.loop import HERE, Process
-from shoal.testing.outputs import Logs
-from shoal.testing.patches import patches, watch
+from shoal.testing.patches.mocks import patches, watch
+from shoal.testing.patches.stdio import Logs
+from shoal.testing.sim.loop import HERE, Process
 
 #: Where Python's own modules lie, and Shoal's.
 _PYTHON: Final = tuple(f"{sysconfig.get_path(name)}{os.sep}" for name in ("stdlib", "platstdlib"))

@@ -22,7 +22,7 @@ from typing import Any, NoReturn
 from shoal.engine.executor import Threads
 from shoal.engine.mailbox import Mailbox
 from shoal.testing.errors import Stuck, refuse
-from shoal.testing.network import Network
+from shoal.testing.sim.network import Network
 
 
 class Process:

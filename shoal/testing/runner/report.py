@@ -21,7 +21,7 @@ from shoal.visualise.watching import RECORDS_MAX, last_seconds
 
 if TYPE_CHECKING:
     from shoal.testing.cluster import Cluster
-    from shoal.testing.network import Network
+    from shoal.testing.sim.network import Network
 
 #: Lines of a report that tell what happened, and those beside each that matters.
 STORY: Final = 40
@@ -41,7 +41,7 @@ _WORD: Final = re.compile(r"\w+(?:[.-]\w+)*")
 _ABOUT: Final = "What the programs did, and their servers' messages. Step back to see how it began."
 
 
-def tell(cluster: Cluster) -> str:
+def format_failure(cluster: Cluster) -> str:
     """Return what failed in a cluster, and what each process did then."""
     lines = ["Faults:", *(f"  {fault.at:8.3f} s  {fault}" for fault in cluster.faults)]
     lines += ["  none" for _ in range(not cluster.faults)]

@@ -28,7 +28,7 @@ from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.server import StoreServer
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer
-from shoal.testing.host import Directory, Host, Writer, current
+from shoal.testing.sim.host import Directory, Host, Writer, current
 
 if TYPE_CHECKING:
     import socket

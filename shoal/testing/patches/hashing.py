@@ -10,8 +10,8 @@ from collections.abc import Callable
 from hashlib import blake2b
 from typing import Final
 
-from shoal.testing.loop import HERE
-from shoal.testing.modules import is_own
+from shoal.testing.patches.imports import is_own
+from shoal.testing.sim.loop import HERE
 
 _REAL: Final = hash
 

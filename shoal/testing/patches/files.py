@@ -6,7 +6,7 @@ import sqlite3
 from typing import Any, Final
 from weakref import ref
 
-from shoal.testing.outputs import speaker
+from shoal.testing.patches.stdio import speaker
 
 
 class _Connection(sqlite3.Connection):

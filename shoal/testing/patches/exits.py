@@ -12,8 +12,8 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from shoal.testing.errors import refuse
-from shoal.testing.loop import HERE, Part
-from shoal.testing.strand import Killed, current
+from shoal.testing.sim.loop import HERE, Part
+from shoal.testing.sim.thread import Killed, current
 
 
 def _register(function: Callable[..., Any], *args: Any, **options: Any) -> Callable[..., Any]:

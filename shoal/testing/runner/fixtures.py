@@ -18,7 +18,7 @@ from typing import Any, Final
 from unittest import TestCase
 from unittest.mock import NonCallableMock
 
-from shoal.testing.modules import is_own
+from shoal.testing.patches.imports import is_own
 
 #: What `unittest` itself notes of a test, such as what is to be cleaned up after it.
 _RUNNERS: Final = frozenset(vars(TestCase()))
@@ -27,7 +27,7 @@ _RUNNERS: Final = frozenset(vars(TestCase()))
 _CLEAR: Final = (dict.clear, OrderedDict.clear, list.clear, deque.clear, set.clear, bytearray.clear)
 
 
-class Kept:
+class FixtureSnapshot:
     """The contents of lists, dicts, sets, mocks and the user's own objects, however deep they lie.
 
     All stay the same objects, as others may have them, too.

@@ -23,7 +23,7 @@ from typing import Any, Final, Generic, NoReturn, TypeVar
 
 from shoal.engine.backend import CHOSEN
 from shoal.testing.errors import refuse
-from shoal.testing.loop import HERE
+from shoal.testing.sim.loop import HERE
 
 _T = TypeVar("_T")
 
@@ -45,7 +45,7 @@ class Killed(BaseException):
     """The process was killed, or the test is over: nothing of it may go on."""
 
 
-class Strand(Generic[_T]):
+class SimulatedThread(Generic[_T]):
     """A thread of a simulated process.
 
     Args:
@@ -213,20 +213,20 @@ def _raise_after(lines: int) -> None:
         return trace
 
     frame: FrameType | None = sys._getframe(2)  # noqa: SLF001 - there is no other way
-    while frame is not None and frame.f_code is not Strand._work.__code__:  # noqa: SLF001
+    while frame is not None and frame.f_code is not SimulatedThread._work.__code__:  # noqa: SLF001
         frame.f_trace = trace
         frame = frame.f_back
     sys.settrace(trace)
 
 
 class _Local(threading.local):
-    strand: Strand[Any] | None = None
+    strand: SimulatedThread[Any] | None = None
 
 
 _local = _Local()
 
 
-def current() -> Strand[Any] | None:
+def current() -> SimulatedThread[Any] | None:
     """Return the strand that runs on this thread, if any."""
     return _local.strand
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, MutableMapping
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from shoal.testing.loop import HERE, Process
+from shoal.testing.sim.loop import HERE, Process
 
 _REAL: Final = os.environ
 

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 from attrs import frozen
 
 from shoal.testing.holders import ENDS, GOES_ON, STOPS
-from shoal.testing.host import AFTER, BEFORE, Host
+from shoal.testing.sim.host import AFTER, BEFORE, Host
 
 if TYPE_CHECKING:
-    from shoal.testing.world import World
+    from shoal.testing.sim.world import World
 
 Start = Callable[[Host], None]
 Happen = Callable[["World", Host, float, Start], None]

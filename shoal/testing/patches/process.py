@@ -9,9 +9,9 @@ import uuid
 from typing import Any, Final
 
 from shoal.testing.errors import refuse
-from shoal.testing.host import Host, current
-from shoal.testing.loop import HERE
-from shoal.testing.strand import outside
+from shoal.testing.sim.host import Host, current
+from shoal.testing.sim.loop import HERE
+from shoal.testing.sim.thread import outside
 
 
 def _host() -> Host | None:

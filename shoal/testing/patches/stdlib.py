@@ -31,21 +31,21 @@ from unittest.mock import patch
 
 from shoal.engine import mailbox
 from shoal.engine.mailbox import Mailbox
-from shoal.testing.borrowed import Change, borrowed
-from shoal.testing.ends import CHANGES as ENDS
-from shoal.testing.environment import Environment
 from shoal.testing.errors import refuse
-from shoal.testing.files import CHANGES as FILES
-from shoal.testing.hashing import hasher
-from shoal.testing.identity import CHANGES as IDENTITY
-from shoal.testing.loop import HERE, Loop, Part
-from shoal.testing.modules import CHANGES as MODULES
-from shoal.testing.outputs import STREAMS, Hear, printer
-from shoal.testing.runners import CHANGES as RUNNERS
-from shoal.testing.runners import others
-from shoal.testing.strand import current
-from shoal.testing.threads import CHANGES as THREADS
-from shoal.testing.threads import forget, is_simulated, starter
+from shoal.testing.patches.aliases import Change, borrowed
+from shoal.testing.patches.environment import Environment
+from shoal.testing.patches.event_loops import CHANGES as RUNNERS
+from shoal.testing.patches.event_loops import others
+from shoal.testing.patches.exits import CHANGES as ENDS
+from shoal.testing.patches.files import CHANGES as FILES
+from shoal.testing.patches.hashing import hasher
+from shoal.testing.patches.imports import CHANGES as MODULES
+from shoal.testing.patches.process import CHANGES as IDENTITY
+from shoal.testing.patches.stdio import STREAMS, Hear, printer
+from shoal.testing.patches.threads import CHANGES as THREADS
+from shoal.testing.patches.threads import forget, is_simulated, starter
+from shoal.testing.sim.loop import HERE, Loop, Part
+from shoal.testing.sim.thread import current
 
 #: What `time.time()` is when a simulation begins: 2026-01-01.
 EPOCH = 1767225600.0

@@ -11,8 +11,8 @@ from inspect import Parameter, isroutine, signature
 from operator import attrgetter
 from typing import Any, Final
 
-from shoal.testing.host import Host
-from shoal.testing.modules import Modules
+from shoal.testing.patches.imports import Modules
+from shoal.testing.sim.host import Host
 
 #: What a program's parameters with these names get.
 _NAME: Final = frozenset({"name", "host", "node", "node_name"})

@@ -14,9 +14,9 @@ from typing import Any, Final, Self, TypeVar
 
 from shoal.engine.backend import CHOSEN
 from shoal.testing.errors import refuse
-from shoal.testing.host import current as current_host
-from shoal.testing.loop import HERE, Loop, Process
-from shoal.testing.strand import current
+from shoal.testing.sim.host import current as current_host
+from shoal.testing.sim.loop import HERE, Loop, Process
+from shoal.testing.sim.thread import current
 
 _T = TypeVar("_T")
 

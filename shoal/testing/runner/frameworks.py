@@ -19,7 +19,7 @@ from unittest import SkipTest, TestCase
 
 from shoal.testing.cluster import Cluster
 from shoal.testing.errors import CannotSimulate
-from shoal.testing.kept import Kept
+from shoal.testing.runner.fixtures import FixtureSnapshot
 
 Test = Callable[..., Coroutine[Any, Any, object]]
 
@@ -52,7 +52,7 @@ def formed(test: Test, run: Callable[[Test, str], None]) -> Callable[..., None]:
     @wraps(test)
     def called(*args: Any, **options: Any) -> None:
         given = rest.bind_partial(*args, **options)  # `mock.patch` below us adds some
-        kept = Kept([*args, *options.values()])
+        kept = FixtureSnapshot([*args, *options.values()])
 
         @wraps(test)
         async def alone(cluster: Cluster) -> None:

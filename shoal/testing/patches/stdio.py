@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from shoal.testing.loop import HERE, Part, Process
+from shoal.testing.sim.loop import HERE, Part, Process
 
 #: Called with whose line it is, the line, and whether it is an error.
 Hear = Callable[[Part, str, bool], None]

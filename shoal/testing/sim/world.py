@@ -15,10 +15,10 @@ from shoal.member.core import MemberCore
 from shoal.node.core import NodeCore
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer
-from shoal.testing.host import Host
-from shoal.testing.loop import HERE, Loop, Part
-from shoal.testing.members import Member, SimulatedMember, SimulatedNode
-from shoal.testing.network import Network
+from shoal.testing.sim.host import Host
+from shoal.testing.sim.loop import HERE, Loop, Part
+from shoal.testing.sim.network import Network
+from shoal.testing.sim.nodes import Member, SimulatedMember, SimulatedNode
 
 
 class Request:

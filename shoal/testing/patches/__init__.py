@@ -1,0 +1,1 @@
+"""Replacements for the standard library that apply inside a simulation."""

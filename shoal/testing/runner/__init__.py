@@ -1,0 +1,1 @@
+"""Runs a test once per seed, shrinks a failure and reports it."""

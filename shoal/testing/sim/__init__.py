@@ -1,0 +1,1 @@
+"""The simulated world: hosts, network, disks, event loop and faults."""
