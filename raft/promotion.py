@@ -24,13 +24,16 @@ ROUNDS_MAX = 10
 
 
 class Readiness(Enum):
-    """What is known of a learner."""
+    """What is known of a learner. Only `READY` is true."""
 
     CATCHING_UP = "it lacks what the log had when the round began"
     READY = "its last round was shorter than an election timeout: promote it"
     TOO_SLOW = "no round was short enough: it can't keep up"
     SILENT = "the leader has not heard it for an election timeout"
     UNKNOWN = "this server does not lead, or the learner is no member"
+
+    def __bool__(self) -> bool:
+        return self is Readiness.READY
 
 
 class CatchUp:

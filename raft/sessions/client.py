@@ -91,7 +91,13 @@ class Session:
         return encode_request(Command(self.id, serial, self._acknowledged, payload))
 
     def answered(self, serial: int) -> None:
-        """Note that a command was answered; a second answer changes nothing."""
+        """Record that a command was answered; a second response changes nothing.
+
+        Raises:
+            ValueError: This session has not issued the serial.
+        """
+        if not 1 <= serial < self._next:
+            raise ValueError(f"session {self.id} has not issued the serial {serial}")
         self._outstanding.pop(serial, None)
 
     @property

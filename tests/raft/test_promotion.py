@@ -134,3 +134,7 @@ def test_a_learner_far_behind_is_promoted_without_a_pause() -> None:
 
     assert cluster.run_until(lambda: "n4" in cluster.machine("n4").configuration.voters, 5.0)
     assert cluster.leader == leader
+
+
+def test_only_a_ready_learner_is_true() -> None:
+    assert [readiness for readiness in Readiness if readiness] == [Readiness.READY]

@@ -60,3 +60,11 @@ def test_a_session_may_have_one_command_under_way() -> None:
 
     with pytest.raises(SessionFull):
         session.command(b"y")
+
+
+def test_a_serial_that_the_session_has_not_issued_is_rejected() -> None:
+    session = Session(5)
+    serial, _ = session.command(b"a")
+
+    with pytest.raises(ValueError, match="has not issued the serial 2"):
+        session.answered(serial + 1)
