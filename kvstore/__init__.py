@@ -9,7 +9,7 @@ neither outputs nor timers. Its contract:
    error is a mistake of the program, and changed nothing either: a field of a wrong type in a
    command that it applies without an index, for example.
 3. Time is `now`, milliseconds that the proposer put into the log; nothing ends unless a `Tick`
-   says so, and `next_deadline` returns when one is worth proposing.
+   says so, and `next_tick` returns when one is worth proposing.
 4. One index is the token for compare-and-set, the revision of the history, the mark to wait
    from, the fencing token and the point of a snapshot. It never goes back.
 5. Reads are pure. `query` reads by the rights of an actor, the others by those of the program.
@@ -154,11 +154,12 @@ if TYPE_CHECKING:
     from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
     from kvstore.state.sessions import Session
     from kvstore.store import Stats, Store
-    from kvstore.watches.values import WaitDone, WatchBatch, WatchSpec
+    from kvstore.watches.values import UNRESTRICTED, WaitDone, WatchBatch, WatchSpec
     from kvstore.watches.watches import Watches
 
 __all__ = [
     "KEEP",
+    "UNRESTRICTED",
     "AclMode",
     "AnswerTooLarge",
     "Applied",
@@ -417,6 +418,7 @@ _HOMES = {
         "Store",
     ),
     "watches.values": (
+        "UNRESTRICTED",
         "WaitDone",
         "WatchBatch",
         "WatchSpec",

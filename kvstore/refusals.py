@@ -16,7 +16,7 @@ from kvstore.plain import Plain
 
 
 class Refusal(Plain):
-    """Base of all refusals.
+    """Base of all refusals. A refusal is false, and every other result is true.
 
     Attributes:
         code: One stable word.
@@ -25,6 +25,9 @@ class Refusal(Plain):
     __slots__ = ()
 
     code: ClassVar[str] = "refused"
+
+    def __bool__(self) -> bool:
+        return False
 
 
 @attrs.frozen(eq=False, repr=False)

@@ -428,7 +428,7 @@ def _events(changes: tuple[Change, ...]) -> tuple[Event, ...]:
 
 @attrs.define
 class Applied:
-    """What applying one command did.
+    """What applying one command did. False if the command was refused, like `ok`.
 
     Attributes:
         index: The index it was applied at.
@@ -446,6 +446,9 @@ class Applied:
     def ok(self) -> bool:
         """Whether the command was not refused."""
         return not isinstance(self.result, Refusal)
+
+    def __bool__(self) -> bool:
+        return self.ok
 
     @property
     def events(self) -> tuple[Event, ...]:

@@ -16,6 +16,7 @@ from kvstore.acl.access import Acl
 from kvstore.applying import administration, reading, session_commands, transactions
 from kvstore.applying.answers import within
 from kvstore.applying.draft import expiries
+from kvstore.applying.first_time import FirstTime
 from kvstore.applying.mistakes import (
     SUSPECT,
     check_actor,
@@ -92,7 +93,7 @@ class Store:
     (1, True, b'80')
     """
 
-    __slots__ = ("_digest", "_records", "_state")
+    __slots__ = ("_digest", "_first_time", "_records", "_state")
 
     def __init__(self, config: Config | None = None) -> None:
         config = Config() if config is None else config
@@ -101,6 +102,8 @@ class Store:
         self._state = State(config)
         self._records = self._state.tree.records
         self._digest = EntriesDigest()
+        # None once a command has carried `now`.
+        self._first_time: FirstTime | None = FirstTime()
 
     # --- the one input
 
@@ -124,6 +127,7 @@ class Store:
                 next one, of a command that comes from the program itself: a field of a wrong type
                 then raises, while in a log it is refused by an answer.
             now: The proposer's time in milliseconds, 0 to 2**62; None leaves logical time alone.
+                A TTL counts from logical time, so pass `now` with every command that sets one.
             actor: The accessor id of the token by whose rights it acts; None is the anonymous
                 one. Without access control it does not matter.
             answer_max: Bytes that the answer may have, for programs that send it on: a larger one
@@ -159,6 +163,11 @@ class Store:
         if now is not None:
             if type(now) is not int or not 0 <= now <= TIME_MAX:
                 raise time_error(now)
+            if self._first_time is not None:
+                if own is not None:
+                    check_types(command)
+                    self._first_time.arrive(state, command, now)
+                self._first_time = None
             if type(command) is not commands.Rebase:
                 state.advance(now)
         state.begin(index, now, actor, answer_max)
@@ -167,6 +176,8 @@ class Store:
         result = handler(state, command)
         if own is not None and type(result) in SUSPECT:
             self._check_own(command, *own)
+        if self._first_time is not None and own is not None:
+            self._first_time.check(state)
         if answer_max is not None:
             result = within(result, answer_max)
         changed = history.sequence - sequence
@@ -410,11 +421,17 @@ class Store:
 
     @property
     def next_deadline(self) -> int | None:
-        """The first logical time at which something is due: when to propose a `Tick`; or None.
+        """The logical time at which the next session or key expires, or None.
 
-        In terms of the proposer's `now`, subtract `clock_offset`.
+        After a `Rebase`, logical time differs from the proposer's clock: use `next_tick`.
         """
         return self._state.next_deadline()
+
+    @property
+    def next_tick(self) -> int | None:
+        """The `now` at which to propose the next `Tick`, on the proposer's clock; or None."""
+        deadline = self._state.next_deadline()
+        return None if deadline is None else max(0, deadline - self._state.offset)
 
     @property
     def clock_offset(self) -> int:
@@ -487,7 +504,7 @@ class Store:
 
         Complexity: O(1): microseconds at any size.
         """
-        return View(self._state)
+        return View(self._state, self._digest)
 
     def check_invariants(self) -> None:
         """Raise AssertionError if parts of the state contradict each other. For tests: O(n)."""
@@ -513,14 +530,15 @@ class Store:
     def continuation(self, header: Mapping[str, Scalar], since: int | None) -> StoreImporter:
         """Begin to bring this store forward by the incremental export of a view.
 
-        The store must not be used until the import is finished or dropped.
+        The import updates this store in place, and its `finish` returns this store. If a command
+        is applied in the meantime, `finish` raises.
 
         Raises:
             ImportRefused: The header is not that of a view, or does not go on from this store.
         """
         if since is None:
             raise ImportRefused("this is a whole store, not changes since an index")
-        return StoreImporter(Continuation(header, since, self._state), self._of)
+        return StoreImporter(Continuation(header, since, self._state, self._digest), lambda _: self)
 
     # --- internals
 
@@ -542,6 +560,7 @@ class Store:
     def _of(cls, state: State) -> Store:
         store = cls(state.config)
         store._state = state
+        store._first_time = None
         store._records = state.tree.records
         return store
 
@@ -611,6 +630,8 @@ class StoreImporter:
         Raises:
             ImportRefused: Rows are missing, or contradict each other, or the digest is another.
         """
+        if isinstance(self._source, Continuation):  # verifies before it changes its store
+            return self._make(self._source.finish(digest))
         store = self._make(self._source.finish())
         if digest is not None and store.digest() != digest:
             raise ImportRefused("the digest is not the one of the store that was written")

@@ -351,6 +351,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "TxnError",
         "TxnFailed",
         "TxnOk",
+        "UNRESTRICTED",
         "Unknown",
         "UnknownWatch",
         "Unlock",

@@ -46,6 +46,7 @@ STDLIB = frozenset(
         "types",
         "typing",
         "unicodedata",
+        "warnings",
         "zlib",
     }
 )

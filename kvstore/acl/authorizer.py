@@ -49,7 +49,7 @@ class Cause(Enum):
 
 @frozen
 class Decision:
-    """Whether a right is granted, and why.
+    """Whether a permission is granted, and why. True only if it is granted.
 
     Attributes:
         allowed: Whether it is granted.
@@ -68,6 +68,9 @@ class Decision:
     cause: Cause
     rule: Rule | None = None
     policy: str | None = None
+
+    def __bool__(self) -> bool:
+        return self.allowed
 
     def __str__(self) -> str:
         """The decision in a sentence, the same with every version of Python."""

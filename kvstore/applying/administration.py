@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 import attrs
 
 from kvstore.acl.rules import NAME_SIZE_MAX, Policy, Role, Token
-from kvstore.applying.fields import number_fault, optional_fault, text_fault
+from kvstore.applying.fields import first_refusal, number_fault, optional_fault, text_fault
 from kvstore.commands import (
     Compact,
     Configure,
@@ -59,7 +59,7 @@ def rebase(state: State, _command: Rebase) -> RebaseOk | Refusal:
 
 def compact(state: State, command: Compact) -> CompactOk | Refusal:
     """Forget the history below a revision."""
-    refusal = number_fault("revision", command.revision) or state.denied("compact", "")
+    refusal = first_refusal(number_fault("revision", command.revision), state.denied("compact", ""))
     if refusal is not None:
         return refusal
     history = state.tree.history
@@ -76,14 +76,12 @@ def compact(state: State, command: Compact) -> CompactOk | Refusal:
 def set_quota(state: State, command: SetQuota) -> Ok | Refusal:
     """Limit a subtree. Complexity: O(keys below it) the first time."""
     prefix, limits = command.prefix, (command.max_keys, command.max_bytes)
-    refusal = (
-        text_fault("prefix", prefix, state.config.key_size_max)
-        or optional_fault("max_keys", command.max_keys)
-        or optional_fault("max_bytes", command.max_bytes)
-        or (
-            Malformed("max_keys", "is missing, as is max_bytes") if limits == (None, None) else None
-        )
-        or state.denied("set_quota", "")
+    refusal = first_refusal(
+        text_fault("prefix", prefix, state.config.key_size_max),
+        optional_fault("max_keys", command.max_keys),
+        optional_fault("max_bytes", command.max_bytes),
+        Malformed("max_keys", "is missing, as is max_bytes") if limits == (None, None) else None,
+        state.denied("set_quota", ""),
     )
     if refusal is not None:
         return refusal
@@ -157,10 +155,10 @@ def _drop(
     state: State, operation: str, field: str, name: str, drop: Callable[[str], bool]
 ) -> Ok | Refusal:
     """Remove a policy, role or token, if there is one with this name."""
-    refusal = text_fault(field, name, NAME_SIZE_MAX) or state.denied(operation, "")
+    refusal = first_refusal(text_fault(field, name, NAME_SIZE_MAX), state.denied(operation, ""))
     if refusal is None:
         drop(name)
-    return refusal or _OK
+    return _OK if refusal is None else refusal
 
 
 # --- configuration

@@ -25,6 +25,14 @@ META_MAX = 64
 _WRITTEN_BITS_MAX = 128
 
 
+def first_refusal(*outcomes: Refusal | None) -> Refusal | None:
+    """Return the first refusal among the outcomes of checks. `or` cannot: refusals are false."""
+    for outcome in outcomes:
+        if outcome is not None:
+            return outcome
+    return None
+
+
 def text_fault(field: str, text: object, limit: int) -> Refusal | None:
     """Return why something is not a text of at most `limit` bytes, or None."""
     if type(text) is not str:

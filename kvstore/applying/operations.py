@@ -15,6 +15,7 @@ from kvstore.applying.draft import Writer, entry_of
 from kvstore.applying.fields import (
     NAME_SIZE_MAX,
     choice_fault,
+    first_refusal,
     flags_fault,
     key_fault,
     new_key_fault,
@@ -94,9 +95,9 @@ def put(writer: Writer, command: Put) -> PutOk | Refusal:  # noqa: C901 (one pat
             )
         )
     )
-    refusal = (None if is_plain else _put_refused(state, command, old)) or (
-        None if command.cas is command.if_version is None else _mismatch(writer, command, old)
-    )
+    refusal = None if is_plain else _put_refused(state, command, old)
+    if refusal is None and not (command.cas is command.if_version is None):
+        refusal = _mismatch(writer, command, old)
     if refusal is not None:
         return refusal
     before = lock_and_ttl = None if old is None else old[LOCK_AND_TTL]
@@ -136,13 +137,13 @@ def create(writer: Writer, command: Create) -> PutOk | Refusal:
         if isinstance(named, Refusal):
             return named
         key, number = named
+    refusal = new_key_fault(key, config)
     # An actor that may not write the key must not learn more, such as whether a session exists.
-    refusal = (
-        new_key_fault(key, config)
-        or state.denied("create", key)
-        or value_fault(command.value, config)
-        or flags_fault(command.flags)
-        or _keep_fault(command)
+    refusal = first_refusal(
+        state.denied("create", key) if refusal is None else refusal,
+        value_fault(command.value, config),
+        flags_fault(command.flags),
+        _keep_fault(command),
     )
     if refusal is not None:
         return refusal
@@ -184,8 +185,9 @@ def delete_range(writer: Writer, command: DeleteRange) -> DeleteOk | Refusal:
     bounds = selection(command.prefix, command.start, command.end)
     if isinstance(bounds, Refusal):
         return bounds
-    refusal = optional_fault("limit", command.limit, 1) or switch_fault(
-        "want_previous", command.want_previous
+    refusal = first_refusal(
+        optional_fault("limit", command.limit, 1),
+        switch_fault("want_previous", command.want_previous),
     )
     if refusal is not None or (refusal := state.range_denied("delete_range", *bounds)) is not None:
         return refusal
@@ -231,7 +233,7 @@ def lock(writer: Writer, command: Lock) -> LockOk | Refusal:  # noqa: PLR0911 (r
     """Take the lock of a key."""
     state = writer.state
     key, session = command.key, command.session
-    refusal = key_fault(key) or text_fault("session", session, NAME_SIZE_MAX)
+    refusal = first_refusal(key_fault(key), text_fault("session", session, NAME_SIZE_MAX))
     if refusal is not None or (refusal := state.denied("lock", key)) is not None:
         return refusal
     old = state.tree.records.get(key)
@@ -260,10 +262,10 @@ def unlock(writer: Writer, command: Unlock) -> UnlockOk | Refusal:
     """Free the lock of a key."""
     state = writer.state
     key, session = command.key, command.session
-    refusal = (
-        key_fault(key)
-        or text_fault("session", session, NAME_SIZE_MAX)
-        or switch_fault("delete", command.delete)
+    refusal = first_refusal(
+        key_fault(key),
+        text_fault("session", session, NAME_SIZE_MAX),
+        switch_fault("delete", command.delete),
     )
     if refusal is not None or (refusal := state.denied("unlock", key)) is not None:
         return refusal
@@ -287,15 +289,16 @@ def unlock(writer: Writer, command: Unlock) -> UnlockOk | Refusal:
 def _put_refused(state: State, command: Put, old: Record | None) -> Refusal | None:
     """Return why a key cannot be written, apart from `cas` and `if_version`; None if it can."""
     key, flags = command.key, command.flags
-    return (
-        (new_key_fault(key, state.config) if old is None else None)
-        or state.denied("put", key)
-        or value_fault(command.value, state.config)
-        or (None if flags is KEEP else flags_fault(flags))
-        or switch_fault("keep_value", command.keep_value)
-        or switch_fault("force", command.force)
-        or switch_fault("want_previous", command.want_previous)
-        or (NotFound(key) if command.keep_value and old is None else None)
+    if old is None and (refusal := new_key_fault(key, state.config)) is not None:
+        return refusal
+    return first_refusal(
+        state.denied("put", key),
+        value_fault(command.value, state.config),
+        None if flags is KEEP else flags_fault(flags),
+        switch_fault("keep_value", command.keep_value),
+        switch_fault("force", command.force),
+        switch_fault("want_previous", command.want_previous),
+        NotFound(key) if command.keep_value and old is None else None,
     )
 
 
@@ -330,7 +333,7 @@ def _write(
 def _mismatch(writer: Writer, command: Put | Delete, old: Record | None) -> Refusal | None:
     """Return why `cas` or `if_version` forbids a write, None if neither does."""
     key, cas, version = command.key, command.cas, command.if_version
-    refusal = optional_fault("cas", cas) or optional_fault("if_version", version)
+    refusal = first_refusal(optional_fault("cas", cas), optional_fault("if_version", version))
     if refusal is not None:
         return refusal
     if cas is not None and cas != (0 if old is None else old[MOD_REVISION]):
@@ -382,8 +385,9 @@ def _name_fault(command: Create) -> Refusal | None:
     if fault is not None or command.sequence is None:
         return fault
     # The length is checked for the whole name, once the number is added.
-    return choice_fault("sequence", command.sequence, ("counter", "revision")) or text_fault(
-        "key", command.key, INTEGER_MAX
+    return first_refusal(
+        choice_fault("sequence", command.sequence, ("counter", "revision")),
+        text_fault("key", command.key, INTEGER_MAX),
     )
 
 

@@ -21,6 +21,7 @@ from kvstore.applying.draft import Writer, expiries
 from kvstore.applying.fields import (
     Bounds,
     choice_fault,
+    first_refusal,
     key_fault,
     number_fault,
     optional_fault,
@@ -59,8 +60,8 @@ def get(writer: Writer, command: Get) -> GetOk | Refusal:
     """Read one key."""
     state = writer.state
     key, revision = command.key, command.revision
-    refusal = key_fault(key) or revision_fault(state, revision)
-    if refusal is not None:
+    refusal = key_fault(key)
+    if refusal is not None or (refusal := revision_fault(state, revision)) is not None:
         return refusal
     if state.guarded and (refusal := state.denied("get", key)) is not None:
         return refusal
@@ -210,7 +211,8 @@ def _allowed(state: State, command: Range | Count | Keys) -> tuple[Bounds, Filte
     """Return the range that a command selects and a filter for it, or why it is refused."""
     bounds: Bounds | Refusal
     if isinstance(command, Keys):
-        bounds = _names_fault(command) or (command.prefix, prefix_end(command.prefix))
+        fault = _names_fault(command)
+        bounds = (command.prefix, prefix_end(command.prefix)) if fault is None else fault
     else:
         bounds = selection(command.prefix, command.start, command.end)
     if isinstance(bounds, Refusal):
@@ -218,36 +220,36 @@ def _allowed(state: State, command: Range | Count | Keys) -> tuple[Bounds, Filte
     refusal = revision_fault(state, command.revision)
     if refusal is None and isinstance(command, Range):
         refusal = _range_fault(state, command)
-    readable = refusal or _readable(state, bounds)
+    readable = _readable(state, bounds) if refusal is None else refusal
     return readable if isinstance(readable, Refusal) else (bounds, readable)
 
 
 def _names_fault(command: Keys) -> Refusal | None:
     """Return why names cannot be listed so, None if they can."""
-    return (
-        text_fault("prefix", command.prefix, KEY_SIZE_LIMIT)
-        or text_fault("separator", command.separator, KEY_SIZE_LIMIT)
-        or optional_fault("limit", command.limit)
-        or (None if command.after is None else text_fault("after", command.after, KEY_SIZE_LIMIT))
+    return first_refusal(
+        text_fault("prefix", command.prefix, KEY_SIZE_LIMIT),
+        text_fault("separator", command.separator, KEY_SIZE_LIMIT),
+        optional_fault("limit", command.limit),
+        None if command.after is None else text_fault("after", command.after, KEY_SIZE_LIMIT),
     )
 
 
 def _range_fault(state: State, command: Range) -> Refusal | None:
     """Return why the options of a range don't go together, None if they do."""
     after = command.after
-    return (
-        optional_fault("limit", command.limit)
-        or optional_fault("max_bytes", command.max_bytes)
-        or choice_fault("sort", command.sort, _TARGETS)
-        or switch_fault("descending", command.descending)
-        or switch_fault("keys_only", command.keys_only)
-        or optional_fault("min_mod_revision", command.min_mod_revision)
-        or optional_fault("max_mod_revision", command.max_mod_revision)
-        or optional_fault("min_create_revision", command.min_create_revision)
-        or optional_fault("max_create_revision", command.max_create_revision)
-        or (None if after is None else text_fault("after", after, KEY_SIZE_LIMIT))
-        or (_NOT_BY_KEY if after is not None and command.sort != "key" else None)
-        or _since_fault(state, command)
+    return first_refusal(
+        optional_fault("limit", command.limit),
+        optional_fault("max_bytes", command.max_bytes),
+        choice_fault("sort", command.sort, _TARGETS),
+        switch_fault("descending", command.descending),
+        switch_fault("keys_only", command.keys_only),
+        optional_fault("min_mod_revision", command.min_mod_revision),
+        optional_fault("max_mod_revision", command.max_mod_revision),
+        optional_fault("min_create_revision", command.min_create_revision),
+        optional_fault("max_create_revision", command.max_create_revision),
+        None if after is None else text_fault("after", after, KEY_SIZE_LIMIT),
+        _NOT_BY_KEY if after is not None and command.sort != "key" else None,
+        _since_fault(state, command),
     )
 
 

@@ -17,6 +17,7 @@ from kvstore.applying.fields import (
     META_MAX,
     NAME_SIZE_MAX,
     choice_fault,
+    first_refusal,
     number_fault,
     optional_fault,
     text_fault,
@@ -174,15 +175,15 @@ def _arm(state: State, session: Session) -> int | None:
 
 def session_fault(config: Config, command: SessionOpen) -> Refusal | None:
     """Return why a session cannot be opened by a command, None if it can."""
-    refusal = (
-        (None if command.id is None else text_fault("id", command.id, NAME_SIZE_MAX))
-        or (Malformed("id", "is empty") if command.id == "" else None)
-        or optional_fault("ttl", command.ttl)
-        or choice_fault("on_end", command.on_end, ("release", "delete"))
-        or number_fault("lock_delay", command.lock_delay)
-        or texts_fault("bindings", command.bindings, NAME_SIZE_MAX, _BINDINGS_MAX)
-        or text_fault("name", command.name, NAME_SIZE_MAX)
-        or _meta_fault(command.meta)
+    refusal = first_refusal(
+        None if command.id is None else text_fault("id", command.id, NAME_SIZE_MAX),
+        Malformed("id", "is empty") if command.id == "" else None,
+        optional_fault("ttl", command.ttl),
+        choice_fault("on_end", command.on_end, ("release", "delete")),
+        number_fault("lock_delay", command.lock_delay),
+        texts_fault("bindings", command.bindings, NAME_SIZE_MAX, _BINDINGS_MAX),
+        text_fault("name", command.name, NAME_SIZE_MAX),
+        _meta_fault(command.meta),
     )
     if refusal is not None or command.ttl is None:
         return refusal

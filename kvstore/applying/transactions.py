@@ -63,7 +63,8 @@ MAY_CHANGE: Final = Malformed("command", "may change something")
 
 def transact(state: State, command: Txn) -> TxnOk | AnswerTooLarge | Refusal:
     """Run a transaction."""
-    return _shape_fault(state, command) or _run(state, command)
+    refusal = _shape_fault(state, command)
+    return _run(state, command) if refusal is None else refusal
 
 
 def query(state: State, command: Txn) -> TxnOk | AnswerTooLarge | Refusal:
@@ -159,7 +160,8 @@ class _Run:
         if self.room < 0 and isinstance(operation, Range | Keys):
             # The answer has no room left for what would be read, but a refusal must still undo the
             # transaction.
-            return reading.refusal_of(self.draft.state, operation) or _NOT_COLLECTED
+            refusal = reading.refusal_of(self.draft.state, operation)
+            return _NOT_COLLECTED if refusal is None else refusal
         result = OPERATIONS[type(operation)](self.draft, operation)
         if self.draft.state.answer_max is not None:
             self.room -= answer_size(result, self.room)

@@ -44,7 +44,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import Any, Final, Self, TypeAlias
+from typing import Any, Final, Self, TypeAlias, TypeVar
 
 import attrs
 
@@ -55,9 +55,12 @@ from kvstore.config import Config
 from kvstore.entry import DIRECTORY, MOD_REVISION, SEQUENCE
 from kvstore.errors import CompactedRevision, FutureRevision
 from kvstore.keys import HIDDEN
+from kvstore.state.digest import EntriesDigest, change_hash, rows_hash
 from kvstore.state.directories import directory_of
 from kvstore.state.state import State
 from kvstore.state.tables import Table
+
+ItemT = TypeVar("ItemT")
 
 Scalar: TypeAlias = "int | str | bool | None"
 #: The name of a section, and some of its rows.
@@ -102,12 +105,13 @@ class View:
     """A state as of one index, while it goes on changing.
 
     Opening one takes microseconds at any size. Close it when it is not needed any more: until
-    then the history that it reads is not freed.
+    then the history that it reads is not freed. Reading a closed view raises `ValueError`.
 
     Complexity: each batch O(BATCH log n), and O(n log n) for the few rows of a small table.
     """
 
-    def __init__(self, state: State) -> None:
+    def __init__(self, state: State, digest: EntriesDigest | None = None) -> None:
+        self._digest = digest or EntriesDigest()
         tree, history, sessions = state.tree, state.tree.history, state.sessions
         self.applied_index = state.applied
         self.revision = tree.revision
@@ -152,6 +156,7 @@ class View:
             table.close()
 
     def __enter__(self) -> Self:
+        self._check_open()
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -174,13 +179,50 @@ class View:
             CompactedRevision: `since` is below the floor, or revisions are counted, so that an
                 index does not mark what is new: export everything instead.
             FutureRevision: `since` is above the index of the view.
+            ValueError: The view is closed, now or when a later batch is requested.
         """
+        self._check_open()
         floor = self._numbers["floor"]
         if since is not None and (since < floor or self._config.counted_from):
             raise CompactedRevision(since, floor)
         if since is not None and since > self.applied_index:
             raise FutureRevision(since, self.applied_index)
-        return self._batches(since)
+        return self._while_open(self._batches(since))
+
+    def entries_hashes(self) -> Iterator[int]:
+        """Yield numbers whose sum is the entries' part of the digest, one batch of work each.
+
+        Complexity: O(n) the first time for a store; then O(changes since the last time).
+        """
+        return self._while_open(self._entries_hashes())
+
+    def _entries_hashes(self) -> Iterator[int]:
+        history, digest = self._tree.history, self._digest
+        if digest.is_tracking:
+            later = range(self._end, history.sequence)
+            yield digest.value(self._tree)
+            for sequences in _cut(later):
+                yield -sum(change_hash(history.at(sequence)) for sequence in sequences)
+            return
+        value = 0
+        for rows in self._entries():
+            part = rows_hash("entries", rows)
+            value += part
+            yield part
+        digest.start(value, self._end)
+
+    def _check_open(self) -> None:
+        if self._pin is None:
+            raise ValueError(
+                "the view is closed (a SnapshotWriter closes its view): call store.view() again"
+            )
+
+    def _while_open(self, items: Iterator[ItemT]) -> Iterator[ItemT]:
+        """Yield the items, and check before computing each that the view is still open."""
+        self._check_open()
+        for item in items:
+            yield item
+            self._check_open()
 
     def _batches(self, since: int | None) -> Iterator[Batch]:
         sections: dict[str, Iterator[list[Any]]] = {
@@ -196,7 +238,7 @@ class View:
     def small_batches(self) -> Iterator[Batch]:
         """Yield the small sections as `batches` does: all but entries, directories and changes."""
         for name, batches in self._small().items():
-            for rows in batches:
+            for rows in self._while_open(batches):
                 if rows:
                     yield name, rows
 

@@ -40,6 +40,14 @@ from kvstore.snapshots.imported_rows import (
     read_session,
 )
 from kvstore.state.deadlines import Deadlines
+from kvstore.state.digest import (
+    LEFT_OUT,
+    EntriesDigest,
+    change_hash,
+    header_hash,
+    rows_hash,
+    total,
+)
 from kvstore.state.directories import NO_DIRECTORY
 from kvstore.state.ordered import OrderedKeys
 from kvstore.state.quotas import Limits, Quotas, key_size
@@ -169,6 +177,7 @@ class _Import(ABC):
         self._end = self._numbers["sequence"]
         self._small = _Small()
         self._section = 0
+        self._is_finished = False
         self._changes: list[Change] = []
         # The sequence of the last change of each key.
         self._tips: dict[str, int] = {}
@@ -176,6 +185,10 @@ class _Import(ABC):
     @abstractmethod
     def _replaced(self, change: ChangeRow) -> Record | None:
         """Return the record that the first change of a key replaces; refuse a wrong one."""
+
+    def _check_unfinished(self) -> None:
+        if self._is_finished:
+            raise ImportRefused("the import is already finished: start a new one")
 
     def _last(self, key: str) -> Change:
         """Return the last change of a key that has one."""
@@ -209,6 +222,7 @@ class _Import(ABC):
         Raises:
             ImportRefused: A row is malformed or out of order.
         """
+        self._check_unfinished()
         place = SECTIONS.get(section, -1)
         if place < self._section:
             raise ImportRefused(f"{section} come too late, or are not a section")
@@ -266,6 +280,8 @@ class Importer(_Import):
         Raises:
             ImportRefused: Rows are missing, or contradict each other.
         """
+        self._check_unfinished()
+        self._is_finished = True
         state, tree, history = self._state, self._tree, self._tree.history
         newest = self._changes[-1][REVISION] if self._changes else None
         if self._first + len(self._changes) != self._end or (
@@ -327,13 +343,24 @@ class Continuation(_Import):
         since: The index after which the exported changes begin.
         base: A state at that index. It must not be used until `finish` has changed it, or refused
             and left it as it is.
+        entries: The digest of the base's entries, if its store tracks one.
 
     Raises:
         ImportRefused: The header is not that of a view, or does not go on from the base.
     """
 
-    def __init__(self, header: Mapping[str, Scalar], since: int, base: State) -> None:
+    def __init__(
+        self,
+        header: Mapping[str, Scalar],
+        since: int,
+        base: State,
+        entries: EntriesDigest | None = None,
+    ) -> None:
         super().__init__(header)
+        self._since = since
+        self._entries = entries or EntriesDigest()
+        # The header's and the small sections' part of the digest.
+        self._hash = header_hash(header)
         history, numbers = base.tree.history, self._numbers
         if not (
             base.applied == since <= numbers["applied_index"]
@@ -349,17 +376,41 @@ class Continuation(_Import):
         self._first = history.sequence
         self._least = since + 1
 
-    def finish(self) -> State:
+    def add(self, section: str, rows: list[Any]) -> None:
+        """Add rows of a section; sections come in their order.
+
+        Raises:
+            ImportRefused: A row is malformed or out of order.
+        """
+        super().add(section, rows)
+        if section not in LEFT_OUT:
+            self._hash += rows_hash(section, rows)
+
+    def finish(self, digest: int | None = None) -> State:
         """Return the base, brought forward.
+
+        Args:
+            digest: The digest that the result must have, or None to skip that check.
 
         Raises:
             ImportRefused: Rows are missing, or contradict each other or the base.
         """
+        self._check_unfinished()
+        self._is_finished = True
         base = self._base
+        if base.applied != self._since:
+            raise ImportRefused("the store applied a command while the import was in progress")
         newest = self._changes[-1][REVISION] if self._changes else base.tree.revision
         if self._first + len(self._changes) != self._end or newest != self._revision_max:
             raise ImportRefused("changes are missing")
         self._small.check(self._end, *self._dependencies())
+        if digest is not None and digest != total(
+            self._hash, self._entries.value(base.tree), *map(change_hash, self._changes)
+        ):
+            raise ImportRefused(
+                "the digest does not match: the incremental snapshot comes from a store with a "
+                "different history; load a full snapshot instead"
+            )
         for change in self._changes:
             base.tree.replay(change)
             base.follow(change[CHANGED_KEY], change[OLD], change[NEW])

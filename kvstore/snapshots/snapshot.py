@@ -6,13 +6,15 @@ row_forms.py's, how frames show damage frames.py's. The stream is:
     header frame   pairs of a name and a value, sorted by name
     rows frames    the rows of a section back to back, sections in the order of `SECTIONS`
     footer frame   pairs of a section and its number of rows, of "bytes" and their number, and of
-                   "digest" and that of the state, unless only changes are written
+                   "digest" and the digest of the whole state
 
 Two replicas at one index write the same bytes: rows come in one order, frames are cut by the
 sizes of the rows alone, and nothing depends on the machine.
 
 Writing never holds up the store for longer than one piece takes. Reading makes a new store, which
-is returned only if the footer was right.
+is returned only if the footer was right. An incremental snapshot updates an existing store in
+place, and only if the result has the source's digest: a store with a different history is rejected
+and left unchanged.
 
 A store can be written as a whole while it goes on changing, or only the changes that another store
 lacks; both are read in pieces of any size:
@@ -49,7 +51,7 @@ from typing import Any, Final, Generic, Protocol, Self, TypeVar, runtime_checkab
 
 from kvstore.codec.packing import pack_list, unpack_list
 from kvstore.errors import DecodeError, ImportRefused
-from kvstore.snapshots.export import SECTIONS, Batch, Scalar
+from kvstore.snapshots.export import SECTIONS, Batch, Scalar, View
 from kvstore.snapshots.frames import FOOTER, OPTIONAL, FrameReader, FrameWriter
 from kvstore.snapshots.row_forms import decode_rows, encode_rows
 from kvstore.state.digest import LEFT_OUT, header_hash, rows_hash, total
@@ -118,12 +120,14 @@ class SnapshotWriter:
     until then, or until its end, the history that the view reads is not freed.
 
     Args:
-        view: The view to write. It is closed with the writer.
+        view: The view to write. The writer closes the view, so each writer needs a new one.
         since: Write only what a store at this index lacks, None for everything.
         compress: Whether to compress; see `FrameWriter`.
 
     Raises:
         TypeError: `view` is not a view, or another argument of a wrong type.
+        ValueError: The view is closed; or, during iteration, the view or the writer was closed
+            before the last piece.
         Exception: What `view.batches(since)` raises; the view is closed then.
     """
 
@@ -139,21 +143,28 @@ class SnapshotWriter:
             view.close()
             raise
         writer = FrameWriter(compress=compress)
-        self._pieces = _pieces(writer, _frames(writer, dict(view.header), since, batches))
+        hashes = view.entries_hashes() if since is not None and isinstance(view, View) else None
+        self._pieces = _pieces(writer, _frames(writer, dict(view.header), since, batches, hashes))
+        self._is_complete = self._is_closed = False
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> bytes:
+        if self._is_closed and not self._is_complete:
+            # StopIteration would make a truncated snapshot look complete to the caller.
+            raise ValueError("the snapshot writer was closed before its last piece")
         try:
             return next(self._pieces)
-        except BaseException:
+        except BaseException as error:
             # The end of the snapshot or an error: either way no further piece follows.
-            self._view.close()
+            self._is_complete = isinstance(error, StopIteration)
+            self.close()
             raise
 
     def close(self) -> None:
         """End the snapshot, complete or not."""
+        self._is_closed = True
         self._pieces.close()
         self._view.close()
 
@@ -180,13 +191,23 @@ def _pieces(writer: FrameWriter, frames: Iterable[bytes | None]) -> Generator[by
 
 
 def _frames(
-    writer: FrameWriter, header: dict[str, Scalar], since: int | None, batches: Iterable[Batch]
+    writer: FrameWriter,
+    header: dict[str, Scalar],
+    since: int | None,
+    batches: Iterable[Batch],
+    hashes: Iterable[int] | None,
 ) -> Iterator[bytes | None]:
-    """Yield the frames of the stream, the footer's included, and None before each batch."""
+    """Yield the frames of the stream, the footer's included, and None before each batch.
+
+    An incremental snapshot has no entries, so `hashes` supplies their part of the digest.
+    """
     written = header | {_MINOR_NAME: MINOR, _SINCE_NAME: since}
     yield writer.frame(HEADER, pack_list(sorted(written.items())))
     # The digest of the state is added up from the rows as they are written.
     digest = header_hash(header)
+    for part in hashes or ():
+        digest += part
+        yield None
     counts: dict[str, int] = {}
     # Rows that are not in a frame yet, and their size. Where frames end depends on the sizes of
     # rows alone, not on batches or pieces.
@@ -202,7 +223,7 @@ def _frames(
             rows, size = [], 0
         section = name
         counts[name] = counts.get(name, 0) + len(batch)
-        if since is None and name not in LEFT_OUT:
+        if name not in LEFT_OUT:
             digest += rows_hash(name, batch)
         for row in encode_rows(name, batch):
             rows.append(row)
@@ -213,7 +234,7 @@ def _frames(
     if rows:
         yield writer.frame(SECTIONS[section], b"".join(rows))
     footer = [*sorted(counts.items()), (_BYTES_NAME, writer.size)]
-    if since is None:
+    if since is None or hashes is not None:
         footer.append((_DIGEST_NAME, total(digest)))
     yield writer.end(pack_list(footer))
 
@@ -231,7 +252,7 @@ class SnapshotReader(Generic[Restored]):
             of making it, and to refuse the store if the snapshot has another. Damage is found in
             any case: use it to make sure that the right store was made of the right bytes. There
             is nothing to compare if the snapshot has no `digest`, or is of a later minor version,
-            whose rows may have more fields.
+            whose rows may have more fields. An incremental snapshot is always verified.
 
     Raises:
         DecodeError: By every method, as soon as the bytes are found to be damaged, or not to be
@@ -254,6 +275,7 @@ class SnapshotReader(Generic[Restored]):
         self._is_later = False
         self._digest: int | None = None
         self._failed: DecodeError | None = None
+        self._is_finished = False
 
     @property
     def complete(self) -> bool:
@@ -265,7 +287,7 @@ class SnapshotReader(Generic[Restored]):
         """The digest of the state that was written: what `Store.digest` returned.
 
         None until the footer was read, and if it has no digest: in snapshots of minor version 0,
-        and in incremental ones.
+        and in incremental snapshots written by Shoal 0.1.
         """
         return self._digest
 
@@ -286,13 +308,21 @@ class SnapshotReader(Generic[Restored]):
             raise self._fail(error) from None
 
     def finish(self) -> Restored:
-        """Return the store, if all of the snapshot has come and fits together."""
+        """Return the store, if the snapshot is complete and consistent.
+
+        Raises:
+            ValueError: The store was already returned.
+        """
         if self._failed is not None:
             raise self._failed
+        if self._is_finished:
+            raise ValueError("the reader has already returned its store: use a new SnapshotReader")
+        self._is_finished = True
+        verify = (self._verify or not self._is_whole) and not self._is_later
         try:
             self._frames.finish()
             assert self._sink is not None  # the footer is refused without a header
-            return self._sink.finish(self._digest if self._verify and not self._is_later else None)
+            return self._sink.finish(self._digest if verify else None)
         except (DecodeError, ImportRefused) as error:
             raise self._fail(error) from None
 
@@ -344,7 +374,7 @@ class SnapshotReader(Generic[Restored]):
         counts = {name: count for name, count in footer.items() if name in SECTIONS}
         if counts != self._counts:
             raise DecodeError("damaged", "the footer counts other rows than there are")
-        digest = footer.get(_DIGEST_NAME) if self._is_whole else None
+        digest = footer.get(_DIGEST_NAME)
         if digest is not None and type(digest) is not int:
             raise DecodeError("bad-field", "a digest is a number")
         self._digest = digest

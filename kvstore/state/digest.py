@@ -75,6 +75,15 @@ class EntriesDigest:
             self.add(map(history.at, range(self._sequence, history.sequence)), self._sequence)
         return self._sum
 
+    @property
+    def is_tracking(self) -> bool:
+        """Whether the sum is known, so that `value` only has to add the latest changes."""
+        return self._sequence is not None
+
+    def start(self, value: int, sequence: int) -> None:
+        """Start tracking from a sum that was computed for the changes before `sequence`."""
+        self._sum, self._sequence = value & _MASK, sequence
+
     def add(self, changes: Iterable[Change], first: int) -> None:
         """Add some changes to the sum, without those that it has already.
 
@@ -88,11 +97,14 @@ class EntriesDigest:
         for sequence, change in enumerate(changes, first):
             if sequence >= self._sequence:
                 self._sequence = sequence + 1
-                if (new := change[NEW]) is not None:
-                    total += _record_hash(new)
-                if (old := change[OLD]) is not None:
-                    total -= _record_hash(old)
+                total += change_hash(change)
         self._sum = total & _MASK
+
+
+def change_hash(change: Change) -> int:
+    """Return the amount that a change adds to the sum of the entries' hashes."""
+    new, old = change[NEW], change[OLD]
+    return (0 if new is None else _record_hash(new)) - (0 if old is None else _record_hash(old))
 
 
 def _record_hash(record: Record) -> int:

@@ -8,7 +8,8 @@ window; `picture` draws it as one page of HTML.
 - Models are `Registers Queues Sets Locks`, or your own `Model`. Operations on different keys are
   checked apart, so give a key wherever there is one.
 - The check stops at the first violation (`find_all=True` goes on) and after `steps`, and is then
-  undecided. An empty history is refused unless you pass `allow_empty=True`.
+  undecided. A report is true only if the history is linearizable, so `assert check(...)` works.
+- A history with no output to compare raises `ValueError` unless you pass `allow_empty=True`.
 
 >>> recorder = Recorder()
 >>> write = recorder.called("alice", Write(1))

@@ -30,7 +30,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable
 from typing import Any, Final
 
-from kvstore.testing.histories import Operation
+from kvstore.testing.histories import UNKNOWN, Operation
 from kvstore.testing.models import InputT, Model, OutputT, StateT
 from kvstore.testing.reports import Part, Report, Verdict
 from kvstore.testing.search import Search
@@ -70,10 +70,12 @@ def check(
         expired: Called every few milliseconds; the check stops once it returns True. To limit the
             time, pass `lambda: time.monotonic() > deadline`.
         find_all: Go on after a violation, until each key is decided or the steps are spent.
-        allow_empty: Accept a history without operations, which is legal whatever the system does.
+        allow_empty: Accept a history that has no output to compare with the model, such as an
+            empty one. Such a history is legal whatever the system does.
 
     Raises:
-        ValueError: `steps` is not positive; or the history is empty and `allow_empty` is False.
+        ValueError: `steps` is not positive; the history has no output to compare and
+            `allow_empty` is False; or `Model.validate` rejects the history.
         TypeError: A state or a key of the model is not hashable.
 
     Complexity: O(n c) where each operation overlaps at most c others and reads exclude most orders;
@@ -84,12 +86,12 @@ def check(
     # The caller has to make sure that the model knows the requests: histories mix their types.
     anything: Model[Any, Any, Any] = model
     parts: dict[Hashable, list[Operation]] = {}
-    for operation in sorted(history, key=lambda each: each.called):
+    ordered = sorted(history, key=lambda each: each.called)
+    for operation in ordered:
         parts.setdefault(anything.key(operation.input), []).append(operation)
-    if not parts and not allow_empty:
-        raise ValueError(
-            "the history is empty, so nothing was checked; if that is right, pass allow_empty=True"
-        )
+    if not allow_empty:
+        _require_output(anything, ordered)
+    anything.validate(ordered)
     searches = [Search(model, operations) for operations in parts.values()]
     _run_fairly(searches, steps, expired, find_all=find_all)
     reports = tuple(
@@ -104,6 +106,16 @@ def check(
     else:
         verdict = Verdict.LEGAL
     return Report(verdict, reports, sum(search.steps for search in searches), model)
+
+
+def _require_output(model: Model[Any, Any, Any], history: list[Operation]) -> None:
+    """Raise ValueError if the history would be legal whatever the system did."""
+    if not any(each.output is not UNKNOWN and model.checks_output(each.input) for each in history):
+        problem = "has no output that the model checks" if history else "is empty"
+        raise ValueError(
+            f"the history {problem}, so nothing was checked; "
+            "if that is right, pass allow_empty=True"
+        )
 
 
 def _run_fairly(

@@ -9,12 +9,13 @@ and of Porcupine's tests (register, key-value with append).
 
 from __future__ import annotations
 
-from collections.abc import Hashable
-from typing import Any, Generic, Literal, TypeAlias, TypeVar, assert_never
+from collections.abc import Hashable, Sequence
+from typing import Any, Generic, Literal, Self, TypeAlias, TypeVar, assert_never
+from warnings import warn
 
 import attrs
 
-from kvstore.testing.histories import UNKNOWN, Unknown
+from kvstore.testing.histories import UNKNOWN, Operation, Unknown
 
 __all__ = [
     "Acquire",
@@ -80,6 +81,13 @@ class Model(Generic[StateT, InputT, OutputT]):
         is always correct.
         """
         return False
+
+    def checks_output(self, request: InputT) -> bool:  # noqa: ARG002 - true of any request
+        """Return whether `step` compares the output of this request with the state."""
+        return True
+
+    def validate(self, history: Sequence[Operation]) -> None:
+        """Raise ValueError if the history was evidently recorded wrongly."""
 
     def describe_operation(
         self, request: InputT, output: OutputT | Literal[Unknown.UNKNOWN]
@@ -154,6 +162,10 @@ class Registers(Model[Any, RegisterInput, Any]):
         """Return the key of the register."""
         return request.key
 
+    def checks_output(self, request: RegisterInput) -> bool:
+        """Return False for writes and appends."""
+        return not isinstance(request, Write | Append)
+
     def is_pure(self, request: RegisterInput, output: Any) -> bool:
         """Return True for reads and for compare-and-sets that were refused."""
         return isinstance(request, Read) or (isinstance(request, CompareAndSet) and output is False)
@@ -191,17 +203,32 @@ class Registers(Model[Any, RegisterInput, Any]):
 # --- locks
 
 
+class _LockRequest:
+    """Warns about two positional arguments: `kvstore.Lock` takes them in the opposite order."""
+
+    __slots__ = ()
+
+    def __new__(cls, owner: Hashable = None, *key: Hashable, **_: Hashable) -> Self:
+        if key:
+            warn(
+                f"{cls.__name__} takes the owner first, unlike kvstore.Lock: "
+                f"write {cls.__name__}(owner={owner!r}, key={key[0]!r}) if that is what you mean",
+                stacklevel=2,
+            )
+        return super().__new__(cls)
+
+
 @attrs.frozen
-class Acquire:
-    """Answers True if the lock was free and is now the owner's, otherwise False."""
+class Acquire(_LockRequest):
+    """`Acquire(owner=..., key=...)`: returns True if the lock was free and the owner took it."""
 
     owner: Hashable
     key: Hashable = None
 
 
 @attrs.frozen
-class Release:
-    """Answers True if the lock was the owner's and is now free, otherwise False."""
+class Release(_LockRequest):
+    """`Release(owner=..., key=...)`: returns True if the owner held the lock and released it."""
 
     owner: Hashable
     key: Hashable = None
@@ -217,7 +244,7 @@ class Locks(Model[Hashable, LockInput, bool]):
         reentrant: Whether an owner that holds the lock acquires it again with True. Nothing is
             counted: one release frees it, as in Consul.
 
-    >>> Locks().step("alice", Acquire("bob"), output=True)
+    >>> Locks().step("alice", Acquire(owner="bob"), output=True)
     (False, 'alice')
     """
 
@@ -231,6 +258,19 @@ class Locks(Model[Hashable, LockInput, bool]):
     def key(self, request: LockInput) -> Hashable:
         """Return the key of the lock."""
         return request.key
+
+    def validate(self, history: Sequence[Operation]) -> None:
+        """Reject requests without an owner, and histories with owner and key swapped."""
+        requests: list[tuple[Hashable, Any]] = [(each.client, each.input) for each in history]
+        if any(request.owner is None for _, request in requests):
+            raise ValueError("the owner of a lock must not be None, which stands for a free lock")
+        if len({client for client, _ in requests}) > 1 and all(
+            request.key == client != request.owner for client, request in requests
+        ):
+            raise ValueError(
+                "every lock is named after its client, so owner and key seem to be swapped: "
+                "write Acquire(owner=..., key=...)"
+            )
 
     def is_pure(self, request: LockInput, output: Any) -> bool:  # noqa: ARG002 - the model's
         """Return True for refused requests."""
@@ -293,6 +333,10 @@ class Queues(Model[tuple[Hashable, ...], QueueInput, Any]):
     def key(self, request: QueueInput) -> Hashable:
         """Return the key of the queue."""
         return request.key
+
+    def checks_output(self, request: QueueInput) -> bool:
+        """Return False for an enqueue."""
+        return not isinstance(request, Enqueue)
 
     def is_pure(self, request: QueueInput, output: Any) -> bool:
         """Return True for a dequeue that found nothing."""

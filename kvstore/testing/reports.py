@@ -28,16 +28,19 @@ LENGTH_MAX: Final = 60
 
 
 class Verdict(Enum):
-    """What a check found."""
+    """What a check found. Only `LEGAL` is true."""
 
     LEGAL = "legal"
     ILLEGAL = "illegal"
     UNDECIDED = "undecided"
 
+    def __bool__(self) -> bool:
+        return self is Verdict.LEGAL
+
 
 @attrs.frozen
 class Part:
-    """The verdict on the operations of one key.
+    """The verdict on the operations of one key. True only if they are linearizable.
 
     Attributes:
         key: The key, as `Model.key` returned it.
@@ -59,10 +62,13 @@ class Part:
     stuck: Operation | None
     window: Window | None
 
+    def __bool__(self) -> bool:
+        return bool(self.verdict)
+
 
 @attrs.frozen
 class Report:
-    """The verdict on a history.
+    """The verdict on a history. True only if the history is linearizable.
 
     Attributes:
         verdict: ILLEGAL if any part is, else UNDECIDED if any part is, else LEGAL.
@@ -80,6 +86,9 @@ class Report:
     def illegal(self) -> tuple[Part, ...]:
         """The parts that are illegal."""
         return tuple(part for part in self.parts if part.verdict is Verdict.ILLEGAL)
+
+    def __bool__(self) -> bool:
+        return bool(self.verdict)
 
     def __str__(self) -> str:
         """Return the report in sentences, a line each."""

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Final, Literal, TypeAlias
+from collections.abc import Callable
+from enum import StrEnum
+from functools import wraps
+from typing import Final, Literal, TypeAlias, TypeVar, cast
 
 import attrs
 
@@ -21,6 +24,34 @@ BOTH: tuple[Kind, ...] = ("put", "delete")
 #: Latest time, and earliest with a minus, in seconds: floats beyond it are too coarse for
 #: deadlines.
 TIME_MAX: Final = 1e12
+
+
+class Unrestricted(StrEnum):
+    """The actors to which access control does not apply. No plain string is one of them."""
+
+    UNRESTRICTED = "unrestricted"
+    OMITTED = "omitted"
+
+    def __repr__(self) -> str:
+        return self.name
+
+
+UNRESTRICTED: Final = Unrestricted.UNRESTRICTED
+"""The actor of a watch that belongs to the program itself: access control does not apply."""
+
+Actor: TypeAlias = str | None
+
+CallableT = TypeVar("CallableT", bound=Callable[..., object])
+
+
+def omitted_actor_is_unrestricted(function: CallableT) -> CallableT:
+    """Keep the deprecated meaning of a call without `actor`, which may read everything."""
+
+    @wraps(function)
+    def call(*args: object, actor: Actor = Unrestricted.OMITTED, **kwargs: object) -> object:
+        return function(*args, actor=actor, **kwargs)
+
+    return cast("CallableT", call)
 
 
 @attrs.frozen(kw_only=True)
@@ -48,7 +79,9 @@ class WatchSpec:
         progress_interval: Seconds without a batch after which a mark reports the revision that was
             reached, > 0; None for never.
         actor: The accessor id of a token: events of keys that it may not read are left out. None
-            for the program itself, which may read everything.
+            is the anonymous token, as in `Store.query`. `UNRESTRICTED` may read everything.
+            Omitting the argument also means `UNRESTRICTED`, which is deprecated, with a warning,
+            while access control is enabled.
 
     Raises:
         TypeError: A field is of another type; the message names it.
@@ -67,7 +100,7 @@ class WatchSpec:
     coalesce: bool = False
     pending_max: int = 1024
     progress_interval: float | None = None
-    actor: str | None = None
+    actor: Actor = None
     may_lag: bool = False
 
     def __attrs_post_init__(self) -> None:
@@ -89,7 +122,6 @@ class WatchSpec:
             check_seconds("progress_interval", self.progress_interval)
             if not self.progress_interval > 0:
                 raise ValueError(f"progress_interval must be > 0, not {self.progress_interval}")
-        check_actor(self.actor)
         check_visible(self, self.actor)
 
     @property
@@ -102,6 +134,9 @@ class WatchSpec:
             return first_of(self.prefix), prefix_end(self.prefix)
         assert self.start is not None
         return first_of(self.start), self.end
+
+
+WatchSpec.__init__ = omitted_actor_is_unrestricted(WatchSpec.__init__)  # type: ignore[method-assign]
 
 
 def _check_selected(spec: WatchSpec) -> None:
@@ -134,9 +169,17 @@ def check_seconds(name: str, seconds: object) -> None:
         raise ValueError(f"{name} must be finite, within {TIME_MAX:.0e} seconds, not {seconds}")
 
 
-def check_visible(spec: WatchSpec, actor: str | None) -> None:
-    """Refuse hidden keys to an actor."""
-    if actor is not None and spec.bounds[0].startswith(HIDDEN):
+def is_hidden(spec: WatchSpec) -> bool:
+    """Return whether a watch selects hidden keys."""
+    return spec.bounds[0].startswith(HIDDEN)
+
+
+def check_visible(spec: WatchSpec, actor: Actor) -> None:
+    """Check the type of an actor, and deny hidden keys to a token."""
+    if isinstance(actor, Unrestricted):
+        return
+    check_actor(actor)
+    if actor is not None and is_hidden(spec):
         raise ValueError("hidden keys are for the program itself to watch: leave out actor")
 
 

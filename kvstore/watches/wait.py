@@ -11,7 +11,7 @@ import attrs
 
 from kvstore.change import REVISION, Change
 from kvstore.commands import Count, Get, Keys, Range
-from kvstore.watches.values import WatchSpec
+from kvstore.watches.values import Actor, WatchSpec
 
 Query: TypeAlias = Get | Range | Count | Keys
 
@@ -37,7 +37,7 @@ class Wait:
     query: Query
     spec: WatchSpec
     index: int
-    actor: str | None
+    actor: Actor
     is_ready: bool = False
     timed_out: bool = False
     is_reset: bool = False

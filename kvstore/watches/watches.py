@@ -17,9 +17,10 @@ from __future__ import annotations
 from heapq import heapify, heappop, heappush
 from math import inf, nextafter
 from typing import Final, TypeAlias
+from warnings import warn
 
 from kvstore.acl.rules import Level
-from kvstore.applying.mistakes import check_actor, check_types
+from kvstore.applying.mistakes import check_types
 from kvstore.change import CHANGED_KEY, NEW, OLD, REVISION, Change
 from kvstore.entry import DIRECTORY
 from kvstore.errors import TooManyWatches, UnknownWatch, WatchExists
@@ -28,12 +29,16 @@ from kvstore.store import Store
 from kvstore.watches.cursor import Filter, WatchCursor
 from kvstore.watches.index import UNKNOWN, WatchIndex
 from kvstore.watches.values import (
+    Actor,
+    Unrestricted,
     WaitDone,
     WatchBatch,
     WatchSpec,
     check_seconds,
     check_visible,
     check_whole,
+    is_hidden,
+    omitted_actor_is_unrestricted,
 )
 from kvstore.watches.wait import Query, Wait, selected_by
 
@@ -159,6 +164,7 @@ class Watches:
         """
         if type(spec) is not WatchSpec:
             raise TypeError(f"{type(spec).__name__} is not a WatchSpec")
+        self._warn_if_omitted(spec.actor, stacklevel=3)
         check_seconds("now", now)
         id_ = self._claim(id)
         self._now = max(self._now, now)
@@ -178,6 +184,7 @@ class Watches:
             self._arm(id_, self._now + spec.progress_interval)
         return id_
 
+    @omitted_actor_is_unrestricted
     def wait(
         self,
         query: Query,
@@ -185,7 +192,7 @@ class Watches:
         now: float,
         *,
         timeout: float | None = None,
-        actor: str | None = None,
+        actor: Actor = None,
         id: int | None = None,  # noqa: A002
     ) -> int:
         """Begin a blocking query, and return its id: it is ready when its answer may be new.
@@ -215,8 +222,8 @@ class Watches:
             check_seconds("timeout", timeout)
             if timeout < 0:
                 raise ValueError(f"timeout must be 0 or more, not {timeout}")
-        check_actor(actor)
         check_visible(spec, actor)
+        self._warn_if_omitted(actor, stacklevel=4)
         id_ = self._claim(id)
         self._now = max(self._now, now)
         self._distribute()
@@ -256,7 +263,7 @@ class Watches:
         self._distribute()
         if isinstance(watcher, Wait):
             return self._poll_wait(watcher)
-        readable, allowed = self._readable(watcher.spec.actor)
+        readable, allowed = self._readable(watcher.spec)
         if not allowed:
             self._remove(id)
             return WatchBatch(id, "closed", self._newest, final=True)
@@ -316,6 +323,15 @@ class Watches:
         self._drop_stale()
 
     # --- internals
+
+    def _warn_if_omitted(self, actor: Actor, *, stacklevel: int) -> None:
+        if actor is Unrestricted.OMITTED and self._store.state.guarded:
+            warn(
+                "access control is enabled, and a watch without `actor` may read every key: pass "
+                "a token's accessor id, None for the anonymous token, or kvstore.UNRESTRICTED",
+                DeprecationWarning,
+                stacklevel=stacklevel,
+            )
 
     def _check_own(self, change: Change) -> None:
         """Raise ValueError if the last change of a command is not in our store's history."""
@@ -408,7 +424,7 @@ class Watches:
         if not wait.is_ready:
             return None
         self._remove(wait.id)
-        if wait.actor is None:
+        if isinstance(wait.actor, Unrestricted):
             result = self._store.read(wait.query)
         else:
             result = self._store.query(wait.query, actor=wait.actor)
@@ -428,10 +444,10 @@ class Watches:
     def _is_denied(self, wait: Wait) -> bool:
         """Return whether a query would be refused: its end must not reveal what it waits for."""
         state = self._store.state
-        if wait.actor is None or not state.guarded:
+        if isinstance(wait.actor, Unrestricted) or not state.guarded:
             return False
         authorizer = state.acl.authorizer(wait.actor, state.clock)
-        if authorizer is None:
+        if authorizer is None or is_hidden(wait.spec):
             return True
         if wait.spec.key is not None:
             return not authorizer.allows_key(wait.spec.key, Level.READ)
@@ -443,11 +459,13 @@ class Watches:
         wait.is_ready = True
         self._ready[wait.id] = None
 
-    def _readable(self, actor: str | None) -> tuple[Filter, bool]:
+    def _readable(self, spec: WatchSpec) -> tuple[Filter, bool]:
         """Return a filter for the keys an actor may read, and whether it may watch at all."""
-        state = self._store.state
-        if actor is None or not state.guarded:
+        state, actor = self._store.state, spec.actor
+        if isinstance(actor, Unrestricted) or not state.guarded:
             return None, True
+        if is_hidden(spec):
+            return None, False
         authorizer = state.acl.authorizer(actor, state.clock)
         return (None, False) if authorizer is None else (authorizer.filter_keys, True)
 

@@ -88,7 +88,10 @@ class TxnError:
 
 @attrs.frozen
 class TxnAnswer:
-    """Results, or errors: never both."""
+    """Results, or errors: never both. False if the transaction was rolled back."""
 
     results: tuple[KVPair, ...] = ()
     errors: tuple[TxnError, ...] = ()
+
+    def __bool__(self) -> bool:
+        return not self.errors

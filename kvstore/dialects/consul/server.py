@@ -162,7 +162,8 @@ class Consul(Sessions):
             ConsulError: The key is missing.
         """
         query = _get(key, recurse=recurse)
-        number = self._hub.wait(query, index if index >= 1 else -1, now, timeout=min(wait, 600.0))
+        index = index if index >= 1 else -1
+        number = self._hub.wait(query, index, now, timeout=min(wait, 600.0), actor=self.token)
         self._waits[number] = query
         return number
 

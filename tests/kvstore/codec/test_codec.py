@@ -326,7 +326,7 @@ def errors_bytes(paths: list[object], refusals: list[object]) -> bytes:
 )
 def test_what_is_no_result_is_refused_by_its_reason(data: bytes, reason: str | None) -> None:
     if reason is None:
-        assert decode_result(data)
+        assert decode_result(data) is not None
         return
 
     with pytest.raises(DecodeError) as caught:

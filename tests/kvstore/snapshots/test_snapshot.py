@@ -257,11 +257,11 @@ def test_who_makes_the_store_is_told_the_digest_only_if_it_shall_be_verified() -
     assert careful.finish().digest == careful.digest == careless.digest is not None
 
 
-def test_a_digest_that_an_increment_should_not_have_is_passed_over() -> None:
-    reader = SnapshotReader(Collected, verify=True)
+def test_the_digest_of_an_increment_is_verified_without_being_asked_for() -> None:
+    reader = SnapshotReader(Collected)
     reader.feed(forged((HEADER, [("a", 1), ("snapshot.since", 5)]), footer=[("digest", 7)]))
 
-    assert reader.finish().digest is None
+    assert reader.finish().digest == 7
 
 
 # --- pieces
@@ -327,7 +327,8 @@ def test_a_view_is_closed_with_its_writer(after: int) -> None:
         assert not view.closed
 
     assert view.closed
-    assert list(writer) == []
+    with pytest.raises(ValueError, match="closed before its last piece"):
+        next(writer)
 
 
 def test_a_view_that_cannot_tell_is_closed_before_anything_is_written() -> None:

@@ -60,10 +60,10 @@ class Service:
                 result = self.store.apply(Txn((check,), (Put(str(key), encoded(new)),))).result
                 assert isinstance(result, TxnOk)
                 return result.branch
-            case Acquire(owner, key):
+            case Acquire(owner=owner, key=key):
                 result = self.store.apply(Lock(str(key), session(owner))).result
                 return isinstance(result, LockOk) and result.fresh
-            case Release(owner, key):
+            case Release(owner=owner, key=key):
                 result = self.store.apply(Unlock(str(key), session(owner))).result
                 return isinstance(result, UnlockOk)
             case _:
@@ -155,7 +155,7 @@ def update_request(rng: Random, client: int) -> Any:
 
 
 def lock_request(rng: Random, client: int) -> Any:
-    return (Acquire if rng.random() < 0.5 else Release)(client, rng.randrange(2))
+    return (Acquire if rng.random() < 0.5 else Release)(client, key=rng.randrange(2))
 
 
 def record(

@@ -45,7 +45,7 @@ REGISTER = Registers(initial=0)
 
 
 def verdict(model: Model[Any, Any, Any], *operations: Operation) -> Verdict:
-    return check(model, operations).verdict
+    return check(model, operations, allow_empty=True).verdict
 
 
 def assert_well_founded(model: Model[Any, Any, Any], report: Report) -> None:
@@ -94,7 +94,9 @@ def test_every_history_of_four_operations_of_few_kinds_gets_the_verdict_of_the_d
         expected = is_linearizable(REGISTER, history)
         legal += expected
 
-        assert (check(REGISTER, history).verdict is Verdict.LEGAL) == expected, history
+        assert (check(REGISTER, history, allow_empty=True).verdict is Verdict.LEGAL) == expected, (
+            history
+        )
     assert legal == 16441
 
 
@@ -107,7 +109,7 @@ def test_larger_random_histories_get_the_verdict_of_the_definition(seed: int) ->
     verdicts = set()
     for _ in range(200):
         history = random_history(rng, rng.choice([5, 6]))
-        report = check(REGISTER, history)
+        report = check(REGISTER, history, allow_empty=True)
         verdicts.add(report.verdict)
 
         assert (report.verdict is Verdict.LEGAL) == is_linearizable(REGISTER, history), history
@@ -321,7 +323,7 @@ def test_a_check_goes_on_after_a_violation_if_told_to() -> None:
 
 
 def test_a_part_of_which_nothing_returned_is_legal() -> None:
-    report = check(Registers(), [Operation("a", Read(), 0)])
+    report = check(Registers(), [Operation("a", Read(), 0)], allow_empty=True)
 
     assert report.verdict is Verdict.LEGAL
     assert report.parts[0].linearizations == ((),)
@@ -391,7 +393,9 @@ def test_a_limit_of_time_is_the_callers_clock() -> None:
 
 
 def test_time_that_is_up_already_decides_nothing() -> None:
-    report = check(Registers(), [Operation("a", Write(1), 0, 1)], expired=lambda: True)
+    report = check(
+        Registers(), [Operation("a", Write(1), 0, 1)], expired=lambda: True, allow_empty=True
+    )
 
     assert report.verdict is Verdict.UNDECIDED
     assert report.parts[0].linearizations == ((),)
@@ -436,7 +440,7 @@ class Lists(Model[Any, Any, Any]):
 
 def test_states_must_be_hashable() -> None:
     with pytest.raises(TypeError, match="unhashable"):
-        check(Lists(), [Operation("a", 1, 0, 1)])
+        check(Lists(), [Operation("a", 1, 0, 1)], allow_empty=True)
 
 
 # --- long histories

@@ -143,7 +143,7 @@ def test_what_is_called_pure_changes_no_state_in_which_it_is_legal(
     ("model", "request_"),
     [
         (Registers(), Read("x")),
-        (Locks(), Acquire(1, "x")),
+        (Locks(), Acquire(owner=1, key="x")),
         (Queues(), Dequeue("x")),
         (Sets(), Members("x")),
     ],

@@ -160,7 +160,7 @@ def test_bars_of_one_row_do_not_overlap_and_labels_fit(seed: int) -> None:
 def test_a_client_that_overlaps_itself_gets_another_row() -> None:
     history = [Operation("alice", Write(n), n, n + 10) for n in range(3)]
 
-    page = page_of(check(Registers(), history))
+    page = page_of(check(Registers(), history, allow_empty=True))
 
     assert len({bar["y"] for bar in page.bars()}) == 3
 

@@ -24,7 +24,10 @@ def test_what_is_legal_or_undecided_is_one_sentence() -> None:
     history = [Operation("a", Write(n), 0, 9, None) for n in range(9)]
     lie = Operation("b", Read(), 10, 11, "never")
 
-    assert str(check(Registers(), history[:1])) == "The history is linearizable: 1 operation."
+    assert (
+        str(check(Registers(), history[:1], allow_empty=True))
+        == "The history is linearizable: 1 operation."
+    )
     assert str(check(Registers(), [*history, lie], steps=20)) == (
         "The history is neither shown to be linearizable nor to violate it: 10 operations, "
         "1 key undecided after 20 steps. More steps may decide it."

@@ -59,7 +59,7 @@ def pending(operation: Operation) -> Operation:
 def test_the_window_of_every_small_illegal_history_is_the_shortest(count: int) -> None:
     illegal = 0
     for history in all_histories(count, ANSWERED, LOST):
-        if check(REGISTER, history).verdict is Verdict.ILLEGAL:
+        if check(REGISTER, history, allow_empty=True).verdict is Verdict.ILLEGAL:
             illegal += 1
             assert_shortest(history)
     assert illegal == [0, 3, 137, 8491][count]
@@ -69,7 +69,7 @@ def test_the_windows_of_larger_random_histories_are_the_shortest(seed: int) -> N
     rng = Random(seed)
     for _ in range(150):
         history = random_history(rng, rng.choice([4, 5, 6]))
-        if check(REGISTER, history).verdict is Verdict.ILLEGAL:
+        if check(REGISTER, history, allow_empty=True).verdict is Verdict.ILLEGAL:
             assert_shortest(history)
 
 

@@ -31,7 +31,7 @@ from kvstore.config import Config
 from kvstore.errors import TooManyWatches, UnknownWatch, WatchExists
 from kvstore.results import GetOk, RangeOk
 from kvstore.store import Store
-from kvstore.watches.values import WaitDone, WatchBatch, WatchSpec
+from kvstore.watches.values import UNRESTRICTED, WaitDone, WatchBatch, WatchSpec
 from kvstore.watches.watches import GATHER, Watches
 from tests.kvstore.driving import made, restored
 from tests.kvstore.watches.rig import Rig
@@ -494,7 +494,7 @@ def test_what_an_actor_may_not_read_is_left_out() -> None:
     acl.set_token(Token("alice", policies=("p",)))
     acl.set_token(Token("root", management=True))
     watch = rig.watch(prefix="", actor="alice")
-    everything = rig.watch(prefix="")
+    everything = rig.watch(prefix="", actor=UNRESTRICTED)
     wait = rig.hub.wait(Range(""), 0, 0.0, actor="alice")
     for key in ("b", "a/1"):
         rig.hub.publish(rig.store.apply(Put(key), actor="root"))

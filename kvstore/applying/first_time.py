@@ -1,0 +1,42 @@
+"""TTLs that a program sets before it has given the store any time.
+
+A new store's logical time is 0, and such a TTL counts from there. That is right for a test whose
+virtual clock starts at 0. With a real clock, the first `Tick` would expire the key immediately.
+Commands that come with a log index are not affected, so replicas stay identical.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+from warnings import warn
+
+from kvstore.commands import Command, Rebase
+from kvstore.state.state import State
+
+#: Times from here on are taken for Unix time in milliseconds (September 2001).
+UNIX_TIME_MIN: Final = 10**12
+
+
+class FirstTime:
+    """Tracks a store until the first command that carries `now`."""
+
+    def __init__(self) -> None:
+        self._has_warned = False
+
+    def check(self, state: State) -> None:
+        """Warn, once, if the program's own command has set a TTL."""
+        if not self._has_warned and (state.deadlines.table or state.sessions.deadlines.table):
+            self._has_warned = True
+            warn(
+                "a TTL was set before the store was given a time, so the TTL counts from now=0: "
+                "pass `now` with the command",
+                RuntimeWarning,
+                stacklevel=3,
+            )
+
+    def arrive(self, state: State, command: Command, now: int) -> None:
+        """Start the TTLs that were set without a time at `now`, if `now` is Unix time."""
+        if self._has_warned and now >= UNIX_TIME_MIN and type(command) is not Rebase:
+            for deadlines in (state.deadlines, state.sessions.deadlines):
+                for name in list(deadlines.table):
+                    deadlines.arm(name, now, deadlines.table[name])
