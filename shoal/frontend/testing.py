@@ -17,7 +17,7 @@ from shoal.frontend.server import FrontendServer
 from shoal.net.addresses import format_address
 
 #: A file system in memory, where there is one: the data of a test needs no disk.
-_MEMORY: Final = Path("/dev/shm")
+_MEMORY: Final = Path("/dev/shm")  # noqa: S108 - the parent of a private temporary directory
 
 
 #: Makes a server for a directory, an address and the faults between it and its clients.

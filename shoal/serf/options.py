@@ -80,7 +80,8 @@ class Options:
         Factory(socket.gethostname),
         "our name, unique in the cluster; the host's by default",
     )
-    bind: str = _flag("bind", "0.0.0.0", "address to listen at (0.0.0.0:7946)")
+    # Serf's default.
+    bind: str = _flag("bind", "0.0.0.0", "address to listen at (0.0.0.0:7946)")  # noqa: S104
     advertise: str = _flag("advertise", "", "address to announce to others")
     start_join: tuple[str, ...] = _flag(
         "join", (), "a member that must be joined at the start; repeatable"

@@ -39,7 +39,7 @@ PROTECTING: Final = re.compile(
 
 
 #: Where a server listens if nothing else is said.
-EVERYWHERE: Final = "0.0.0.0"
+EVERYWHERE: Final = "0.0.0.0"  # noqa: S104 - ZooKeeper's default
 
 PORT_MAX: Final = 65_535
 

@@ -300,7 +300,7 @@ class Agent:
             return None
         if self.settings.data_dir is not None:
             return self.settings.data_dir
-        memory = Path("/dev/shm")  # in memory, if possible, so that no write waits for a disk
+        memory = Path("/dev/shm")  # noqa: S108 - the parent of a private temporary directory
         made = tempfile.TemporaryDirectory(
             prefix="shoal-consul-", dir=memory if memory.is_dir() else None
         )

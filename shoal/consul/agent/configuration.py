@@ -241,7 +241,7 @@ def _problems(settings: Settings) -> Iterator[str]:
     if not 1 <= settings.raft_multiplier <= 10:
         value = f"performance.raft_multiplier cannot be {settings.raft_multiplier}"
         yield f"{value}. Must be between 1 and 10"
-    if settings.advertise_addr in {"0.0.0.0", "::"}:
+    if settings.advertise_addr in {"0.0.0.0", "::"}:  # noqa: S104 - compared, not bound
         yield "Advertise address cannot be 0.0.0.0, :: or [::]"
     try:
         check_meta(settings.node_meta, "node_meta", may_be_consuls=False)

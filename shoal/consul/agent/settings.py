@@ -113,7 +113,7 @@ class Settings:
     dev_mode: bool = False
     bootstrap_expect: int = 0
     data_dir: Path | None = None
-    bind_addr: str = "0.0.0.0"
+    bind_addr: str = "0.0.0.0"  # noqa: S104 - Consul's default
     advertise_addr: str = ""
     serf_lan_addr: str = ""
     serf_wan_addr: str = ""

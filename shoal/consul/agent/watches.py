@@ -170,7 +170,7 @@ def send(request: Mapping[str, Any], text: str, index: int) -> None:
     }
     result = asyncio.run(http.run(definition))
     if result.status != PASSING:
-        print(f"watch: {result.output}", file=sys.stderr)
+        print(f"watch: {result.output}", file=sys.stderr)  # noqa: T201 - the handler's output
 
 
 if __name__ == "__main__":

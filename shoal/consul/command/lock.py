@@ -242,7 +242,7 @@ def _start(line: Line, command: list[str]) -> subprocess.Popen[bytes]:
     source = None if line.has("pass-stdin") else subprocess.DEVNULL
     environment = {**os.environ, "CONSUL_LOCK_HELD": "true"}
     try:
-        return subprocess.Popen(
+        return subprocess.Popen(  # noqa: S603 - the user's own command line
             words, shell=in_shell, stdin=source, env=environment, start_new_session=True
         )
     except OSError as error:

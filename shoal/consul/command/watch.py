@@ -101,7 +101,8 @@ def _run(line: Line, text: str, index: int) -> None:
     command: Any = " ".join(line.rest) if in_shell else line.rest
     try:
         environment = os.environ | {"CONSUL_INDEX": str(index)}
-        subprocess.run(command, input=text.encode(), shell=in_shell, env=environment, check=False)
+        # The user's own handler.
+        subprocess.run(command, input=text.encode(), shell=in_shell, env=environment, check=False)  # noqa: S603
     except OSError as error:
         reason = (error.strerror or "").lower()
         raise CommandError(f"Error executing handler: {line.rest[0]}: {reason}") from None

@@ -137,7 +137,7 @@ def read_service(definition: Definition) -> tuple[Definition, list[Definition]]:
     if not name:
         raise Invalid("Missing service name")
     address, port = definition.get("Address", ""), definition.get("Port", 0)
-    if address in {"0.0.0.0", "::", "[::]"}:
+    if address in {"0.0.0.0", "::", "[::]"}:  # noqa: S104 - compared, not bound
         raise Invalid("Invalid service address")
     weights = read_weights(definition.get("Weights"))
     check_meta(definition.get("Meta") or {})

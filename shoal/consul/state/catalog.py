@@ -44,7 +44,7 @@ from shoal.consul.state.tree import Record
 CONSUL: Final = "consul"
 
 _NODE_FIELDS: Final = ("ID", "Node", "Address", "Datacenter", "TaggedAddresses", "Meta")
-_ANY: Final = ("0.0.0.0", "::", "[::]")
+_ANY: Final = ("0.0.0.0", "::", "[::]")  # noqa: S104 - compared, not bound
 
 
 # --- writes

@@ -167,7 +167,8 @@ def fault(state: Reader, kind: str, what: Record) -> str:
     if kind == "Service":
         if record.get("ID") and not record.get("Service"):
             return "Must provide service name with ID"
-        if record.get("Address", "") in {"0.0.0.0", "::", "[::]"}:
+        # Compared, not bound.
+        if record.get("Address", "") in {"0.0.0.0", "::", "[::]"}:  # noqa: S104
             return "Invalid service address"
     return "" if _may_write(state, kind, _identified(kind, what)) else "Permission denied"
 

@@ -44,7 +44,7 @@ def put(state: Draft, token: Record, accessor: str) -> str:
 def delete(state: Draft, secret: str) -> bool:
     """Delete a token by its secret."""
     need(state.access, "acl", "", WRITE)
-    if secret == "anonymous":
+    if secret == "anonymous":  # noqa: S105 - Consul's name for no token
         _refuse("Cannot delete anonymous token")
     known = token_of(state, secret)
     if known is not None:

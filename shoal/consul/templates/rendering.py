@@ -52,7 +52,7 @@ class Template:
             keep_trailing_newline=True,
             trim_blocks=True,
             lstrip_blocks=True,
-            autoescape=False,  # these are configuration files, not pages
+            autoescape=False,  # noqa: S701 - configuration files, not HTML
         )
         self._environment.filters |= {"from_json": json.loads}
         try:

@@ -209,7 +209,8 @@ def _write(job: Job, text: str) -> int:
     replace(job.target, data, mode)
     if not job.command:
         return 0
-    code = subprocess.run(job.command, shell=True, check=False).returncode
+    # The operator's command; no data enters it.
+    code = subprocess.run(job.command, shell=True, check=False).returncode  # noqa: S602
     if code:
         print(f"template: {job.command!r} ended with {code}", file=sys.stderr)
     return code

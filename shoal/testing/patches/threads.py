@@ -152,7 +152,8 @@ async def _live(strand: SimulatedThread[None], name: str) -> None:
     except SystemExit:
         pass
     except Exception as error:  # noqa: BLE001 - any may come
-        print(f"Exception in thread {name}: {type(error).__name__}: {error}", file=sys.stderr)
+        # As `threading.excepthook` does.
+        print(f"Exception in thread {name}: {type(error).__name__}: {error}", file=sys.stderr)  # noqa: T201
 
 
 def _join(thread: threading.Thread, timeout: float | None = None) -> None:

@@ -56,7 +56,8 @@ def digest_of(credentials: bytes) -> str:
     'super:lK75jTNcA+U9vtVEw5vB51mj/w4='
     """
     user = credentials.partition(b":")[0].decode(errors="replace")
-    return f"{user}:{base64.b64encode(hashlib.sha1(credentials).digest()).decode()}"
+    # ZooKeeper's digest scheme.
+    return f"{user}:{base64.b64encode(hashlib.sha1(credentials).digest()).decode()}"  # noqa: S324
 
 
 def checked(acl: Acl, identities: Identities, path: str) -> Acl:
