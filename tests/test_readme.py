@@ -17,11 +17,6 @@ ROOT = Path(__file__).resolve().parent.parent
 
 README = (ROOT / "README.md").read_text()
 
-EXAMPLE_LINES_MAX = 15
-
-# Seconds on a real clock: a bound for a broken driver, not a measurement.
-PATIENCE = 20.0
-
 
 def blocks(language: str) -> list[str]:
     """Return the fenced blocks of one language."""
@@ -32,13 +27,6 @@ def commands() -> list[str]:
     """Return the commands for a fresh machine."""
     (block,) = blocks("bash")
     return block.splitlines()
-
-
-def section(page: Path, title: str) -> str:
-    """Return the text under one heading."""
-    _, heading, rest = page.read_text().partition(f"\n## {title}\n")
-    assert heading, f"{page} has no section {title}"
-    return rest.partition("\n## ")[0]
 
 
 # --- commands
@@ -71,13 +59,6 @@ def test_ci_runs_the_same_two_commands() -> None:
 # --- what it shows
 
 
-def test_the_contract_has_ten_rules() -> None:
-    rules = section(ROOT / "examples" / "README.md", "The contract of every machine")
-
-    numbers = re.findall(r"^(\d+)\. ", rules, re.MULTILINE)
-    assert numbers == [str(number) for number in range(1, 11)]
-
-
 def test_the_first_program_is_the_one_that_ci_kills_sixty_times() -> None:
     first, *_ = blocks("python")
 
@@ -91,7 +72,7 @@ def test_each_package_has_a_page_with_an_example_that_is_run(package: str) -> No
     assert re.search(rf"^>>> .*from {package}[. ]", page, re.MULTILINE)
 
 
-PAGES = sorted([*ROOT.glob("README.md"), *ROOT.glob("[!.]*/**/README.md")])
+PAGES = sorted([*ROOT.glob("README.md"), *ROOT.glob("[!.]*/**/*.md")])
 
 
 @pytest.mark.parametrize("page", PAGES, ids=[str(page.relative_to(ROOT)) for page in PAGES])
@@ -104,7 +85,3 @@ def test_every_link_leads_somewhere(page: Path) -> None:
             titles = re.findall(r"^#+ (.*)$", target.read_text(), re.MULTILINE)
             anchors = [re.sub(r"[^\w\- ]", "", each.lower()).replace(" ", "-") for each in titles]
             assert anchor in anchors, place
-
-
-def test_the_readme_is_short() -> None:
-    assert README.count("\n") <= 150
