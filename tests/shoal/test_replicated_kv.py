@@ -20,6 +20,7 @@ from kvstore.results import PutOk, RangeOk
 from kvstore.testing import Read, Recorder, Write
 from memberlist import Address
 from shoal.compat.store_client import Client, OutcomeUnknown, RequestRefused
+from shoal.demos.replicated_kv import judge
 from shoal.process.arguments import parse_peers
 from tests.shoal.ports import free_address
 
@@ -52,7 +53,7 @@ def test_a_history_that_cannot_be_is_judged_illegal(tmp_path: Path) -> None:
     recorder.returned(recorder.called(1, Write("a", "key")), None)
     recorder.returned(recorder.called(2, Read("key")), None)
 
-    assert replicated_kv.judge(recorder, tmp_path, lambda _: None) == 1
+    assert judge(recorder, tmp_path, lambda _: None) == 1
     assert (tmp_path / "illegal.html").exists()
 
 
