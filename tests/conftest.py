@@ -14,6 +14,12 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
+
+# Hypothesis mixes literals from all imported project modules into its examples, so that even a
+# derandomized test would depend on which tests were imported before it. There is no setting.
+assert callable(providers._get_local_constants)
+providers._get_local_constants = lambda: providers._local_constants
 
 # Drawing a whole input log takes longer than hypothesis likes on two shared cores; slowness of
 # the data is no fault of the machine under test.
@@ -128,10 +134,16 @@ def pytest_configure(config: pytest.Config) -> None:
         settings.load_profile("few")
 
 
+def is_default(item: pytest.Item) -> bool:
+    """Whether a test belongs to the default suite."""
+    marks = {mark.name for mark in item.iter_markers()}
+    return "smoke" in marks or marks.isdisjoint(LEFT_OUT)
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Leave out what takes long, unless it is asked for."""
     if is_short(config):
-        items[:] = [item for item in items if not any(map(item.get_closest_marker, LEFT_OUT))]
+        items[:] = [item for item in items if is_default(item)]
 
 
 def pytest_collection_finish() -> None:

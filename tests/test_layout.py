@@ -508,7 +508,7 @@ def test_a_package_is_built_typed_covered_and_tested(package: str) -> None:
 
     assert package in tool["hatch"]["build"]["targets"]["wheel"]["packages"]
     assert package in tool["mypy"]["files"]
-    assert package in tool["coverage"]["run"]["source"]
+    assert package in tool["coverage"]["run"]["source_pkgs"]
     assert package in tool["pytest"]["ini_options"]["testpaths"]
 
 
