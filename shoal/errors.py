@@ -58,10 +58,12 @@ def again(ended: NotRunning) -> NotRunning:
 def describe_os_error(error: BaseException) -> str:
     """Return the reason alone, without numbers, and without the place if the system names one.
 
-    >>> reason(FileNotFoundError(2, "No such file or directory", "x")), reason(OSError("full"))
-    ('No such file or directory', 'full')
-    >>> reason(TimeoutError()), reason(ConnectionRefusedError(111, "Connect call failed"))
-    ('no answer', 'Connection refused')
+    >>> describe_os_error(FileNotFoundError(2, "No such file or directory", "x"))
+    'No such file or directory'
+    >>> describe_os_error(ConnectionRefusedError(111, "Connect call failed"))
+    'Connection refused'
+    >>> describe_os_error(OSError("full")), describe_os_error(TimeoutError())
+    ('full', 'no answer')
     """
     if not isinstance(error, OSError) or not error.strerror:
         silent = "no answer" if isinstance(error, TimeoutError) else type(error).__name__

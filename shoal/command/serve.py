@@ -255,10 +255,10 @@ def describe_leader_wait(
         names: The names of all known servers, by their ids.
         here: The ids of those that are alive.
 
-    >>> leaderless({"a.1", "b.1", "c.1"}, {"a.1": "a", "b.1": "b"}, {"a.1"})
+    >>> describe_leader_wait({"a.1", "b.1", "c.1"}, {"a.1": "a", "b.1": "b"}, {"a.1"})
     'waits for a leader; 2 of 3 servers must be there, and b, c are not'
     >>> known = {"a.1": "a", "b.2": "b", "c.2": "c"}
-    >>> leaderless({"a.1", "b.1", "c.1"}, known, set(known))
+    >>> describe_leader_wait({"a.1", "b.1", "c.1"}, known, set(known))
     'waits for a leader, but b, c came without their disks: if those are lost, see `shoal store`'
     """
     gone, needed = voters - here, len(voters) // 2 + 1

@@ -50,7 +50,7 @@ class ServerTag(NamedTuple):
         takes_tls: Whether its port takes encrypted connections. The tag says so by a 0 before the
             port, which servers of the release before read as the same number.
 
-    >>> tag = Server("n1.8f03", 8300, 3, Stage.PLEDGED, "c4d2", 1).encode()
+    >>> tag = ServerTag("n1.8f03", 8300, 3, Stage.PLEDGED, "c4d2", 1).encode()
     >>> tag, parse_server(tag).cluster, parse_server("nonsense")
     ('8300 3 pledged c4d2 1 n1.8f03', 'c4d2', None)
     """

@@ -66,8 +66,9 @@ class BootstrapFile:
 def encode_bootstrap_state(memory: BootstrapState) -> bytes:
     """Return a server's memory as bytes.
 
-    >>> decode_memory(encode_memory(Memory("n1.8f03", (Pledge(1, ("n1.8f03",)),)))).pledges
-    (Pledge(ballot=1, servers=('n1.8f03',)),)
+    >>> state = BootstrapState("n1.8f03", (Promise(1, ("n1.8f03",)),))
+    >>> decode_bootstrap_state(encode_bootstrap_state(state)).pledges
+    (Promise(ballot=1, servers=('n1.8f03',)),)
     """
     pledges = tuple((pledge.ballot, pledge.servers) for pledge in memory.pledges)
     return bytes(msgpack.packb((memory.id, pledges, memory.cluster, memory.founds)))

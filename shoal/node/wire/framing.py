@@ -106,9 +106,9 @@ def clamp_to_frame_size(config: Config | None) -> Config:
     """Return Raft's configuration with messages that fit into frames.
 
     >>> from raft import Config
-    >>> fitting(None).payload_size_max == ENTRY_BYTES_MAX
+    >>> clamp_to_frame_size(None).payload_size_max == ENTRY_BYTES_MAX
     True
-    >>> fitting(Config(payload_size_max=1 << 30)).payload_size_max < FRAME_BYTES_MAX
+    >>> clamp_to_frame_size(Config(payload_size_max=1 << 30)).payload_size_max < FRAME_BYTES_MAX
     True
     """
     if config is None:

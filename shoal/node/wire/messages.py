@@ -74,8 +74,8 @@ class Hello(NamedTuple):
 def encode_hello(greeting: Hello) -> bytes:
     """Return the first frame of a connection.
 
-    >>> decode_greeting(encode_greeting(Greeting("server", "n1.8f03", "c4d2"))[4:])
-    Greeting(role='server', id='n1.8f03', cluster='c4d2')
+    >>> decode_hello(encode_hello(Hello("server", "n1.8f03", "c4d2"))[4:])
+    Hello(role='server', id='n1.8f03', cluster='c4d2')
     """
     return frame(msgpack.packb((VERSION, greeting.role, greeting.id, greeting.cluster)))
 
@@ -101,7 +101,7 @@ def decode_hello(body: bytes) -> Hello:
 def encode_request(kind: RequestKind, number: int, data: bytes = b"") -> bytes:
     """Return a request as a frame.
 
-    >>> decode_request(encode_request(Ask.READ, 7, b"get a")[4:])
+    >>> decode_request(encode_request(RequestKind.READ, 7, b"get a")[4:])
     (1, 7, b'get a')
     """
     return _framed(kind, number, data)

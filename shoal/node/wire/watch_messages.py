@@ -86,8 +86,8 @@ def decode_wait(data: bytes) -> tuple[int, float | None, bytes]:
 def encode_watch(start: str, end: str | None, place: Cursor, timeout: float) -> bytes:
     """Return the data of a `WATCH`, for the keys from `start` up to but not including `end`.
 
-    >>> decode_watch(encode_watch("a", None, Place(7, 2), 2.5))
-    ('a', None, Place(revision=7, seen=2), 2.5)
+    >>> decode_watch(encode_watch("a", None, Cursor(7, 2), 2.5))
+    ('a', None, Cursor(revision=7, seen=2), 2.5)
     """
     return bytes(msgpack.packb((start, end, place.revision, place.seen, float(timeout))))
 
@@ -120,8 +120,8 @@ def encode_watch_response(news: WatchResponse) -> bytes:
 def decode_watch_response(data: bytes) -> WatchResponse:
     """Return the argument of `encode_watch_response`.
 
-    >>> news = News((Event("delete", "a", 7, None, None, Cause.TTL),), Place(8))
-    >>> decode_news(encode_news(news)) == news
+    >>> news = WatchResponse((Event("delete", "a", 7, None, None, Cause.TTL),), Cursor(8))
+    >>> decode_watch_response(encode_watch_response(news)) == news
     True
     """
     rows, place = msgpack.unpackb(data, use_list=False)
