@@ -168,7 +168,7 @@ _FIELDS: dict[type[Message], tuple[_Field, ...]] = {
     AppendEntries: (_COUNT, _COUNT, _ENTRIES, _COUNT),
     AppendEntriesResponse: (_FLAG, _COUNT, _COUNT, _COUNT, _FLAG),
     Heartbeat: (_COUNT, _COUNT, _COUNT, _FLAG),
-    HeartbeatResponse: (_COUNT,),
+    HeartbeatResponse: (_COUNT, _FLAG, _PRIORITY),
     RequestVote: (_COUNT, _COUNT, _COUNT, _COUNT, _PRIORITY, _FLAG),
     RequestVoteResponse: (_FLAG, _REFUSAL, _COUNT, _COUNT),
     RequestPreVote: (_COUNT, _COUNT, _COUNT, _COUNT, _PRIORITY),
@@ -183,7 +183,7 @@ _FIELDS: dict[type[Message], tuple[_Field, ...]] = {
     ProposeResponse: (_COUNT, _COUNT, _COUNT, _DROP),
 }
 #: How many of the last fields earlier releases do not send; they then have their defaults.
-_APPENDED: dict[type[Message], int] = {TimeoutNow: 1}
+_APPENDED: dict[type[Message], int] = {HeartbeatResponse: 2, TimeoutNow: 1}
 
 
 class _Layout:

@@ -71,7 +71,13 @@ class Config:
             leases are shorter by it.
         priority: A server refuses to vote for a candidate of a lower priority, unless the
             candidate's log is longer. A hint for liveness only (as in raft-rs).
-        append_size_max: Bytes of entries in one message; one entry always fits (MaxSizePerMsg).
+        priority_transfer: Whether a leader transfers leadership to the voter with the highest
+            priority above its own, once that voter has kept up for three election timeouts.
+        disk_timeout: A leader steps down if its disk finishes no write for this long while the
+            followers commit entries without it; 0 stands for four times `election_timeout`.
+        append_size_max: Maximum size of a message with entries or with a snapshot chunk, as
+            `raft.codec.encode` returns it (MaxSizePerMsg). A single larger entry is sent alone. A
+            limit below 512 counts only the payloads of entries.
         append_entries_max: Entries in one message.
         inflight_messages_max: Unanswered messages with entries to one follower
             (MaxInflightMsgs).
@@ -100,9 +106,9 @@ class Config:
             as a follower that it hears needs them: one that is installing a snapshot, or catching
             up behind it. If more comes in meanwhile, such a follower is sent one snapshot after
             the other.
-        snapshot_chunk_size: Bytes of a snapshot in one message.
+        snapshot_chunk_size: Bytes of a snapshot in one message, as far as `append_size_max` allows.
         snapshot_chunks_max: Chunks of a snapshot under way to one follower.
-        snapshot_size_max: Larger snapshots are not received.
+        snapshot_size_max: A follower rejects a larger snapshot as `snapshot too large`.
         quiescence: Whether an idle leader may stop its heartbeats and its followers their
             timers, as `quiesce` asks. The driver has then to report dead servers by
             `unreachable`.
@@ -138,6 +144,8 @@ class Config:
     snapshot_chunks_max: int = field(default=4, validator=_count(1, 1 << 16))
     snapshot_size_max: int = field(default=1 << 32, validator=_count(0, 1 << 48))
     quiescence: bool = field(default=False, validator=_flag)
+    priority_transfer: bool = field(default=True, validator=_flag)
+    disk_timeout: float = field(default=0.0, validator=_number(0, 1e9))
 
     def __attrs_post_init__(self) -> None:
         if self.heartbeat_interval >= self.election_timeout:
@@ -179,6 +187,11 @@ class Config:
         Source: dissertation 6.4.1: election timeout over clock drift bound.
         """
         return self.election_timeout / (1 + self.clock_drift_bound)
+
+    @property
+    def disk_limit(self) -> float:
+        """How long a leader's disk may stall, seconds."""
+        return self.disk_timeout or 4 * self.election_timeout
 
     @property
     def read_limit(self) -> float:

@@ -179,10 +179,14 @@ class HeartbeatResponse(_Message):
     """A heartbeat was heard.
 
     Attributes:
-        round: That of the heartbeat; 0 from a follower that wakes a quiescent leader.
+        round: The heartbeat's round; 0 in an unsolicited response, which wakes a sleeping leader.
+        regressed: Whether the follower lost acknowledged entries and does not vote.
+        priority: The follower's `Config.priority`.
     """
 
     round: int = 0
+    regressed: bool = False
+    priority: int = 0
 
 
 @attrs.define

@@ -53,19 +53,21 @@ class SendMessage(Value):
 
 
 class Persist(Value):
-    """Write this, durably, and report `persisted(seq)`.
+    """Write this durably, then call `persisted(seq)`.
 
-    `Persist`s reach the disk in order. Any number may be written at once and reported by the
-    last one's `seq`. A server that can't write has to stop: never report a write that was not done.
+    `Persist`s must reach the disk in order. Several may share one sync and be reported by the last
+    `seq`. A server that cannot write must stop: never report a write that is not durable.
+
+    Apply the fields in this order, atomically: `truncate_from`, `snapshot`, `entries`,
+    `hard_state`. A snapshot that contradicts the log, or lies beyond its end, always comes with a
+    `truncate_from` that removes the entries after the snapshot's index.
 
     Attributes:
-        seq: Rises by one from each to the next, the first is 1.
-        hard_state: Replaces the one written before.
-        snapshot: If not None, replaces the one written before, and entries up to its index are
-            no longer needed. Write it before the entries.
-        entries: Replace everything from `entries.first_index` on; if there are none, the log
-            stays as it is, unless `truncate_from` is set.
-        truncate_from: If above 0, entries at this index and behind it are to be removed first.
+        seq: The sequence number; the first is 1.
+        hard_state: Replaces the stored hard state.
+        snapshot: If not None, replaces the stored snapshot. Delete the entries up to its index.
+        entries: Replace all entries from `entries.first_index` on; may be empty.
+        truncate_from: If above 0, delete the entry at this index and all later ones.
     """
 
     __match_args__ = ("seq", "hard_state", "entries", "snapshot", "truncate_from")
@@ -114,7 +116,11 @@ class EntriesCommitted(Value):
 
 @frozen
 class SnapshotInstalled:
-    """A leader's snapshot is durable here: replace the application's state by it."""
+    """Replace the application's state with this snapshot.
+
+    The snapshot is either the leader's, and is now durable here, or the stored one: after a restart
+    it is the first event for the application, unless `Stored.applied` has reached its index.
+    """
 
     snapshot: Snapshot
 
@@ -136,8 +142,8 @@ class ProposalsLost:
 class ProposalsExpired:
     """The outcome of entries that this server proposed as leader can't be known here.
 
-    They disappeared behind another leader's snapshot, or this server was removed and gets no more
-    entries. Sessions (`raft.sessions`) make it safe to propose them again elsewhere.
+    Another leader's snapshot covers them, this server was removed and receives no more entries, or
+    its disk has stalled. Sessions (`raft.sessions`) make it safe to propose them again elsewhere.
 
     Attributes:
         ids: These entries; consecutive, of one term.
@@ -194,6 +200,20 @@ class LogRegression:
 
     last_index: int
     expected_index: int
+
+
+@frozen
+class FollowerRegressed:
+    """A follower of this leader lost entries that it had acknowledged, and no longer votes.
+
+    The cluster tolerates one failure fewer until the follower is replaced, or is demoted to a
+    learner and promoted again (see `LogRegression`). Each new leader reports the follower again.
+
+    Attributes:
+        id: The follower.
+    """
+
+    id: str
 
 
 # --- events: reads ---------------------------------------------------------------------------
@@ -258,6 +278,7 @@ class Cause(Enum):
     REMOVED = "the configuration gives it no vote"
     STEPPED_DOWN = "the application asked it to step down"
     FORCED = "the configuration was forced"
+    DISK_STALLED = "the disk finished no write within the disk timeout"
 
 
 @frozen
@@ -337,7 +358,7 @@ class TransferOutcome(Enum):
 
 @frozen
 class TransferFinished:
-    """A transfer of leadership that this leader was asked for has ended.
+    """A transfer of leadership has ended; it was requested, or begun because of a priority.
 
     Attributes:
         to: The transferee.
@@ -390,6 +411,7 @@ Event: TypeAlias = (
     | ForwardFinished
     | TransferFinished
     | LogRegression
+    | FollowerRegressed
     | BacklogDrained
     | QuiescenceChanged
     | MessageRejected

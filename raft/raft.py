@@ -132,8 +132,8 @@ class Raft:
 
     @property
     def applied_index(self) -> int:
-        """Up to where our log was handed out, fetched or not."""
-        return self._core.applied
+        """The last index that `poll` has returned in `EntriesCommitted` or `SnapshotInstalled`."""
+        return self._server.applying.fetched
 
     @property
     def first_index(self) -> int:
@@ -184,7 +184,7 @@ class Raft:
             voted_for=core.voted_for,
             leader=core.leader,
             commit_index=core.commit,
-            applied_index=core.applied,
+            applied_index=self.applied_index,
             durable_index=self._server.durability.index,
             first_index=core.log.first_index,
             last_index=core.log.last_index,
@@ -272,17 +272,19 @@ class Raft:
         self._server.persisted(seq, now)
 
     def unreachable(self, peer: str, now: float) -> None:
-        """Note that a server can't be reached: the driver's connection broke, or it is dead.
+        """Report that a server is down, or that the connection to it broke.
 
-        A leader stops sending it entries behind those that may be lost; a follower in a sleeping
-        group wakes if `peer` is its leader.
+        A leader stops pipelining entries to the server, and may put the group to sleep without it.
+        A sleeping follower wakes if `peer` is its leader, and a sleeping leader if it has lost its
+        quorum. The report holds until `reachable` is called or a message from `peer` arrives.
         """
         self._core.clock(now)
-        core = self._core
-        if self._server.leader is not None:
-            self._server.leader.replication.unreachable(peer)
-        elif core.quiescent and peer == core.leader:
-            self._server.wake()
+        self._server.unreachable(peer)
+
+    def reachable(self, peer: str, now: float) -> None:
+        """Report that an unreachable server is back: a sleeping leader wakes to update it."""
+        self._core.clock(now)
+        self._server.reachable(peer)
 
     def snapshot_failed(self, peer: str, now: float) -> None:
         """Note that a snapshot could not be sent to a follower: it is sent again later."""
@@ -361,20 +363,20 @@ class Raft:
         those that a follower still needs (`Config.trailing_size_max`).
 
         Args:
-            index: Last index that the state has seen; at most what was handed out.
+            index: The last index that the state includes; at most `applied_index`.
             data: The state, in the application's format.
             now: The present time.
 
         Outputs: `Persist` with the snapshot.
 
         Raises:
-            CompactionRefused: Not all up to `index` was handed out, or a newer snapshot is there.
+            CompactionRefused: `index` is above `applied_index`, or not above the last snapshot's.
         """
         core = self._core
         check_snapshot(index, data)
-        if index > core.applied:
+        if index > self.applied_index:
             raise CompactionRefused(
-                f"index {index} was not handed out yet, only entries up to {core.applied} were"
+                f"index {index} was not handed out yet: compact at `applied_index` or below"
             )
         if index <= (core.snapshot.index if core.snapshot is not None else 0):
             raise CompactionRefused(f"there is a snapshot of index {index} or later already")
@@ -386,7 +388,6 @@ class Raft:
         base = max(core.log.base_index, index - core.config.trailing_entries)
         if self._server.leader is not None:
             base = self._server.leader.replication.keep_for_followers(base)
-        self._server.applying.render_up_to(base)
         core.log.compact(base)
         self._server.durability.compacted(core.snapshot)
 
@@ -493,7 +494,7 @@ class Raft:
             raise NotLeader(self._core.leader)
         self._core.clock(now)
         self._server.wake_if_quiescent()
-        self._server.leader.resign()
+        self._server.leader.resign(Cause.STEPPED_DOWN)
 
     def forget_leader(self, now: float) -> None:
         """Assume that the leader is gone, so that another can be elected at once.
@@ -565,8 +566,9 @@ class Raft:
         learner that restarts meanwhile learns who leads once the group wakes.
 
         Returns:
-            Whether the group sleeps. Only a leader can put it to sleep, and only if all members are
-            up to date and nothing waits.
+            Whether the group sleeps. Only a leader can put it to sleep, and only if nothing is
+            pending, a quorum is reachable, and each member is up to date or was reported by
+            `unreachable`.
         """
         self._core.clock(now)
         core, leader = self._core, self._server.leader

@@ -30,6 +30,8 @@ class PeerStatus:
         silent_for: Seconds since it was last heard.
         is_learner: Whether it has no vote.
         waiting_for: Why it gets no entries right now; "" if nothing holds them up.
+        regressed: Whether the member lost acknowledged entries and does not vote.
+        priority: The priority that the member reported.
     """
 
     id: str
@@ -41,6 +43,8 @@ class PeerStatus:
     silent_for: float
     is_learner: bool
     waiting_for: str
+    regressed: bool = False
+    priority: int = 0
 
 
 @frozen
@@ -54,7 +58,7 @@ class Status:
         voted_for: The server that it voted for in that term, or None.
         leader: The leader, or None if it knows none.
         commit_index: Up to where its log is known to be committed.
-        applied_index: Up to where the log was handed out.
+        applied_index: The last index that `poll` has returned to the application.
         durable_index: Up to where the log is on disk.
         first_index: First entry in memory.
         last_index: Last entry.
@@ -101,16 +105,24 @@ def peer_statuses(core: Core, leader: Leader | None) -> tuple[PeerStatus, ...]:
             core.now - peer.heard_at,
             peer.id not in core.configuration.all_voters,
             _waiting_for(core, peer),
+            peer.is_regressed,
+            peer.priority,
         )
         for peer in leader.replication.peers.values()
     )
 
 
-def _waiting_for(core: Core, peer: Progress) -> str:
+def _waiting_for(core: Core, peer: Progress) -> str:  # noqa: PLR0911  # one for each cause
     """Return why a member gets no entries right now."""
     config = core.config
-    if core.now - peer.heard_at >= config.election_timeout and not core.quiescent:
+    is_silent = core.now - peer.heard_at >= config.election_timeout
+    if is_silent and (not core.quiescent or peer.id in core.down):
         return "it is not heard"
+    if peer.rejected_size is not None and not (peer.state is SNAPSHOT and peer.sending.acked):
+        return (
+            f"it rejected a snapshot of {peer.rejected_size} bytes as too large"
+            " (Config.snapshot_size_max) or damaged"
+        )
     if peer.state is SNAPSHOT:
         return f"{peer.sending.acked} of {peer.sending.size} bytes of a snapshot are there"
     if peer.state is PROBE and peer.paused:

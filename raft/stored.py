@@ -69,8 +69,9 @@ class Stored:
         hard_state: Term, vote and commit index.
         snapshot: The last snapshot, or None.
         entries: The log behind the snapshot; it may begin earlier, and then overlaps it.
-        applied: Index up to which the application's own state is durable, at least the
-            snapshot's; committed entries behind it are handed out (again).
+        applied: The last index that the application's own durable state includes; 0 if the
+            application keeps its state in memory. If it is below the snapshot's index, the server
+            begins with `SnapshotInstalled`. Later committed entries are delivered again.
     """
 
     hard_state: HardState = field(factory=HardState)

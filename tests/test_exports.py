@@ -169,6 +169,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "Entry",
         "EntryKind",
         "Event",
+        "FollowerRegressed",
         "ForwardFinished",
         "HardState",
         "LeaderChanged",

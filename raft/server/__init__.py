@@ -7,6 +7,7 @@ In the order in which they are best read:
 - `elections`: timers, campaigns and votes (5.2, 5.4.1; dissertation 9.6).
 - `leading`, `replication`, `progress`: what a leader does (5.3, 5.4.2), with `transfer` of
   leadership (dissertation 3.10); `following`: what a follower does (5.3).
+- `succession`: when a leader gives up leadership unasked; `message_size`: what fits one message.
 - `snapshot_sending`, `snapshot_receiving`: for followers that are behind the log's start (7).
 - `durability`: what has to be on disk before a message leaves; `applying`: what is handed to the
   application, and when a configuration comes into force; `restoring`: the state after a restart.

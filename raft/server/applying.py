@@ -25,6 +25,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from raft.entries import Entries
 from raft.membership.configuration import Configuration
 from raft.outputs import ConfigurationChanged, EntriesCommitted, SnapshotInstalled
 from raft.server.core import Core
@@ -40,6 +41,9 @@ class Applying:
         durability: Knows how much of our log is durable.
         switched: Called when a configuration came into force, with the one before it.
         applied: Called when more was handed out.
+
+    Attributes:
+        fetched: The last index that `poll` has returned, in entries or in a snapshot.
     """
 
     def __init__(
@@ -54,6 +58,7 @@ class Applying:
         self._switched = switched
         self._applied = applied
         self._busy = False
+        self.fetched = core.applied
         # First and last index of the queued batch that can still grow; None if there is none.
         self._open: list[int] | None = None
         self._render: Callable[[list[int]], EntriesCommitted] = self._render_batch
@@ -125,18 +130,38 @@ class Applying:
         if last - first >= most:
             core.outputs.appendleft((self._render, [first + most, last]))
             last = first + most - 1
+        self.fetched = last
         return EntriesCommitted(core.log.entries(first, last))
 
-    def render_up_to(self, index: int) -> None:
-        """Render queued batches with entries up to `index` now, as the log will lose these."""
+    def _fetch_entries(self, entries: Entries) -> EntriesCommitted:
+        """Return the event for a batch that was copied out of the log."""
+        self.fetched = entries.last_index
+        return EntriesCommitted(entries)
+
+    def _fetch_snapshot(self, snapshot: Snapshot) -> SnapshotInstalled:
+        """Return the event for a snapshot."""
+        self.fetched = snapshot.index
+        return SnapshotInstalled(snapshot)
+
+    def detach_batches(self) -> None:
+        """Copy the entries of all queued batches out of the log, which is about to be replaced."""
         outputs = self._core.outputs
         for at in range(len(outputs)):
             item: object = outputs[at]
-            if type(item) is tuple and item[0] is self._render and item[1][0] <= index:
+            if type(item) is tuple and item[0] is self._render:
                 first, last = item[1]
-                if item[1] is self._open:
-                    self._open = None
-                outputs[at] = EntriesCommitted(self._core.log.entries(first, last))
+                outputs[at] = (self._fetch_entries, self._core.log.entries(first, last))
+        self._open = None
+
+    def resume(self, applied: int) -> None:
+        """Queue the stored snapshot if the application's own state, at `applied`, is older."""
+        core, snapshot = self._core, self._core.snapshot
+        if snapshot is not None and applied < snapshot.index:
+            self.fetched = max(applied, 0)
+            core.outputs.append((self._fetch_snapshot, snapshot))
+            core.emit(
+                ConfigurationChanged(core.configuration, Configuration(), core.configuration_index)
+            )
 
     def installed(self, snapshot: Snapshot) -> None:
         """Hand out a leader's snapshot that is durable now."""
@@ -144,12 +169,12 @@ class Applying:
         self._open = None
         core.applied = snapshot.index
         core.stats.snapshots_installed += 1
-        core.emit(SnapshotInstalled(snapshot))
+        core.outputs.append((self._fetch_snapshot, snapshot))
         self._switch(snapshot.configuration, snapshot.configuration_index)
 
     def check_invariants(self) -> None:
         """Assert what must always hold; for tests."""
         core = self._core
-        assert core.applied <= core.commit <= core.log.last_index
+        assert self.fetched <= core.applied <= core.commit <= core.log.last_index
         assert core.configuration_index <= core.applied
         assert self._open is None or self._open[1] == core.applied

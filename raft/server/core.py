@@ -47,6 +47,7 @@ class Core:
         leader: The leader of `term`, or None if it is not known.
         leader_heard_at: When that leader was last heard, seconds.
         quiescent: Whether the group sleeps: no heartbeats, no timers.
+        down: Members that the driver reported as unreachable and that have sent nothing since.
         outputs: Not yet fetched outputs and intents, oldest first.
         stats: The machine's counters.
     """
@@ -71,6 +72,7 @@ class Core:
         self.leader: str | None = None
         self.leader_heard_at = now
         self.quiescent = False
+        self.down: set[str] = set()
         self.outputs: deque[Output | Intent] = deque()
         self.stats = Stats()
         self._leader_changed = leader_changed

@@ -72,6 +72,11 @@ class Durability:
         return not self._dirty and self._confirmed == self._seq
 
     @property
+    def confirmed(self) -> int:
+        """Sequence number of the last `Persist` that was reported as durable."""
+        return self._confirmed
+
+    @property
     def is_behind(self) -> bool:
         """Whether so much waits for the disk that no more should be accepted."""
         config = self._core.config

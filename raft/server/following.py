@@ -37,7 +37,7 @@ class Following:
 
     # --- entries
 
-    def on_append(self, message: AppendEntries) -> None:
+    def on_append(self, message: AppendEntries) -> None:  # noqa: C901  # hot: no further calls
         """Append what follows our log, replace what conflicts, and acknowledge it."""
         core, entries = self._core, message.entries
         count = len(entries.payloads)
@@ -59,7 +59,8 @@ class Following:
         if (log.last_term if prev == log.last_index else log.term_at(prev)) != message.prev_term:
             self._on_mismatch(message)
             return
-        self._agreed_term = message.term
+        if self._agreed_term != message.term:
+            self._on_first_match(message)
         last_new = prev + count
         if count:
             if prev == log.last_index:
@@ -74,6 +75,13 @@ class Following:
             if commit > core.commit:
                 self._applying.commit(commit)
         self._durability.acknowledge(message.source, last_new)
+
+    def _on_first_match(self, message: AppendEntries) -> None:
+        """Record that the logs agree in this term, and report a priority to the new leader."""
+        self._agreed_term = message.term
+        if self._core.config.priority:
+            # The group may go to sleep before the first heartbeat asks for a response.
+            self.respond(message.source, 0)
 
     def _comes_early(self, message: AppendEntries) -> bool:
         """Return whether the entries only overtook others, and are kept until these are here.
@@ -148,11 +156,20 @@ class Following:
         if message.commit > core.commit:
             self._applying.commit(message.commit)
         if message.round:
-            core.send(HeartbeatResponse(message.source, core.id, core.term, message.round))
+            self.respond(message.source, message.round)
         silent = message.quiesce and core.config.quiescence and not core.quiescent
         if silent and message.commit == last:
             core.quiescent = True
             core.emit(QuiescenceChanged(quiescent=True))
+
+    def respond(self, leader: str, heartbeat_round: int) -> None:
+        """Send the leader a heartbeat response, which also reports this server's condition."""
+        core = self._core
+        core.send(
+            HeartbeatResponse(
+                leader, core.id, core.term, heartbeat_round, core.regressed, core.config.priority
+            )
+        )
 
     def _regress(self, message: Heartbeat) -> None:
         """Report that we lost what we had acknowledged, and no longer vote (see `LogRegression`).

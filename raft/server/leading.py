@@ -16,6 +16,7 @@ from raft.config import Config
 from raft.entries import LogId
 from raft.errors import ChangePending, ConfigurationMismatch, Drop, ProposalDropped, TransferRefused
 from raft.membership.changes import Change
+from raft.membership.quorum import quorum_reached
 from raft.messages import Heartbeat, HeartbeatResponse, TimeoutNow
 from raft.outputs import BacklogDrained, Cause, QuiescenceChanged, TransferOutcome
 from raft.server.applying import Applying
@@ -24,6 +25,7 @@ from raft.server.durability import Durability
 from raft.server.progress import PROBE, REPLICATE, Progress
 from raft.server.replication import Replication
 from raft.server.rounds import Rounds
+from raft.server.succession import DiskWatch, Preference
 from raft.server.transfer import Transfer
 
 
@@ -62,6 +64,8 @@ class Leader:
         self._heartbeat_due = core.now + core.config.heartbeat_interval
         self._quorum_due = core.now + core.config.election_timeout
         self.rounds = Rounds(core, self.replication, confirmed)
+        self._disk = DiskWatch(core, durability)
+        self._preference = Preference(core)
         # Last index and size of each batch of proposals that is not applied yet, because it waits
         # for a quorum or for our own disk.
         self._backlog: deque[tuple[int, int]] = deque()
@@ -224,6 +228,9 @@ class Leader:
                 self._core.reject(message, "round never sent")
                 return
             peer.heard_at = self._core.now
+            if message.round == 0 or message.round > peer.round:
+                peer.priority = message.priority
+                self.replication.set_regressed(peer, is_regressed=message.regressed)
             self.replication.on_heartbeat_response(peer, message.round)
             self.rounds.answered()
 
@@ -247,10 +254,16 @@ class Leader:
                 self._step_down(Cause.QUORUM_LOST)
                 return
         if self._heartbeat_due <= core.now:
+            if self._disk.has_stalled():
+                self.resign(Cause.DISK_STALLED)
+                return
             self._heartbeat_due = core.now + core.config.heartbeat_interval
             self.rounds.begin()
             if core.configuration.auto_leave:
                 self.on_applied()
+            successor = self._preference.successor(self.replication.peers.values())
+            if successor is not None and self._transfer.to is None:
+                self.transfer(successor, core.now)
 
     def on_reload(self, before: Config) -> None:
         """Apply new intervals and limits."""
@@ -284,14 +297,16 @@ class Leader:
             peer.probe_due = True
             self.replication.nudge(peer)
 
-    def resign(self) -> None:
+    def resign(self, cause: Cause) -> None:
         """Stop leading, and ask a follower that was heard lately to take over at once."""
         core = self._core
         since = core.now - core.config.election_timeout
-        reachable = [peer for peer in self._heirs() if peer.heard_at > since]
+        reachable = [
+            peer for peer in self._heirs() if peer.heard_at > since and not peer.is_regressed
+        ]
         if reachable:
             self._ask_to_take_over(reachable)
-        self._step_down(Cause.STEPPED_DOWN)
+        self._step_down(cause)
 
     def _on_caught_up(self, peer: Progress) -> None:
         """Ask the transferee to campaign once it has everything."""
@@ -300,9 +315,21 @@ class Leader:
 
     # --- quiescence
 
+    def has_live_quorum(self) -> bool:
+        """Return whether the voters that were not reported as unreachable form a quorum."""
+        configuration, down = self._core.configuration, self._core.down
+        return (
+            quorum_reached(
+                [int(voter not in down) for voter in configuration.voters],
+                [int(voter not in down) for voter in configuration.voters_outgoing],
+            )
+            > 0
+        )
+
     def quiesce(self) -> bool:
-        """Put the group to sleep if all members are up to date; return whether it sleeps."""
-        core, peers = self._core, self.replication.peers.values()
+        """Put the group to sleep if all reachable members are up to date; return whether it did."""
+        core = self._core
+        peers = [peer for peer in self.replication.peers.values() if peer.id not in core.down]
         last = core.log.last_index
         idle = (
             core.config.quiescence
@@ -311,10 +338,13 @@ class Leader:
             and self._durability.is_idle
             and not core.configuration.is_joint
             and all(peer.state is REPLICATE and peer.match == last for peer in peers)
+            and not any(self._preference.outranks(peer) for peer in peers)
+            and self.has_live_quorum()
         )
         if idle:
-            for peer in peers:
+            for peer in self.replication.peers.values():
                 peer.round_due = 0
+            for peer in peers:
                 peer.sent_commit = last
                 core.send(Heartbeat(peer.id, core.id, core.term, last, last, quiesce=True))
             core.quiescent = True
@@ -322,10 +352,11 @@ class Leader:
         return idle
 
     def wake(self) -> None:
-        """Resume heartbeats. Followers count as heard now: no answers were expected meanwhile."""
+        """Resume heartbeats. Reachable followers count as heard: no responses were expected."""
         core = self._core
         for peer in self.replication.peers.values():
-            peer.heard_at = core.now
+            if peer.id not in core.down:
+                peer.heard_at = core.now
         self._quorum_due = core.now + core.config.election_timeout
         self._heartbeat_due = core.now + core.config.heartbeat_interval
         self.rounds.begin()

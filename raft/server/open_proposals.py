@@ -67,6 +67,18 @@ class OpenProposals:
         for ids in ranges:
             self._core.emit(ProposalsExpired(ids))
 
+    def abandon(self, term: int, first: int) -> None:
+        """Report all unapplied entries of a leadership that ended because the disk stalled.
+
+        Even the committed ones cannot be applied here until the disk recovers, so their clients
+        must retry at the next leader.
+        """
+        core = self._core
+        self.ranges = [ids for ids in self.ranges if ids.term != term]
+        first = max(first, core.applied + 1)
+        if first <= core.log.last_index:
+            core.emit(ProposalsExpired(LogIds(term, first, core.log.last_index)))
+
     def replaced(self, index: int, term: int) -> None:
         """Report the outcome of our entries as far as the snapshot that replaces the log shows it.
 

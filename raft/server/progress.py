@@ -51,6 +51,10 @@ class Progress:
         sending: The snapshot that is being sent, in SNAPSHOT.
         snapshot_index: Index of the last snapshot that it was sent, if it has not caught up since;
             else 0.
+        rejected_size: Size of the snapshot that the follower rejected last, if the follower has not
+            caught up since; else None.
+        is_regressed: Whether the follower reported that it lost entries and does not vote.
+        priority: The priority that the follower reported.
     """
 
     __slots__ = (
@@ -61,12 +65,15 @@ class Progress:
         "id",
         "inflight_size",
         "intent",
+        "is_regressed",
         "is_witness",
         "match",
         "next",
         "paused",
+        "priority",
         "probe_due",
         "queued",
+        "rejected_size",
         "round",
         "round_due",
         "sending",
@@ -92,6 +99,9 @@ class Progress:
         self.intent: Any = None
         self.sending: Any = None
         self.snapshot_index = 0
+        self.rejected_size: int | None = None
+        self.is_regressed = False
+        self.priority = 0
         self.ends: list[int] = []
         # Sizes of the messages with entries that are not acknowledged yet, as in `ends`.
         self._sizes: list[int] = []
@@ -165,6 +175,7 @@ class Progress:
     def replicate(self) -> None:
         """Send entries as they come, without waiting for answers."""
         self._enter(REPLICATE)
+        self.rejected_size = None
         self.next = self.match + 1
 
     def send_snapshot(self, sending: Any, index: int) -> None:

@@ -27,10 +27,11 @@ from raft.messages import (
     InstallSnapshot,
     InstallSnapshotResponse,
 )
-from raft.outputs import SendMessage
+from raft.outputs import FollowerRegressed, SendMessage
 from raft.server.applying import Applying
 from raft.server.core import Core
 from raft.server.durability import Durability
+from raft.server.message_size import trim_entries
 from raft.server.progress import PROBE, REPLICATE, SNAPSHOT, Progress
 from raft.server.snapshot_sending import SnapshotSending
 
@@ -217,9 +218,7 @@ class Replication:
         ):
             if first <= log.base_index:
                 return self._begin_snapshot(peer)
-            entries = log.entries_within(
-                first, last, config.append_entries_max, config.append_size_max
-            )
+            entries = self._next_batch(peer)
             message = self._append_message(peer, entries)
             peer.sent(first + len(entries.payloads) - 1, entries.size)
             return message
@@ -230,19 +229,26 @@ class Replication:
 
     def _next_probe(self, peer: Progress) -> AppendEntries | InstallSnapshot | None:
         """Return a message that finds out where the logs agree, with entries if there are any."""
-        log, config = self._core.log, self._core.config
+        log = self._core.log
         first, last = peer.next, log.last_index
         if peer.paused or (first > last and not peer.probe_due and peer.match == first - 1):
             return None
         if first <= log.base_index:
             return self._begin_snapshot(peer)
-        entries = NO_ENTRIES
-        if first <= last:
-            entries = log.entries_within(
-                first, last, config.append_entries_max, config.append_size_max
-            )
+        entries = self._next_batch(peer) if first <= last else NO_ENTRIES
         peer.paused = True
         return self._append_message(peer, entries)
+
+    def _next_batch(self, peer: Progress) -> Entries:
+        """Return the follower's next entries: as many as fit one message, and at least one."""
+        core = self._core
+        log, size_max = core.log, core.config.append_size_max
+        entries = log.entries_within(
+            peer.next, log.last_index, core.config.append_entries_max, size_max
+        )
+        if len(entries.payloads) == 1:
+            return entries
+        return trim_entries(entries, size_max, peer.id, core.id, is_witness=peer.is_witness)
 
     def _append_message(self, peer: Progress, entries: Entries = NO_ENTRIES) -> AppendEntries:
         """Return a message with entries behind what the follower has or is sent."""
@@ -306,6 +312,7 @@ class Replication:
         if peer.state is not SNAPSHOT or peer.sending.index != message.index:
             return
         if message.refused:
+            peer.rejected_size = peer.sending.size
             self.snapshot_failed(peer.id)
         elif peer.sending.acknowledged(message.offset, self._core.now):
             self.nudge(peer)
@@ -385,6 +392,7 @@ class Replication:
         log = self._core.log
         if message.regressed:
             peer.regressed(message.index)
+            self.set_regressed(peer, is_regressed=True)
             self.nudge(peer)
             return
         hint = message.hint_index
@@ -392,6 +400,12 @@ class Replication:
             hint, _ = log.last_not_above(hint, message.hint_term)
         if peer.state is not SNAPSHOT and peer.rejected(message.index, hint):
             self.nudge(peer)
+
+    def set_regressed(self, peer: Progress, *, is_regressed: bool) -> None:
+        """Record whether a follower has lost entries, and report the loss when it is new."""
+        if is_regressed and not peer.is_regressed:
+            self._core.emit(FollowerRegressed(peer.id))
+        peer.is_regressed = is_regressed
 
     def on_heartbeat_response(self, peer: Progress, round_heard: int) -> None:
         """Note the round, and find out whether messages to the follower were lost."""

@@ -107,6 +107,7 @@ class Server:
             if not core.regressed:
                 core.regressed = True
                 self.durability.changed()
+        self.applying.resume(stored.applied)
         self.applying.apply()
 
     # --- time and disk -----------------------------------------------------------------------
@@ -176,6 +177,8 @@ class Server:
         if message.to != core.id or message.source == core.id:
             core.reject(message, "not for us" if message.to != core.id else "from ourselves")
             return
+        if core.down:
+            self.reachable(message.source)
         if core.quiescent and self.is_reason_to_wake(message):
             self.wake()
         if message.term == core.term > 0 or self.admit(message):
@@ -322,7 +325,10 @@ class Server:
 
     def step_down(self, cause: Cause) -> None:
         """Become a follower without a leader, in the same term."""
-        self.elections.become_follower(self.core.term, None, cause)
+        core, leader = self.core, self.leader
+        self.elections.become_follower(core.term, None, cause)
+        if leader is not None and cause is Cause.DISK_STALLED:
+            self._proposals.abandon(core.term, leader.first_index + 1)
 
     def _on_leader_changed(self, leader: str | None) -> None:
         """Notify the parts that wait for a leader."""
@@ -332,6 +338,7 @@ class Server:
     def _on_switched(self, previous: Configuration) -> None:
         """React to a configuration that came into force."""
         core, elections = self.core, self.elections
+        core.down.intersection_update(core.configuration.members)
         if core.regressed and core.id not in core.configuration.all_voters:
             # A learner gets the whole log again, and votes once a configuration makes it a voter
             # anew. It may have lost the vote that it gave in this term, so it gives no other in it.
@@ -361,6 +368,26 @@ class Server:
         if self._receiving.offset:
             self._receiving.on_applied()
 
+    def unreachable(self, peer: str) -> None:
+        """Record that a member is down; wake if the group cannot keep its leader without it."""
+        core, leader = self.core, self.leader
+        if peer != core.id and peer in core.configuration.members:
+            core.down.add(peer)
+        if leader is not None:
+            leader.replication.unreachable(peer)
+        if core.quiescent and (
+            peer == core.leader if leader is None else not leader.has_live_quorum()
+        ):
+            self.wake()
+
+    def reachable(self, peer: str) -> None:
+        """Record that a member is back; a sleeping leader wakes to bring the member up to date."""
+        core = self.core
+        if peer in core.down:
+            core.down.remove(peer)
+            if self.leader is not None:
+                self.wake_if_quiescent()
+
     def wake_if_quiescent(self) -> None:
         """Wake the group if it sleeps."""
         if self.core.quiescent:
@@ -389,7 +416,7 @@ class Server:
             return
         core.leader_heard_at = core.now
         assert core.leader is not None, "a follower sleeps only if its leader told it to"
-        core.send(HeartbeatResponse(core.leader, core.id, core.term))
+        self._following.respond(core.leader, 0)
 
 
 #: The method for each kind of message; outside of the class, as mypyc can't compile it inside.

@@ -68,6 +68,10 @@ class SnapshotReceiving:
             self._applying.commit(message.index)
             self._durability.acknowledge(message.source, message.index)
             return
+        if message.size > core.config.snapshot_size_max:
+            core.reject(message, "snapshot too large")
+            self._answer(message, 0, refused=True)
+            return
         if not self._is_sound(message):
             core.reject(message, "unsound snapshot")
             self._answer(message, 0, refused=True)
@@ -118,8 +122,7 @@ class SnapshotReceiving:
     def _is_sound(self, message: InstallSnapshot) -> bool:
         """Return whether the chunk can be a part of a snapshot that we accept."""
         return (
-            0 <= message.size <= self._core.config.snapshot_size_max
-            and 0 <= message.offset <= message.size
+            0 <= message.offset <= message.size
             and len(message.chunk) <= message.size - message.offset
             and self._core.commit_term <= message.index_term <= message.term
             and message.index_term > 0
@@ -149,7 +152,7 @@ class SnapshotReceiving:
     def _restore(self, snapshot: Snapshot) -> None:
         """Replace the log, which is not the leader's where the snapshot ends."""
         core = self._core
-        self._applying.render_up_to(core.applied)
+        self._applying.detach_batches()
         self._proposals.replaced(snapshot.index, snapshot.term)
         core.log = Log(snapshot.index, snapshot.term)
         self._durability.replaced(snapshot, core.applied)

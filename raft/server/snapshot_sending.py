@@ -12,6 +12,7 @@ from zlib import crc32
 
 from raft.config import Config
 from raft.messages import InstallSnapshot
+from raft.server.message_size import chunk_size
 from raft.stored import Snapshot
 
 
@@ -31,6 +32,7 @@ class SnapshotSending:
         # A witness needs the index and the configuration of a snapshot, not its data.
         self._data = b"" if is_witness else snapshot.data
         self._checksum = crc32(self._data)
+        self._chunk_size = 0
         self._begun = False
         self._active_at = now
         self._rewound_at = -inf
@@ -48,12 +50,14 @@ class SnapshotSending:
         """
         config, snapshot = self._config, self._snapshot
         chunks = config.snapshot_chunks_max if self.acked else 1
+        if not self._chunk_size:
+            self._chunk_size = chunk_size(config, snapshot.configuration, to, source)
         if self._begun and (
-            self.sent >= self.size or self.sent - self.acked >= chunks * config.snapshot_chunk_size
+            self.sent >= self.size or self.sent - self.acked >= chunks * self._chunk_size
         ):
             return None
         offset = self.sent
-        chunk = bytes(self._data[offset : offset + config.snapshot_chunk_size])
+        chunk = bytes(self._data[offset : offset + self._chunk_size])
         self._begun = True
         self.sent = offset + len(chunk)
         return InstallSnapshot(

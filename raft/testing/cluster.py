@@ -416,14 +416,15 @@ class Cluster(Network):
         )
         self._lives += 1
         host = Host(name, self._lives, machine, self._make_application(), clock)
-        host.applied = stored.applied
         snapshot = disk.snapshot
+        host.applied = max(stored.applied, snapshot.index if snapshot else 0)
+        host.restored = host.applied if host.applied > stored.applied else 0
         if disk.state is not None and disk.applied >= (snapshot.index if snapshot else 0):
             host.application.restore(disk.state)
         elif snapshot is not None and snapshot.data:
             host.application.restore(bytes(snapshot.data))
         if self.invariants is not None:
-            self.invariants.born(name, self.view(machine), disk, stored.applied)
+            self.invariants.born(name, self.view(machine), disk, host.applied)
         self.enter(name, host)
 
     # --- the kernel's hooks
@@ -569,6 +570,9 @@ class Cluster(Network):
     def _install(self, host: Host, event: SnapshotInstalled) -> None:
         """Restore the application from a leader's snapshot."""
         snapshot = event.snapshot
+        restored, host.restored = host.restored, 0
+        if snapshot.index == restored == host.applied:
+            return  # `_begin` has restored it, because a composite need not pass this event on.
         if self.invariants is not None:
             self.invariants.installed(host.name, snapshot)
         if host.name not in self._witnesses:

@@ -95,13 +95,12 @@ class Disk:
 
     def stored(self) -> Stored:
         """Return the state that a server starts from."""
-        covered = self.snapshot.index if self.snapshot is not None else 0
         entries = Entries.of(self._entries) if self._entries else NO_ENTRIES
         return Stored(
             hard_state=self.hard_state,
             snapshot=self.snapshot,
             entries=entries,
-            applied=max(self.applied, covered),
+            applied=self.applied,
         )
 
     def _keep(self, persist: Persist) -> None:

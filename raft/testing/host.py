@@ -138,6 +138,7 @@ class Host:
         machine: The machine that the factory made.
         application: The application that its entries are applied to.
         applied: Index up to which they are applied.
+        restored: Index of the stored snapshot, until the machine has reported it; else 0.
         clock: Its clock, which outlives it.
         is_over: Whether it crashed: nothing comes out of it any more.
         is_busy: Whether its outputs are fetched later.
@@ -153,7 +154,7 @@ class Host:
         self.life = life
         self.machine = machine
         self.application = application
-        self.applied = 0
+        self.applied = self.restored = 0
         self.clock = clock
         self.is_over = self.is_busy = self.is_writing = self.is_late = False
         self.fuse = 0

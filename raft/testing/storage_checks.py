@@ -102,7 +102,6 @@ class PersistModel:
                 hard_state=hard_state,
                 snapshot=newest,
                 entries=Entries.of(log.values()),
-                applied=newest.index if newest else 0,
             )
         )
         return Persist(len(self.states) - 1, hard_state, entries, snapshot, truncate_from)
@@ -148,9 +147,8 @@ class PersistModel:
         term, _, last = self._bounds()
         index = last + self._rng.randint(1, 5)
         data = self._rng.randbytes(self._rng.randint(0, 80))
-        return self.put(
-            HardState(term, None, index), snapshot=Snapshot(index, term, _VOTERS, 1, data)
-        )
+        snapshot = Snapshot(index, term, _VOTERS, 1, data)
+        return self.put(HardState(term, None, index), NO_ENTRIES, snapshot, index + 1)
 
     def _snapshot_of_own(self) -> Persist:
         """Compact up to a committed entry, if there is one."""
@@ -291,10 +289,10 @@ def a_snapshot_replaces_a_log_that_it_contradicts(open_storage: Open) -> None:
     _writes(
         open_storage,
         (state, _log(1, 1, 1, 1), None, 0),
-        (state, NO_ENTRIES, Snapshot(2, 3, _VOTERS, 1, b"two"), 0),
+        (state, NO_ENTRIES, Snapshot(2, 3, _VOTERS, 1, b"two"), 3),
         (state, _log(3, 3), None, 0),
-        (state, _log(10, 3, 3), Snapshot(9, 3, _VOTERS, 1, b"nine"), 0),
-        (state, NO_ENTRIES, Snapshot(20, 3, _VOTERS, 1, memoryview(b"twenty")), 0),
+        (state, _log(10, 3, 3), Snapshot(9, 3, _VOTERS, 1, b"nine"), 10),
+        (state, NO_ENTRIES, Snapshot(20, 3, _VOTERS, 1, memoryview(b"twenty")), 21),
     )
 
 

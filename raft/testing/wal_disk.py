@@ -79,4 +79,4 @@ class WalDisk(Disk):
     def stored(self) -> Stored:
         """Return the recovered state, with the index of the application's own."""
         stored = self._driver.load()
-        return evolve(stored, applied=max(self.applied, stored.applied))
+        return evolve(stored, applied=self.applied)

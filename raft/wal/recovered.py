@@ -70,8 +70,7 @@ class Recovered:
 
         Args:
             data: The snapshot's data; None only if there is no snapshot.
-            applied: Index up to which the application's own state is durable, if it keeps one; the
-                snapshot's index counts if that is higher.
+            applied: Index up to which the application's own state is durable, if it keeps one.
             trailing: Entries that are kept behind the snapshot, for slow followers.
 
         Raises:
@@ -89,5 +88,5 @@ class Recovered:
                 marker.index, marker.term, marker.configuration, marker.configuration_index, data
             ),
             entries=self.entries.between(first, self.entries.last_index),
-            applied=max(applied, marker.index),
+            applied=applied,
         )

@@ -112,7 +112,7 @@ def test_a_heartbeat_in_a_batch_takes_few_bytes() -> None:
 
 
 def test_a_message_begins_with_version_kind_and_head() -> None:
-    assert elements_of(HeartbeatResponse("to", "from", 7, 9)) == [1, 3, "to", "from", 7, 9]
+    assert elements_of(TimeoutNow("to", "from", 7, 9)) == [1, 10, "to", "from", 7, 9]
 
 
 def test_the_numbers_of_kinds_and_reasons_are_fixed() -> None:
@@ -210,6 +210,8 @@ def test_a_message_without_its_last_element_is_refused(message: Message) -> None
     elements = elements_of(message)[:-1]
     if isinstance(message, TimeoutNow):
         elements.pop()  # The last field is not in the messages of earlier releases.
+    if isinstance(message, HeartbeatResponse):
+        del elements[-2:]
 
     with pytest.raises(DecodeError, match=r"too few|no head") as refused:
         decode(msgpack.packb(elements))
@@ -220,6 +222,7 @@ def test_a_field_that_earlier_releases_do_not_send_has_its_default() -> None:
     elements = elements_of(TimeoutNow("a", "b", 3, 9))
 
     assert decode(msgpack.packb(elements[:-1])) == TimeoutNow("a", "b", 3, 0)
+    assert decode(msgpack.packb([1, 3, "a", "b", 3, 9])) == HeartbeatResponse("a", "b", 3, 9)
 
 
 JUNK: tuple[object, ...] = (

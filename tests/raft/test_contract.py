@@ -253,7 +253,8 @@ commands = st.one_of(
     calls("campaign"),
     calls("step_down"),
     calls("forget_leader"),
-    calls("compact", ints(1, 2, 3), st.just(b"state")),
+    # Like `persisted`, `compact` responds to an output, so other indexes depend on polling.
+    calls("compact", ints(1, 1 << 20), st.just(b"state")),
     calls("bootstrap", st.just(voters("a"))),
     calls("quiesce"),
     calls("wake"),

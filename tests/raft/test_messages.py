@@ -40,7 +40,7 @@ def test_attrs_functions_take_messages_and_outputs() -> None:
 
 def test_messages_print_their_fields() -> None:
     assert repr(HeartbeatResponse("a", "b", 1, 7)) == (
-        "HeartbeatResponse(to='a', source='b', term=1, round=7)"
+        "HeartbeatResponse(to='a', source='b', term=1, round=7, regressed=False, priority=0)"
     )
 
 

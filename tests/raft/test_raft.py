@@ -26,7 +26,6 @@ from raft import (
 )
 from raft.entries import TERM_MAX
 from raft.messages import (
-    AppendEntries,
     AppendEntriesResponse,
     Heartbeat,
     HeartbeatResponse,
@@ -147,45 +146,29 @@ def test_the_configuration_of_a_second_snapshot_may_be_that_of_the_first() -> No
     assert server.snapshot.configuration_index == 1
 
 
-def test_what_was_handed_out_is_not_lost_by_compaction() -> None:
-    servers = Servers(*THREE, config=Config(trailing_entries=0))
-    servers.elect("a")
-    servers["a"].propose(b"x", servers.now)
-    servers.deliver(keep=lambda m: m.to != "b" or isinstance(m, AppendEntries))
-    servers["b"].receive(Heartbeat("b", "a", 2, 3, 3), servers.now)
-
-    servers["b"].compact(3, b"state", servers.now)
-    outputs = drain(servers["b"])
-
-    assert [list(o.commands()) for o in of(EntriesCommitted, outputs)] == [[(3, b"x")]]
-
-
-def test_what_is_committed_right_after_a_compaction_is_handed_out_too() -> None:
+def test_entries_that_poll_has_not_returned_cannot_be_compacted() -> None:
     server = machine("a", terms=[1, 1], config=Config(trailing_entries=0))
-    server.receive(Heartbeat("a", "b", 1, 2, 3), 0.0)
-
-    server.compact(2, b"state", 0.0)
     server.receive(Heartbeat("a", "b", 1, 3, 3), 0.0)
 
-    committed = of(EntriesCommitted, drain(server))
-    assert [entry.index for output in committed for entry in output.entries] == [2, 3]
+    assert (server.commit_index, server.applied_index, server.status().applied_index) == (3, 1, 1)
+    with pytest.raises(CompactionRefused, match="not handed out yet"):
+        server.compact(2, b"state", 0.0)
+    drain(server)
+    server.compact(3, b"state", 0.0)
 
 
-def test_batches_on_either_side_of_a_change_survive_compaction() -> None:
-    servers = Servers("a", config=Config(trailing_entries=0))
-    servers.elect("a")
-    servers["a"].propose(b"x", servers.now)
-    servers["a"].change([AddLearner("b")], servers.now)
-    servers["a"].propose(b"y", servers.now)
-    [persist] = of(Persist, drain(servers["a"]))
-    servers["a"].persisted(persist.seq, servers.now)
+def test_compaction_at_the_applied_index_keeps_the_entries_that_are_still_queued() -> None:
+    config = Config(trailing_entries=0, committed_entries_max=2)
+    server = machine("a", terms=[1, 1, 1, 1], config=config)
+    server.receive(Heartbeat("a", "b", 1, 5, 5), 0.0)
+    while not isinstance(server.poll(), EntriesCommitted):
+        pass
 
-    servers["a"].compact(5, b"state", servers.now)
-    outputs = drain(servers["a"])
+    server.compact(server.applied_index, b"state", 0.0)
 
-    told = [o for o in outputs if isinstance(o, (EntriesCommitted, ConfigurationChanged))]
-    assert [type(o) for o in told] == [EntriesCommitted, ConfigurationChanged, EntriesCommitted]
-    assert [e.index for o in of(EntriesCommitted, told) for e in o.entries] == [3, 4, 5]
+    outputs = drain(server)
+    assert [persist.snapshot.index for persist in of(Persist, outputs)] == [3]
+    assert [e.index for o in of(EntriesCommitted, outputs) for e in o.entries] == [4, 5]
 
 
 def test_only_what_was_handed_out_can_be_compacted_and_only_forward() -> None:

@@ -116,6 +116,7 @@ def test_a_leader_takes_no_more_than_its_own_disk_can_follow() -> None:
         refusals.append((servers["a"].applied_index, refused.value.reason))
         first, *_ = servers.waiting["a"]
         servers["a"].persisted(first.seq, servers.now)
+        servers.pump("a")
 
     assert refusals == [(2, Drop.DISK_BEHIND), (3, Drop.DISK_BEHIND)]
     servers.sync("a")

@@ -213,6 +213,7 @@ def test_a_full_window_behind_a_compaction_ends_in_a_snapshot(compacted: int) ->
         server.propose(payload, 0.0)
         persist_all(server)
         accept(server, server.last_index, "c")
+    persist_all(server)
     server.compact(compacted, b"state", 0.0)
     persist_all(server)
 

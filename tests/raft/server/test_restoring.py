@@ -124,6 +124,7 @@ def test_entries_that_overlap_the_snapshot_serve_slow_followers() -> None:
     # The term before the first entry is not known: that entry serves as the base.
     assert (server.first_index, server.last_index) == (4, 6)
     assert [server.term_at(index) for index in (2, 3, 4, 5, 6)] == [None, 1, 1, 2, 3]
+    drain(server)
     assert server.applied_index == 5
 
 

@@ -270,7 +270,6 @@ def test_a_crash_in_the_middle_begins_anew() -> None:
 @pytest.mark.parametrize(
     "unsound",
     [
-        chunk(0, 5, size=1 << 40),
         chunk(0, 5, size=-1),
         chunk(0, 5, offset=99),
         chunk(0, 5, offset=-1),

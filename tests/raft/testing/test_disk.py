@@ -82,7 +82,7 @@ def test_an_own_snapshot_forgets_what_is_behind_the_trailing_entries() -> None:
     )
 
     assert kept(found) == [(1, 3), (1, 4)]
-    assert found.stored().applied == 3
+    assert found.stored().applied == 0
     assert found.covers(1, 1)
     assert found.covers(4, 1)
     assert not found.covers(4, 2)

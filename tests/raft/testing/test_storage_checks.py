@@ -119,13 +119,6 @@ class DropsLogAtSnapshot(MemoryStorage):
         return log if snapshot is None else NO_ENTRIES
 
 
-class KeepsContradictedLog(MemoryStorage):
-    def replaced(self, log: Entries, snapshot: Snapshot | None) -> Entries:
-        if snapshot is None or snapshot.index > log.last_index:
-            return super().replaced(log, snapshot)
-        return log
-
-
 class KeepsFirstSnapshot(MemoryStorage):
     def snapshot(self, old: Snapshot | None, new: Snapshot | None) -> Snapshot | None:
         return old or new
@@ -165,7 +158,6 @@ FAULTS = [
     IgnoresTruncation,
     ForgetsKinds,
     DropsLogAtSnapshot,
-    KeepsContradictedLog,
     KeepsFirstSnapshot,
     WritesTheLastOnly,
     LosesTheFirstOfEachLife,

@@ -182,7 +182,7 @@ def test_entries_follow_a_snapshot_in_the_same_record() -> None:
 
     assert recovered.entries == entries(8, 3, 3)
     assert recovered.stored(b"as of 7") == Stored(
-        hard_state=HardState(1), snapshot=snapshot(7, term=2), entries=entries(8, 3, 3), applied=7
+        hard_state=HardState(1), snapshot=snapshot(7, term=2), entries=entries(8, 3, 3)
     )
 
 
@@ -194,7 +194,7 @@ def test_a_server_starts_with_some_entries_behind_the_snapshot() -> None:
     assert recovered.stored(b"as of 6", trailing=2).entries == entries(5, *[1] * 5)
     assert recovered.stored(b"as of 6", trailing=0).entries == entries(7, *[1] * 3)
     assert recovered.stored(b"as of 6", applied=8).applied == 8
-    assert recovered.stored(b"as of 6", applied=3).applied == 6
+    assert recovered.stored(b"as of 6", applied=3).applied == 3
 
 
 def test_entries_that_a_snapshot_covers_stay_when_others_follow() -> None:

@@ -1,0 +1,66 @@
+"""How much fits into one message, so that its encoding stays within `Config.append_size_max`.
+
+Owns upper bounds of the sizes that `raft.codec` produces, without encoding any payload.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from itertools import accumulate
+
+from raft.config import Config
+from raft.entries import Entries
+from raft.membership.configuration import Configuration
+
+#: A smaller limit leaves too little room for a header, and counts payloads only.
+ENCODED_LIMIT_MIN = 512
+# All fields of a message except the two server IDs, the entries, the chunk and configurations.
+_HEADER_SIZE = 192
+_LENGTH_SIZE = 4
+_MARK_SIZE = 8
+_RUN_SIZE = 16
+
+
+def _header_size(to: str, source: str) -> int:
+    """Return the maximum size of a message without content."""
+    return _HEADER_SIZE + len(to.encode()) + len(source.encode())
+
+
+def _configuration_size(configuration: Configuration) -> int:
+    """Return the maximum size of a configuration, which a message may carry in two encodings."""
+    return 2 * (len(configuration.encode()) + _LENGTH_SIZE)
+
+
+def trim_entries(
+    entries: Entries, size_max: int, to: str, source: str, *, is_witness: bool
+) -> Entries:
+    """Return the longest prefix of `entries` that fits an `AppendEntries`; at least one entry."""
+    if size_max < ENCODED_LIMIT_MIN:
+        return entries
+    room = size_max - _header_size(to, source)
+    # Every entry for a witness is marked as empty.
+    overhead = _LENGTH_SIZE + _MARK_SIZE if is_witness else _LENGTH_SIZE
+    plain_size = entries.size + overhead * len(entries.payloads) + _RUN_SIZE * len(entries.runs)
+    if plain_size <= room and not entries.marks:
+        return entries
+    first = entries.first_index
+    sizes = [len(payload) + overhead for payload in entries.payloads]
+    for index, _ in entries.runs:
+        sizes[index - first] += _RUN_SIZE
+    for index, configuration in entries.marks:
+        sizes[index - first] += _MARK_SIZE
+        if configuration is not None:
+            sizes[index - first] += _configuration_size(configuration)
+    fitting = bisect_right(list(accumulate(sizes)), room)
+    return entries.between(first, first + max(fitting, 1) - 1)
+
+
+def chunk_size(config: Config, configuration: Configuration, to: str, source: str) -> int:
+    """Return the size of the chunks of a snapshot that has `configuration`.
+
+    If the header alone exceeds the limit, smaller chunks would not help.
+    """
+    room = config.append_size_max - _header_size(to, source) - _configuration_size(configuration)
+    if config.append_size_max < ENCODED_LIMIT_MIN or room <= 0:
+        return config.snapshot_chunk_size
+    return min(config.snapshot_chunk_size, room)

@@ -1,0 +1,92 @@
+"""When a leader gives up leadership unasked: its disk has stalled, or a follower outranks it.
+
+Owns the two observations, which the leader updates at every heartbeat. Knows nothing of how
+leadership is transferred.
+
+Source: sofa-jraft and TiKV for transfers by priority.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from raft.server.core import Core
+from raft.server.durability import Durability
+from raft.server.progress import Progress
+
+#: Election timeouts for which a follower must keep up before leadership returns to it.
+STABLE_TIMEOUTS = 3
+#: The wait doubles after each attempt, up to this many election timeouts.
+_WAIT_TIMEOUTS_MAX = 96
+
+
+class DiskWatch:
+    """Detects that the leader's disk has stopped while the followers' disks continue.
+
+    The disk counts as stalled only while the followers have committed entries without it. They can
+    then elect a leader without this server, and a cluster whose disks are all slow keeps its
+    leader.
+    """
+
+    def __init__(self, core: Core, durability: Durability) -> None:
+        self._core = core
+        self._durability = durability
+        # The last write that was durable when the disk was first seen behind, and that time.
+        self._confirmed = -1
+        self._since = 0.0
+
+    def has_stalled(self) -> bool:
+        """Return whether the disk has been behind, and finished no write, for the disk timeout."""
+        core, durability = self._core, self._durability
+        if durability.index >= core.commit:
+            return False
+        if durability.confirmed != self._confirmed:
+            self._confirmed, self._since = durability.confirmed, core.now
+        return core.now - self._since >= core.config.disk_limit
+
+
+class Preference:
+    """Chooses the follower to which leadership returns because of its higher priority."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        # The best follower at the last heartbeat, and since when it has been the best.
+        self._candidate: Progress | None = None
+        self._since = 0.0
+        # The commit index at the last heartbeat: a follower that keeps up has it by now.
+        self._commit = 0
+        self._wait_timeouts = STABLE_TIMEOUTS
+
+    def outranks(self, peer: Progress) -> bool:
+        """Return whether a follower should lead instead of this server."""
+        core = self._core
+        return (
+            peer.priority > core.config.priority
+            and core.config.priority_transfer
+            and not peer.is_regressed
+            and peer.id not in core.down
+            and core.configuration.is_electable(peer.id)
+        )
+
+    def successor(self, peers: Iterable[Progress]) -> str | None:
+        """Return the follower to transfer leadership to now, or None."""
+        core = self._core
+        timeout = core.config.election_timeout
+        best: Progress | None = None
+        for peer in peers:
+            if (
+                self.outranks(peer)
+                and peer.match >= self._commit
+                and core.now - peer.heard_at < timeout
+                and (best is None or peer.priority > best.priority)
+            ):
+                best = peer
+        self._commit = core.commit
+        if best is not self._candidate:
+            self._candidate, self._since = best, core.now
+        if best is None or core.now - self._since < self._wait_timeouts * timeout:
+            return None
+        # A transfer blocks proposals, so one that fails must not be repeated at the same rate.
+        self._since = core.now
+        self._wait_timeouts = min(2 * self._wait_timeouts, _WAIT_TIMEOUTS_MAX)
+        return best.id
