@@ -9,10 +9,12 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
+from kvstore.codec.codec import encode_command
 from kvstore.commands import Command, Rebase, Tick
-from kvstore.config import TIME_MAX
-from raft import ProposalDropped, Raft, Role
-from shoal.node.state.replica import Replica, upkeep_entry
+from raft import ProposalDropped, Role
+from raft.statemachine import ReplicatedStateMachine
+from raft.statemachine.state import milliseconds
+from shoal.node.state.replica import Replica
 
 #: The least seconds between two `Tick`s of a leader, which end the sessions and keys that are due.
 TICK_INTERVAL: Final = 0.5
@@ -22,7 +24,7 @@ class ExpiryProposer:
     """The entries that one server proposes by itself while it leads.
 
     Args:
-        raft: Its Raft.
+        machine: The server's replicated state machine.
         replica: Its state, which knows the deadlines.
         now: The present time.
 
@@ -30,8 +32,9 @@ class ExpiryProposer:
         due: When to propose the next `Tick`; None if there are no deadlines, or we don't lead.
     """
 
-    def __init__(self, raft: Raft, replica: Replica, now: float) -> None:
-        self._raft = raft
+    def __init__(self, machine: ReplicatedStateMachine, replica: Replica, now: float) -> None:
+        self._machine = machine
+        self._raft = machine.raft
         self._replica = replica
         # The last term in which we proposed `Rebase`, which ties the store's clock to ours.
         self._rebased_term = 0
@@ -72,9 +75,4 @@ class ExpiryProposer:
     def propose(self, command: Command, now: float) -> None:
         """Propose a command of our own; if it is dropped, the next leader proposes it."""
         with suppress(ProposalDropped):
-            self._raft.propose(upkeep_entry(command, milliseconds(now)), now)
-
-
-def milliseconds(now: float) -> int:
-    """Return a time of the driver as the log has it."""
-    return min(max(0, int(now * 1000)), TIME_MAX)
+            self._machine.propose_internal(encode_command(command, now=milliseconds(now)), now)

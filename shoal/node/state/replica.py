@@ -1,21 +1,12 @@
-"""The replicated state: a key-value store behind a table of client sessions.
+"""The replicated state: a key-value store behind the session table of `raft.statemachine`.
 
-Owns the meaning of the log's entries, and their effects: the same entries lead to the same state
-on all replicas. Knows nothing of consensus: `shoal.node.state.replicated_store` combines the two.
+The same entries lead to the same state on all replicas. `raft.statemachine.state` defines the
+formats of entries and snapshots. The commands inside them are those of `kvstore.encode_command`,
+and the application's part of a snapshot is the store's own snapshot. A command runs at the time
+that its entry carries, because a replica must not read a clock.
 
-An entry has a client's request and the proposer's time, because no replica may read a clock. Upkeep
-is a command that a leader proposes itself.
-
-    entry      kind (1 byte): REQUEST, with the proposer's milliseconds (8 bytes, big-endian) and
-               what `raft.sessions` encodes; or UPKEEP, with what `kvstore.encode_command` returns
-    snapshot   version (1 byte), index (7 bytes), length of the table of sessions (8 bytes), that
-               table, the store's own snapshot
-
-Both have version 0. The upper half of an entry's first byte is its version; an unknown version or
-kind is refused. The table, the commands and the store's snapshot have their own versions. A server
-writes a new version only when all servers can read it.
-
-Source: Raft dissertation 6.3 (sessions in the replicated state).
+The session table, the commands and the store's snapshot have their own versions. A server writes a
+new version only when all servers can read it.
 """
 
 from __future__ import annotations
@@ -41,19 +32,15 @@ from raft.sessions import (
     SessionClosed,
     SessionExpired,
     SessionRegistered,
-    Sessions,
 )
+from raft.statemachine.state import INTERNAL, VERSION, SessionState, entry_time, read_header
+from raft.statemachine.state import request_entry as request_entry  # noqa: PLC0414
 from shoal.errors import ShoalError
 from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused
 
 #: The most bytes of an answer, unless `answer_max` allows more. As answers are kept, one command
 #: could fill the table of sessions otherwise.
 ANSWER_BYTES_MAX: Final = 1 << 20
-
-#: The version of entries and snapshots.
-VERSION: Final = 0
-_REQUEST, _UPKEEP = b"\x00", b"\x01"
-_TIME = 8
 
 
 class CannotRestore(ShoalError, ValueError):
@@ -71,21 +58,12 @@ _NotExecuted: TypeAlias = (
 )
 
 
-def request_entry(request: bytes, milliseconds: int) -> bytes:
-    """Return the entry for a client's request, at the proposer's time.
-
-    Raises:
-        TypeError: The request is not bytes.
-    """
-    return _REQUEST + milliseconds.to_bytes(_TIME, "big") + request
-
-
 def upkeep_entry(command: Command, milliseconds: int) -> bytes:
     """Return the entry for a command that a leader proposes itself."""
-    return _UPKEEP + encode_command(command, now=milliseconds)
+    return INTERNAL + encode_command(command, now=milliseconds)
 
 
-class Replica:
+class Replica(SessionState):
     """One copy of the state.
 
     Attributes:
@@ -99,15 +77,14 @@ class Replica:
     Opened(session=1)
     """
 
-    __slots__ = ("index", "sessions", "store")
+    __slots__ = ("store",)
 
     #: Whether another node may be told what it waited for; otherwise only that it has changed.
     tells_waiting = True
 
     def __init__(self) -> None:
+        super().__init__()
         self.store = Store()
-        self.sessions = Sessions()
-        self.index = 0
 
     def apply(self, index: int, payload: bytes) -> Answer | None:
         """Apply an entry and return the client's answer, or None for upkeep.
@@ -115,24 +92,15 @@ class Replica:
         A malformed entry is answered too, and by all replicas in the same way: no entry can stop a
         replica.
         """
-        self.index = index
-        kind = payload[:1]
-        if kind == _UPKEEP:
-            self._change(index, payload[1:], None)
+        outcome = self.begin(index, payload)
+        if isinstance(outcome, Execute):
+            response = self._change(index, outcome.payload, entry_time(payload))
+            self.sessions.executed(response)
+            return _done(response)
+        if isinstance(outcome, bytes):
+            self._change(index, outcome, None)
             return None
-        if kind != _REQUEST or len(payload) <= _TIME:
-            version = payload[0] >> 4 if payload else VERSION
-            known = version == VERSION
-            return Refused(
-                "not an entry of this version" if known else f"an entry of version {version}, not 0"
-            )
-        milliseconds = int.from_bytes(payload[1 : 1 + _TIME], "big")
-        outcome = self.sessions.apply(index, payload[1 + _TIME :])
-        if not isinstance(outcome, Execute):
-            return _answer(outcome)
-        response = self._change(index, outcome.payload, milliseconds)
-        self.sessions.executed(response)
-        return _done(response)
+        return _answer(outcome)
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002 - for subclasses
         """Return whether a server may get a vote once it has caught up.
@@ -168,9 +136,7 @@ class Replica:
 
     def snapshot_pieces(self) -> Iterator[bytes]:
         """Return the present state in pieces; entries may be applied meanwhile."""
-        table = self.sessions.export()
-        head = self.index.to_bytes(_TIME, "big") + len(table).to_bytes(_TIME, "big") + table
-        return chain((head,), SnapshotWriter(self.store.view()))
+        return chain((self.header(),), SnapshotWriter(self.store.view()))
 
     def snapshot(self) -> bytes:
         """Return the whole state."""
@@ -188,15 +154,13 @@ class Replica:
                 f"the store's snapshot is {found}, and this release reads version {VERSION}: "
                 "install the release that wrote it, or a later one"
             )
-        behind = 2 * _TIME + int.from_bytes(data[_TIME : 2 * _TIME], "big")
         reader = SnapshotReader(Store.importer)
         try:
-            sessions = Sessions.restore(data[2 * _TIME : behind])
-            reader.feed(data[behind:])
-            self.store, self.sessions = reader.finish(), sessions
+            index, sessions, offset = read_header(data)
+            reader.feed(data[offset:])
+            self.store, self.sessions, self.index = reader.finish(), sessions, index
         except (ValueError, DecodeError) as error:
             raise CannotRestore(f"the store's snapshot cannot be read: {error}") from error
-        self.index = int.from_bytes(data[:_TIME], "big")
 
     # --- internals
 
@@ -238,8 +202,8 @@ def _answer(outcome: _NotExecuted) -> Answer:
             return Gone()
         case SerialStale() | SerialAhead():
             return Refused("the serial is out of order")
-        case RequestMalformed():
-            return Refused("not a request of this version")
+        case RequestMalformed(reason):
+            return Refused(reason.replace("request of version 1", "request of this version"))
         case _:
             assert_never(outcome)
 

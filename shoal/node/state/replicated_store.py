@@ -1,11 +1,10 @@
-"""Raft and the key-value store as one machine, under the contract of both.
+"""The key-value store as an application of `raft.statemachine`, under the same contract.
 
-Owns the proposed entries and the requests that wait for them. It has no sockets, no disk and no
-clock, so that `raft.testing` runs it like a plain `Raft`, and the server of this example runs it
-over TCP. `SendMessage` and `Persist` are passed on for the driver, events for the application;
-`EntriesCommitted` too, after it was applied here.
-
-Source: Raft dissertation 6.4 (reads) and 6.3 (sessions).
+The replicated state machine orders the work, matches results to requests and compacts the log. This
+module runs its tasks on the `Replica`, converts the outcomes to the responses of the wire protocol,
+and adds what is specific to the store: watches and expiry. It has no sockets, disk or clock, so
+`raft.testing` runs it like a plain `Raft`. `SendMessage`, `Persist` and Raft's events are passed
+on; `EntriesCommitted` and `SnapshotInstalled` after they have taken effect.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from __future__ import annotations
 from collections import deque
 from math import isfinite
 from random import Random
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from kvstore.commands import Tick
 from kvstore.watches.watches import Watches
@@ -28,25 +27,33 @@ from raft import (
     Output,
     Persist,
     ProposalDropped,
-    ProposalsExpired,
-    ProposalsLost,
-    Raft,
-    ReadFailed,
-    ReadReady,
     ReadRefused,
     Role,
     SendMessage,
     SnapshotInstalled,
     Stored,
 )
-from shoal.node.state.expiry import ExpiryProposer, milliseconds
-from shoal.node.state.replica import Replica, request_entry
+from raft.statemachine import (
+    Apply,
+    Query,
+    ReplicatedStateMachine,
+    RequestCompleted,
+    RequestFailed,
+    Restore,
+    Settings,
+    TakeSnapshot,
+)
+from raft.statemachine.state import milliseconds
+from shoal.node.state.expiry import ExpiryProposer
+from shoal.node.state.replica import Replica
 from shoal.node.state.snapshots import COMPACT_EVERY, Snapshots
 from shoal.node.wire.responses import Answer, Answered, Refused, Retry
 
-#: The most reads of clients that one read of Raft is for.
+#: Maximum number of client reads that share one query of the state machine.
 JOINED_MAX: Final = 64
 
+#: Clients find the leader themselves, and tasks run immediately, so nothing waits for the replica.
+_SETTINGS: Final = Settings(forwarding=False, requests_max=1 << 40, unapplied_max=1 << 40)
 
 ReplicatedOutput: TypeAlias = Output | Answered
 
@@ -65,6 +72,8 @@ class ReplicatedStore:
         replica: The state to begin with; another class may execute more than the store's commands.
 
     Attributes:
+        machine: The replicated state machine. The context of a write is its request number; the
+            context of a query is a list of request numbers with their commands.
         raft: The server's Raft: for queries only, inputs go through the methods here.
         replica: The state: for queries only.
         watches: The watches of this server's copy. They have their own timers, which `next_timeout`
@@ -82,51 +91,58 @@ class ReplicatedStore:
         compact_every: int = COMPACT_EVERY,
         replica: Replica | None = None,
     ) -> None:
-        stored = stored or Stored()
-        self.raft = Raft(id, config, rng=rng, now=now, stored=stored)
         self.replica = replica or Replica()
-        if stored.snapshot is not None:
-            self.replica.restore(bytes(stored.snapshot.data))
+        self._snapshots = Snapshots(self.replica, compact_every)
+        self.machine = ReplicatedStateMachine(
+            id,
+            config,
+            rng=rng,
+            now=now,
+            stored=stored or Stored(),
+            settings=_SETTINGS,
+            snapshot_due=self._snapshots.is_due,
+        )
+        self.raft = self.machine.raft
         self.watches = Watches(self.replica.store)
         self._outputs: deque[ReplicatedOutput] = deque()
-        # Above all numbers before a restart, so that no answer is taken for that of an old request.
+        # Above all numbers before a restart, so that no response is matched to an old request.
         self._count = milliseconds(now) << 20
-        # By the index of an entry: the number of its request, and the entry's term.
-        self._proposed: dict[int, tuple[int, int]] = {}
-        # By the number of Raft's read: the numbers of the requests that it is for, and their
-        # commands.
-        self._queries: dict[int, list[tuple[int, bytes]]] = {}
-        # Those of the last read, which more may join until Raft is polled: nothing was sent since
-        # then, and no write was answered.
+        # The reads of the last query. More reads may join until the machine is polled, because
+        # nothing was sent and no write was acknowledged since the query began.
         self._joinable: list[tuple[int, bytes]] | None = None
-        self._snapshots = Snapshots(self.raft, self.replica, compact_every)
         # The term of the last entry that was applied since the start.
         self._applied_term = 0
-        self._ticks = ExpiryProposer(self.raft, self.replica, now)
+        self._expiry = ExpiryProposer(self.machine, self.replica, now)
         # Whether the state may have changed since the last `_upkeep`.
         self._has_applied = True
         # The latest `now` of any call; an earlier one counts as this.
         self._now = now
+        if self.raft.snapshot is not None:
+            self._handle(self.machine.poll())  # `Restore`: an unreadable snapshot stops the start
+            self.watches = Watches(self.replica.store)
 
     # --- the contract
 
     def poll(self) -> ReplicatedOutput | None:
         """Return the oldest output not yet fetched, or None.
 
-        Raft is polled only now, and not at each input, so that the messages that it builds have as
-        many entries as possible. The upkeep after applied entries begins with the next input.
+        The machine is polled only now, and not at each input, so that its messages carry as many
+        entries as possible. Timers that follow from applied entries are set at the next input.
         """
-        if not self._outputs:
+        while not self._outputs:
             self._joinable = None
-            output = self.raft.poll()
+            output = self.machine.poll()
             if output is None or type(output) is SendMessage or type(output) is Persist:
-                return output  # most are these, and they are nothing to us
-            self._handle(output)
+                return output
+            if type(output) is not RequestCompleted:
+                self._handle(output)
+            elif output.result is not None:  # reads have had their responses
+                return Answered(output.context, output.result)
         return self._outputs.popleft()
 
     def next_timeout(self) -> float | None:
         """Return when `handle_timeout` is due, or None."""
-        due, own = self.raft.next_timeout(), self._ticks.due
+        due, own = self.machine.next_timeout(), self._expiry.due
         if (snapshot := self._snapshots.due) is not None:
             own = snapshot if own is None else min(own, snapshot)
         return due if own is None else own if due is None else min(due, own)
@@ -135,10 +151,10 @@ class ReplicatedStore:
         """Do what is due at `now`; earlier calls change nothing."""
         now = self._clock(now)
         due = self.next_timeout()
-        self.raft.handle_timeout(now)
+        self.machine.handle_timeout(now)
         if due is None or now < due:
             return
-        if self._ticks.tick(now):
+        if self._expiry.tick(now):
             self._has_applied = True
         self._upkeep(now)
 
@@ -147,19 +163,19 @@ class ReplicatedStore:
     def receive(self, message: Message, now: float) -> None:
         """Receive a message of a peer."""
         now = self._clock(now)
-        self.raft.receive(message, now)
+        self.machine.receive(message, now)
         self._upkeep(now)
 
     def persisted(self, seq: int, now: float) -> None:
         """Note that everything up to `Persist(seq)` is durable."""
         now = self._clock(now)
-        self.raft.persisted(seq, now)
+        self.machine.persisted(seq, now)
         self._upkeep(now)
 
     def unreachable(self, peer: str, now: float) -> None:
         """Note that a server can't be reached."""
         now = self._clock(now)
-        self.raft.unreachable(peer, now)
+        self.machine.unreachable(peer, now)
         self._upkeep(now)
 
     # --- inputs from operators, as for `Raft`
@@ -167,13 +183,13 @@ class ReplicatedStore:
     def bootstrap(self, configuration: Configuration, now: float) -> None:
         """Found a cluster."""
         now = self._clock(now)
-        self.raft.bootstrap(configuration, now)
+        self.machine.bootstrap(configuration, now)
         self._upkeep(now)
 
     def change(self, change: Change, now: float) -> LogId:
         """Change the membership; only the leader can."""
         now = self._clock(now)
-        log_id = self.raft.change(change, now)
+        log_id = self.machine.change(change, now)
         self._upkeep(now)
         return log_id
 
@@ -187,26 +203,26 @@ class ReplicatedStore:
             Whether the entry was accepted.
         """
         now, last_index = self._clock(now), self.raft.last_index
-        self._ticks.propose(Tick(), now)
+        self._expiry.propose(Tick(), now)
         self._upkeep(now)
         return self.raft.last_index > last_index
 
     def campaign(self, now: float) -> None:
         """Try to be elected without waiting."""
         now = self._clock(now)
-        self.raft.campaign(now)
+        self.machine.campaign(now)
         self._upkeep(now)
 
     def transfer(self, to: str, now: float) -> None:
         """Have another server lead."""
         now = self._clock(now)
-        self.raft.transfer(to, now)
+        self.machine.transfer(to, now)
         self._upkeep(now)
 
     def step_down(self, now: float) -> None:
         """Stop leading, and have the server with the longest log elected."""
         now = self._clock(now)
-        self.raft.step_down(now)
+        self.machine.step_down(now)
         self._upkeep(now)
 
     # --- inputs from clients
@@ -222,17 +238,15 @@ class ReplicatedStore:
             A number that `Answered` repeats, unless the server crashes before.
         """
         now = self._clock(now)
-        payload = request_entry(request, milliseconds(now))
-        number = self._number()
+        number = self._count + 1
         try:
-            entry = self.raft.propose(payload, now)
+            self.machine.execute(request, now, context=number)
         except ProposalDropped as dropped:
             if dropped.reason is Drop.TOO_LARGE:
                 self._answer(number, Refused(dropped.reason.value))
             else:
                 self._answer(number, Retry(dropped.reason.value, dropped.leader))
-        else:
-            self._proposed[entry.index] = (number, entry.term)
+        self._count = number
         self._upkeep(now)
         return number
 
@@ -254,12 +268,13 @@ class ReplicatedStore:
         if self._joinable is not None and len(self._joinable) < JOINED_MAX:
             self._joinable.append((number, command))
             return number
+        reads = [(number, command)]
         try:
-            read = self.raft.read(now)
+            self.machine.query(b"", now, context=reads)
         except ReadRefused as refused:
             self._answer(number, Retry(str(refused), refused.leader))
         else:
-            self._joinable = self._queries[read] = [(number, command)]
+            self._joinable = reads
         self._upkeep(now)
         return number
 
@@ -275,52 +290,45 @@ class ReplicatedStore:
 
     # --- outputs
 
-    def _handle(self, output: Output) -> None:
-        """Do the application's part of an output of Raft, and pass it on."""
-        self._outputs.append(output)
-        match output:
-            case EntriesCommitted():
-                self._has_applied = True
-                self._apply(output)
-                self._applied_term = output.entries.term_at(output.entries.last_index)
-            case SnapshotInstalled(snapshot):
-                self._has_applied = True
-                self.replica.restore(bytes(snapshot.data))
-                self.watches.reset(self.replica.store)
-                self._snapshots.installed()
-            case ReadReady(read):
-                for number, command in self._queries.pop(read):
-                    self._answer(number, self.replica.query(command))
-            case ReadFailed(read, reason, leader):
-                for number, _ in self._queries.pop(read):
-                    self._answer(number, Retry(reason.value, leader))
-            case ProposalsLost(ids) | ProposalsExpired(ids):
-                for id_ in ids:
-                    self._lose(id_)
-            case _:
-                pass
+    def _handle(self, output: Any) -> None:
+        """Run a task of the machine, or convert an event for the driver."""
+        kind = type(output)
+        if kind is EntriesCommitted or kind is SnapshotInstalled:
+            self._outputs.append(output)
+            self._handle(self.machine.poll())  # the event's task comes next
+        elif kind is Apply:
+            self._apply(output)
+        elif kind is Query:
+            for number, command in output.context:
+                self._answer(number, self.replica.query(command))
+            self.machine.finished(output, None, self._now)
+        elif kind is TakeSnapshot:
+            self._snapshots.begin(output)
+        elif kind is Restore:
+            self._restore(output)
+        elif kind is RequestFailed:
+            # The client repeats the request; its session prevents a second execution.
+            context = output.context
+            for number in [context] if isinstance(context, int) else [read[0] for read in context]:
+                self._answer(number, Retry(output.reason, self.raft.leader))
+        elif output is not None:
+            self._outputs.append(output)
 
-    def _apply(self, committed: EntriesCommitted) -> None:
-        """Apply entries, and answer the requests that wait for them."""
-        store = self.replica.store
-        for index, payload in committed.commands():
-            self._snapshots.applied(len(payload))
-            answer = self.replica.apply(index, payload)
-            waiting = self._proposed.get(index)
-            if waiting is None or waiting[1] != committed.entries.term_at(index):
-                continue
-            del self._proposed[index]
-            assert answer is not None, "no request waits for upkeep"
-            self._answer(waiting[0], answer)
-        if self.replica.store is not store:  # an entry restored a snapshot
-            self.watches.reset(self.replica.store)
+    def _apply(self, task: Apply) -> None:
+        replica, entries = self.replica, task.entries
+        store = replica.store
+        responses = [replica.apply(index, payload) for index, payload in entries.commands()]
+        if replica.store is not store:  # an entry restored a snapshot
+            self.watches.reset(replica.store)
+        self._has_applied, self._applied_term = True, entries.last_term
+        self.machine.finished(task, responses, self._now)
 
-    def _lose(self, entry: LogId) -> None:
-        """Answer `Retry` for an entry that may be lost: the session prevents a second execution."""
-        waiting = self._proposed.pop(entry.index, None)
-        if waiting is not None:
-            assert waiting[1] == entry.term, "one entry at a time stands at an index"
-            self._answer(waiting[0], Retry("another leader took over", self.raft.leader))
+    def _restore(self, task: Restore) -> None:
+        self._snapshots.cancel(self.machine, self._now)
+        self.replica.restore(bytes(task.snapshot.data))
+        self.watches.reset(self.replica.store)
+        self._has_applied = True
+        self.machine.finished(task, None, self._now)
 
     def _answer(self, number: int, answer: Answer) -> None:
         self._outputs.append(Answered(number, answer))
@@ -343,7 +351,7 @@ class ReplicatedStore:
     # --- upkeep, after every input
 
     def _upkeep(self, now: float) -> None:
-        """Set the time of the next `Tick`, and go on with the snapshot."""
+        """Set the time of the next `Tick`, and continue the snapshot."""
         has_applied, self._has_applied = self._has_applied, False
-        self._ticks.look(now, has_applied=has_applied)
-        self._snapshots.go_on(now, has_applied=has_applied)
+        self._expiry.look(now, has_applied=has_applied)
+        self._snapshots.resume(self.machine, now)

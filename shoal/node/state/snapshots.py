@@ -1,4 +1,4 @@
-"""When a server's state is encoded for a snapshot, piece by piece between the entries.
+"""The store's snapshot policy, and the encoding of a snapshot in pieces between other work.
 
 Source: Raft dissertation 5.1 (memory-based snapshots).
 """
@@ -9,111 +9,95 @@ from collections.abc import Iterator
 from io import BytesIO
 from typing import Final
 
-from raft import Raft
+from raft.statemachine import ReplicatedStateMachine, TakeSnapshot
 from shoal.node.state.replica import Replica
 
-#: The fewest entries between two snapshots, by default.
+#: Default minimum number of entries between two snapshots.
 COMPACT_EVERY: Final = 10_000
 
-#: A snapshot takes at most one part of the time in so many, so that writes don't wait for it.
+#: A snapshot uses at most 1/5 of the time, so that writes do not wait for it.
 SNAPSHOT_SHARE: Final = 5
 
-#: Seconds from a piece of a snapshot until we ask for the time, to learn how long it took.
+#: Seconds from the start of a piece to the timeout that measures how long the piece took.
 PIECE_TIME_MIN: Final = 0.001
 
 
 class Snapshots:
-    """The snapshots of one server.
+    """Runs the `TakeSnapshot` tasks of one server.
 
     Args:
-        raft: Its Raft, which keeps the last one.
-        replica: Its state.
-        compact_every: The fewest entries between two.
+        replica: The server's state.
+        compact_every: Minimum number of entries between two snapshots.
     """
 
-    def __init__(self, raft: Raft, replica: Replica, compact_every: int) -> None:
-        self._raft = raft
+    def __init__(self, replica: Replica, compact_every: int) -> None:
         self._replica = replica
         self._compact_every = compact_every
         self._writing: _Writing | None = None
-        # The bytes of the entries that were applied since the last one was begun.
-        self._size_since = 0
 
     @property
     def due(self) -> float | None:
-        """When to call `go_on`, or None."""
+        """When to call `resume`, or None."""
         return None if self._writing is None else self._writing.due
 
-    def applied(self, size: int) -> None:
-        """Note the bytes of applied entries."""
-        self._size_since += size
+    def is_due(self, entries: int, size: int, snapshot_size: int) -> bool:
+        """Return whether the entries since the last snapshot justify another one.
 
-    def installed(self) -> None:
-        """Note that a leader's snapshot has replaced the state."""
-        self._writing, self._size_since = None, 0
-
-    def go_on(self, now: float, *, has_applied: bool) -> None:
-        """Begin one if it is worth it, or encode the next piece if it is time.
-
-        Args:
-            now: The present time.
-            has_applied: Whether entries were applied since the last call.
+        They do if they are as many as the keys, or as large as that snapshot.
         """
-        if self._writing is not None:
-            self._encode(self._writing, now)
-        elif has_applied and self._is_worth_it():
-            self._writing = _Writing(self._replica.index, self._replica.snapshot_pieces(), now)
-            self._size_since = 0
-
-    def _is_worth_it(self) -> bool:
-        """Return whether the entries since the last snapshot are worth another.
-
-        They are if they are as many as the keys, or have as many bytes as that snapshot.
-        """
-        if self._replica.has_grown:
-            return True
-        snapshot = self._raft.snapshot
-        count = self._replica.index - (0 if snapshot is None else snapshot.index)
-        return count >= self._compact_every and (
-            snapshot is None
-            or count >= self._replica.store.stats.keys
-            or self._size_since >= len(snapshot.data)
+        return self._replica.has_grown or (
+            entries >= self._compact_every
+            and (size >= snapshot_size or entries >= self._replica.store.stats.keys)
         )
 
-    def _encode(self, writing: _Writing, now: float) -> None:
-        """Encode one more piece if it is time; pass the snapshot to Raft once it is complete."""
-        if not writing.is_due(now):
+    def begin(self, task: TakeSnapshot) -> None:
+        """Capture the current state; `resume` encodes it."""
+        self._writing = _Writing(task, self._replica.snapshot_pieces())
+
+    def cancel(self, machine: ReplicatedStateMachine, now: float) -> None:
+        """Abandon the snapshot in progress, because a leader's snapshot replaces the state."""
+        if self._writing is not None:
+            machine.finished(self._writing.task, None, now)
+            self._writing = None
+
+    def resume(self, machine: ReplicatedStateMachine, now: float) -> None:
+        """Encode one more piece if it is due, and finish the task after the last piece."""
+        writing = self._writing
+        if writing is None or not writing.is_due(now):
             return
         piece = next(writing.source, None)
         if piece is not None:
             writing.data.write(piece)
             return
         self._writing = None
-        self._raft.compact(writing.index, writing.data.getvalue(), now)
+        machine.finished(writing.task, writing.data.getvalue(), now)
 
 
 class _Writing:
     """A snapshot that is encoded while the store changes.
 
     Attributes:
-        due: When to call `is_due` again.
+        due: When to call `is_due` again; None before the first call.
     """
 
-    __slots__ = ("_begun", "data", "due", "index", "source")
+    __slots__ = ("_begun", "data", "due", "source", "task")
 
-    def __init__(self, index: int, source: Iterator[bytes], now: float) -> None:
-        self.index = index
+    def __init__(self, task: TakeSnapshot, source: Iterator[bytes]) -> None:
+        self.task = task
         self.source = source
         self.data = BytesIO()  # unlike a list of pieces, it returns the whole without a copy
         # When the last piece was begun, or the snapshot; None once we know how long it took.
-        self._begun: float | None = now
-        self.due = now + PIECE_TIME_MIN
+        self._begun: float | None = None
+        self.due: float | None = None
 
     def is_due(self, now: float) -> bool:
         """Return whether to encode a piece at `now`.
 
         We have no clock: the first call after a piece tells how long that took at most.
         """
+        if self.due is None:
+            self._begun, self.due = now, now + PIECE_TIME_MIN
+            return False
         if self._begun is not None:
             self.due = now + (SNAPSHOT_SHARE - 1) * (now - self._begun)
             self._begun = None
