@@ -22,7 +22,7 @@ from typing import Concatenate, Final, ParamSpec, Self, TypeVar
 
 from attrs import evolve
 
-from shoal.consul.agent import former
+from shoal.consul.agent import data_import
 from shoal.consul.agent.access import AccessCache, of_agent_master
 from shoal.consul.agent.coordinate_update import report_place
 from shoal.consul.agent.encryption import agent_certificates
@@ -32,7 +32,6 @@ from shoal.consul.agent.identity import node_id
 from shoal.consul.agent.journal import set_level
 from shoal.consul.agent.leading import Leadership
 from shoal.consul.agent.local import LocalCheck, LocalState
-from shoal.consul.agent.memory import Memory
 from shoal.consul.agent.node import ConsulNode
 from shoal.consul.agent.options import (
     consensus,
@@ -42,6 +41,7 @@ from shoal.consul.agent.options import (
     lan_seed,
     registration,
 )
+from shoal.consul.agent.persistence import PersistedState
 from shoal.consul.agent.reload import changed_tokens, register_files, renewed
 from shoal.consul.agent.remote_exec import RemoteExec
 from shoal.consul.agent.replication import Replication
@@ -52,7 +52,7 @@ from shoal.consul.agent.telemetry import Telemetry
 from shoal.consul.agent.watches import follow
 from shoal.consul.checks.runner import Checks
 from shoal.consul.errors import ConsulError
-from shoal.consul.logins.desk import Desk, pass_on
+from shoal.consul.logins.service import LoginService, encode_login
 from shoal.consul.rules.definitions import Definition
 from shoal.consul.rules.translation import translated
 from shoal.consul.state import catalog
@@ -140,7 +140,7 @@ class Agent:
         self.telemetry = Telemetry()
         self.replication: Replication | None = None
         self._access: AccessCache
-        self._desk: Desk | None = None
+        self._logins: LoginService | None = None
 
     async def __aenter__(self) -> Self:
         try:
@@ -197,8 +197,8 @@ class Agent:
             self._in_background(partial(pool.look, self.node))
             self._in_background(partial(pool.events, self.node, PREFIX))
         if settings.server:
-            self._desk = Desk(settings.datacenter, self.link, self.node)
-            self.node.relay = self._desk.beside(relay)
+            self._logins = LoginService(settings.datacenter, self.link, self.node)
+            self.node.relay = self._logins.wrap_relay(relay)
         self.sync = Sync(
             registration(settings, self.id, self.node.address[0]),
             settings.datacenter,
@@ -226,15 +226,15 @@ class Agent:
 
     def _register(self, settings: Settings) -> None:
         """Register the services and checks of earlier runs, and those of files."""
-        memory = None if settings.data_dir is None else Memory(settings.data_dir)
-        if memory is not None:
+        persisted = None if settings.data_dir is None else PersistedState(settings.data_dir)
+        if persisted is not None:
             if settings.acl_token_persistence:
-                self.tokens |= memory.tokens()
-            memory.recall(self.local, allow_scripts=settings.enable_script_checks)
+                self.tokens |= persisted.tokens()
+            persisted.restore(self.local, allow_scripts=settings.enable_script_checks)
         register_files(self.local, settings)
-        self.local.memory = memory  # from now on: what was read need not be written
+        self.local.persisted = persisted  # from now on: what was read need not be written
         if settings.data_dir is not None:
-            former.take_over(
+            data_import.import_registrations(
                 settings.data_dir, self.local, allow_scripts=settings.enable_script_checks
             )
 
@@ -377,7 +377,7 @@ class Agent:
             ConsulError: It can't be saved.
         """
         if self.settings.acl_token_persistence and self.settings.data_dir is not None:
-            Memory(self.settings.data_dir).keep_token(name, secret)
+            PersistedState(self.settings.data_dir).save_token(name, secret)
         self.tokens[name] = secret
         self.sync.try_again()
 
@@ -423,10 +423,10 @@ class Agent:
             ConsulError: It refuses, or there is none.
         """
         await self._is_ready()
-        if self._desk is not None:
-            return await self._desk.log_in(method, token, meta)
+        if self._logins is not None:
+            return await self._logins.log_in(method, token, meta)
         try:
-            data = pass_on(method, token, meta)
+            data = encode_login(method, token, meta)
             answer: Record = read_answer(
                 await self.node.requests.read(data, kind=RequestKind.RELAY)
             )

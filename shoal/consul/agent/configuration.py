@@ -20,15 +20,15 @@ from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.files import FORMATS, read_files, read_hcl
 from shoal.consul.agent.flags import FlagError, parse_flags
 from shoal.consul.agent.keys import DEFINITIONS, KEYS
-from shoal.consul.agent.left_out import (
+from shoal.consul.agent.options import LAN_PORT, with_port
+from shoal.consul.agent.settings import REQUEST_BYTES_MAX, Settings
+from shoal.consul.agent.unsupported import (
     FLAGS_WITHOUT_EFFECT,
     PROMISES,
     SHOWN_ONLY,
     SWITCHES_WITHOUT_EFFECT,
     WITHOUT_EFFECT,
 )
-from shoal.consul.agent.options import LAN_PORT, with_port
-from shoal.consul.agent.settings import REQUEST_BYTES_MAX, Settings
 from shoal.consul.agent.watches import read_watch
 from shoal.consul.rules.definitions import CHECK, SERVICE, Invalid, check_meta
 from shoal.consul.rules.dns_config import read_dns_config

@@ -1,6 +1,6 @@
 """The settings that have an effect, with their keys in files and their flags.
 
-`left_out` has the others that Consul knows. All further names are refused.
+`unsupported` has the others that Consul knows. All further names are refused.
 """
 
 from __future__ import annotations

@@ -84,23 +84,23 @@ class Runners(Protocol):
         """Stop a check; an unknown one is ignored."""
 
 
-class Memory(Protocol):
+class PersistedState(Protocol):
     """Saves what was registered by HTTP, and the results of TTL checks, for the next start."""
 
-    def keep(self, service: LocalService | None, checks: Sequence[LocalCheck]) -> None:
+    def save(self, service: LocalService | None, checks: Sequence[LocalCheck]) -> None:
         """Save a registration.
 
         Raises:
             ConsulError: The disk refuses; then nothing has changed.
         """
 
-    def keep_result(self, check: LocalCheck) -> None:
+    def save_result(self, check: LocalCheck) -> None:
         """Save the result of a TTL check, if the disk allows it."""
 
-    def forget_service(self, id_: str) -> None:
+    def delete_service(self, id_: str) -> None:
         """Delete a saved service; an unknown one is ignored."""
 
-    def forget_check(self, check_id: str) -> None:
+    def delete_check(self, check_id: str) -> None:
         """Delete a saved check; an unknown one is ignored."""
 
 
@@ -116,7 +116,7 @@ class LocalState:
         services: By id.
         checks: By id.
         runners: Runs the checks; None if they are not run.
-        memory: Saves what is registered by HTTP; None if it is not saved.
+        persisted: Saves what is registered by HTTP; None if it is not saved.
         keeps_output: Whether the outputs of checks are kept.
         changed: What was changed or removed since somebody has emptied it.
     """
@@ -127,7 +127,7 @@ class LocalState:
         self.services: dict[str, LocalService] = {}
         self.checks: dict[str, LocalCheck] = {}
         self.runners: Runners | None = None
-        self.memory: Memory | None = None
+        self.persisted: PersistedState | None = None
         self.keeps_output = True
         self.changed: dict[Key, None] = {}
         # The ids of checks by the id of their service, which is "" for the node's own.
@@ -159,11 +159,11 @@ class LocalState:
             name = definition.get("Name") or f"Service '{record['Service']}' check"
             check = self._make(check_id, name, definition, service)
             made.append(LocalCheck(check, definition, token, is_from_file))
-        if self.memory is not None:
+        if self.persisted is not None:
             if is_from_file:
-                self.memory.forget_service(id_)
+                self.persisted.delete_service(id_)
             else:
-                self.memory.keep(service, made)
+                self.persisted.save(service, made)
         self.services[id_] = service
         self.changed["Service", id_] = None
         for each in made:
@@ -182,8 +182,8 @@ class LocalState:
         """
         if self.services.pop(id_, None) is None:
             raise ConsulError(404, f"Unknown service ID {id_!r}")
-        if self.memory is not None:
-            self.memory.forget_service(id_)
+        if self.persisted is not None:
+            self.persisted.delete_service(id_)
         self.changed["Service", id_] = None
         self._remove_checks(each.id for each in self.checks_of(id_))
         self._on_change()
@@ -231,8 +231,8 @@ class LocalState:
             check.record = check.record | {"Status": status, "Output": output}
             self.changed["Check", check_id] = None
             self._on_change()
-        if check is not None and check.record["Type"] == "ttl" and self.memory is not None:
-            self.memory.keep_result(check)  # the time until which it is valid has changed, too
+        if check is not None and check.record["Type"] == "ttl" and self.persisted is not None:
+            self.persisted.save_result(check)  # the time until which it is valid has changed, too
 
     def maintain(self, service_id: str, reason: str, token: str = "", *, enabled: bool) -> None:
         """Begin or end the maintenance of a service, or of the node if `service_id` is "".
@@ -275,8 +275,8 @@ class LocalState:
 
     def _register(self, check: LocalCheck) -> None:
         """Save a check and add it."""
-        if self.memory is not None and not check.is_from_file:
-            self.memory.keep(None, [check])
+        if self.persisted is not None and not check.is_from_file:
+            self.persisted.save(None, [check])
         self._add(check)
         self._on_change()
 
@@ -286,11 +286,11 @@ class LocalState:
         self.checks[check.id] = check
         self._ids.setdefault(check.record["ServiceID"], {})[check.id] = None
         self.changed["Check", check.id] = None
-        if self.memory is not None and check.is_from_file:
+        if self.persisted is not None and check.is_from_file:
             if check.record["Type"] == "ttl":
-                self.memory.keep_result(check)
+                self.persisted.save_result(check)
             else:
-                self.memory.forget_check(check.id)
+                self.persisted.delete_check(check.id)
         if self.runners is not None and check.definition:
             self.runners.start(check)
 
@@ -300,8 +300,8 @@ class LocalState:
             self.changed["Check", check_id] = None
             if self.runners is not None:
                 self.runners.stop(check_id)
-            if self.memory is not None:
-                self.memory.forget_check(check_id)
+            if self.persisted is not None:
+                self.persisted.delete_check(check_id)
 
     def _unlink(self, check: LocalCheck) -> None:
         """Forget to which service a check belongs."""

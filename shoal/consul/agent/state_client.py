@@ -19,7 +19,7 @@ from kvstore.codec.codec import encode_command
 from kvstore.commands import Count, Get
 from shoal.consul.agent.telemetry import Telemetry
 from shoal.consul.errors import ConsulError
-from shoal.consul.state import rehearsal
+from shoal.consul.state import acl_precheck
 from shoal.consul.state.access import Access
 from shoal.consul.state.calls import Call, encode_call, name_of
 from shoal.consul.state.draft import Draft
@@ -91,9 +91,9 @@ class StateClient:
         call = Call(name, args, token, time.time())
         replica = self._node.replica_here
         try:
-            if replica is not None and rehearsal.is_needed(replica, token):
+            if replica is not None and acl_precheck.is_needed(replica, token):
                 await self._confirm()
-                if (refused := rehearsal.refusal(replica, call)) is not None:
+                if (refused := acl_precheck.refusal(replica, call)) is not None:
                     return cast("T", refused)
             answer = await self._node.requests.write(CALL + encode_call(call))
         except (NoAnswer, OutcomeUnknown):

@@ -1,6 +1,6 @@
 """The entry point of `shoal consul`: it finds and runs the command.
 
-A command has a line in `COMMANDS`. It is in the table of `short`, or has a module of its name in
+A command has a line in `COMMANDS`. It is in the table of `simple`, or has a module of its name in
 this folder: with `COMMAND`, or with `ABOUT` and `COMMANDS` for its subcommands, such as `kv get`.
 `agent` has its own `run`.
 """
@@ -49,8 +49,8 @@ COMMANDS: Final = {
     "watch": "Waits for changes, and runs a command at each",
 }
 
-#: Those that are in the table of `short`.
-_SHORT: Final = frozenset(
+#: Those that are in the table of `simple`.
+_SIMPLE: Final = frozenset(
     {"event", "force-leave", "info", "join", "keygen", "leave", "logout", "monitor", "reload"}
     | {"validate", "version"}
 )
@@ -68,9 +68,9 @@ def run(arguments: Sequence[str], program: str = "shoal consul") -> int:
         wants_help = name in {"-h", "-help", "--help", "help"}
         print(overview(program), file=sys.stdout if wants_help else sys.stderr)
         return 0 if wants_help else UNKNOWN
-    module = import_module(f"shoal.consul.command.{'short' if name in _SHORT else name}")
+    module = import_module(f"shoal.consul.command.{'simple' if name in _SIMPLE else name}")
     rest, program = arguments[1:], f"{program} {name}"
-    if name in _SHORT:
+    if name in _SIMPLE:
         return execute(module.COMMANDS[name], rest, program)
     if hasattr(module, "run"):
         code: int = module.run(rest)

@@ -8,7 +8,7 @@ from uuid import uuid4
 from shoal.consul.endpoints.acl import with_acl
 from shoal.consul.endpoints.common import need_write
 from shoal.consul.logins.bindings import check_rule
-from shoal.consul.logins.desk import check_method, variables_of
+from shoal.consul.logins.service import check_method, variables_of
 from shoal.consul.rules.shapes import TEXT, Shape, any_value, duration, map_of
 from shoal.consul.state import auth_methods
 from shoal.consul.web.reply import Reply

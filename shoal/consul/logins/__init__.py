@@ -6,7 +6,7 @@
 | kubernetes.py | the same for `kubernetes`, whose own servers check the token |
 | bindings.py | binding rules: the roles and identities that a login brings |
 | fetching.py | requests to the servers that issue tokens |
-| desk.py | a login at a server, from the token to a token of Consul |
+| service.py | a login at a server, from the token to a token of Consul |
 
 Auth methods, binding rules and tokens are records of `state.auth_methods`.
 """

@@ -17,7 +17,7 @@ import grpc as real_grpc
 import pytest
 
 from shoal.consul.agent.local import LocalState
-from shoal.consul.agent.memory import Memory
+from shoal.consul.agent.persistence import PersistedState
 from shoal.consul.agent.state_client import StateClient
 from shoal.consul.checks import docker, grpc, http, runner, script, tcp
 from shoal.consul.checks.runner import Checks
@@ -455,9 +455,9 @@ def test_a_check_goes_on_when_the_disk_is_full_for_a_while(
         checks = Checks(local, cast("StateClient", None), lambda _: "", _forever, Random(1))
         local.runners = checks
         local.add_check({"Name": "beat", "TTL": SECOND // 50})
-        memory = Memory(tmp_path / "missing" / "x")
+        persisted = PersistedState(tmp_path / "missing" / "x")
         (tmp_path / "missing").touch()  # so nothing can be written below
-        local.memory = memory
+        local.persisted = persisted
         for _ in range(2):
             with suppress(OSError):
                 checks.update_ttl(local.checks["beat"], "passing", "well")
@@ -475,16 +475,16 @@ def test_a_script_that_came_by_http_runs_again_only_while_that_is_allowed(tmp_pa
         return LocalState("n", lambda: None)
 
     before = agent()
-    before.memory = memory = Memory(tmp_path)
+    before.persisted = persisted = PersistedState(tmp_path)
     before.add_check({"Name": "script", "ScriptArgs": ["true"], "Interval": SECOND})
     before.add_check({"Name": "beat", "TTL": SECOND})
     service = {"ID": "web", "Service": "web", "Tags": None}
     before.add_service(service, [{"ScriptArgs": ["true"], "DockerContainerID": "c"}])
 
     allowed, forbidden, later = agent(), agent(), agent()
-    memory.recall(allowed, allow_scripts=True)
-    memory.recall(forbidden, allow_scripts=False)
-    memory.recall(later, allow_scripts=True)
+    persisted.restore(allowed, allow_scripts=True)
+    persisted.restore(forbidden, allow_scripts=False)
+    persisted.restore(later, allow_scripts=True)
 
     assert allowed.checks.keys() == before.checks.keys()
     assert [*forbidden.checks] == [*later.checks] == ["beat"]

@@ -11,7 +11,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from shoal.consul.agent import former
+from shoal.consul.agent import data_import
 from shoal.consul.agent.local import LocalState
 from shoal.consul.command.main import run
 from shoal.consul.testing import Server, server
@@ -93,8 +93,8 @@ def test_an_agent_goes_on_with_what_was_registered_at_the_original(tmp_path: Pat
     saved(tmp_path / "checks" / "state", "ttl", state)
 
     local, again = LocalState("n", lambda: None), LocalState("n", lambda: None)
-    former.take_over(tmp_path, local, allow_scripts=False)
-    former.take_over(tmp_path, again, allow_scripts=False)
+    data_import.import_registrations(tmp_path, local, allow_scripts=False)
+    data_import.import_registrations(tmp_path, again, allow_scripts=False)
 
     assert (local.services["web1"].record["Port"], local.services["web1"].token) == (80, "t")
     assert [(check.id, check.record["Status"]) for check in local.checks.values()] == [

@@ -12,6 +12,7 @@ from kvstore.snapshots.snapshot import SnapshotReader
 from kvstore.store import Store
 from shoal.consul.errors import ConsulError
 from shoal.consul.state import (
+    acl_precheck,
     calls,
     catalog,
     coordinates,
@@ -19,7 +20,6 @@ from shoal.consul.state import (
     keys,
     policies,
     queries,
-    rehearsal,
     rights,
     sessions,
     snapshots,
@@ -291,10 +291,10 @@ def test_an_upgraded_server_lets_nothing_forbidden_into_the_log() -> None:
 
     def refused(function: Any, *arguments: Any) -> Any:
         call = calls.Call(name_of(function), arguments, "anonymous", 0.0)
-        return rehearsal.refusal(state.replica, call)
+        return acl_precheck.refusal(state.replica, call)
 
-    assert rehearsal.is_needed(state.replica, "anonymous")
-    assert not rehearsal.is_needed(state.replica, SERVERS)
+    assert acl_precheck.is_needed(state.replica, "anonymous")
+    assert not acl_precheck.is_needed(state.replica, SERVERS)
     with pytest.raises(ConsulError, match="Permission denied"):
         refused(catalog.register, node("n", SkipNodeUpdate=True), "dc1")
     put = ["KV", {"Verb": "set", "Key": "a", "Value": b""}]

@@ -35,7 +35,7 @@ Relay: TypeAlias = Callable[[bytes], Awaitable[Answer]]
 TOKEN_MAX: Final = 1 << 16
 
 
-class Desk:
+class LoginService:
     """Logs programs in.
 
     Args:
@@ -62,7 +62,7 @@ class Desk:
             ConsulError: The method is unknown, the token is not valid, or no rule matches.
         """
         replica = self._node.replica_here
-        assert replica is not None, "only servers have a desk"
+        assert replica is not None, "only servers have a login service"
         secret = replica.secret
         reply = await self._link.read(secret, Reading(), auth_methods.with_rules, method)
         if reply.value is None:
@@ -78,7 +78,7 @@ class Desk:
         fields = {"AccessorID": str(uuid4()), "SecretID": str(uuid4()), "Description": about}
         return await self._link.write(secret, auth_methods.log_in, method, fields | links)
 
-    def beside(self, others: Relay | None) -> Relay:
+    def wrap_relay(self, others: Relay | None) -> Relay:
         """Return a relay for the logins at other agents, and what else they pass on to `others`."""
 
         async def answer(data: bytes) -> Answer:
@@ -121,8 +121,8 @@ def _has_texts(meta: dict[Any, Any]) -> bool:
     return all(isinstance(text, str) for pair in meta.items() for text in pair)
 
 
-def pass_on(method: str, token: str, meta: dict[str, str]) -> bytes:
-    """Return a login as a request to the desk of a server."""
+def encode_login(method: str, token: str, meta: dict[str, str]) -> bytes:
+    """Return a login as a request to the login service of a server."""
     return bytes(msgpack.packb(("login", method, token, meta)))
 
 

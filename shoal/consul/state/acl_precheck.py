@@ -1,4 +1,4 @@
-"""A trial of a write by the newest rules, while servers of an earlier release are still there.
+"""A pre-check of a write against the newest ACL rules, during a rolling upgrade.
 
 All servers must decide alike about an entry of the log, so the old rules hold there until the last
 server is upgraded. But an upgraded one need not let everything into the log: it refuses what the

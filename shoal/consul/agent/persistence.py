@@ -20,7 +20,7 @@ from shoal.consul.agent.local import LocalCheck, LocalService, LocalState
 from shoal.consul.errors import ConsulError
 from shoal.consul.rules.checks import CRITICAL, seconds
 
-LOGGER = logging.getLogger("shoal.consul.memory")
+LOGGER = logging.getLogger("shoal.consul.persistence")
 
 #: The version of the files; files of other versions are ignored.
 VERSION: Final = 1
@@ -28,7 +28,7 @@ VERSION: Final = 1
 _SCRIPTS: Final = "scripts by HTTP are no longer enabled by 'enable_script_checks'"
 
 
-class Memory:
+class PersistedState:
     """The files of one agent.
 
     Args:
@@ -42,7 +42,7 @@ class Memory:
 
     # --- calls of `LocalState`
 
-    def keep(self, service: LocalService | None, checks: Sequence[LocalCheck]) -> None:
+    def save(self, service: LocalService | None, checks: Sequence[LocalCheck]) -> None:
         """Save a registration, all or nothing.
 
         Raises:
@@ -57,7 +57,7 @@ class Memory:
         except OSError as error:
             raise ConsulError(500, f"can't save the registration: {error}") from error
 
-    def keep_result(self, check: LocalCheck) -> None:
+    def save_result(self, check: LocalCheck) -> None:
         """Save the result of a TTL check.
 
         The result counts even if the disk is full; the older one on the disk ends by itself.
@@ -67,15 +67,15 @@ class Memory:
         except OSError as error:
             LOGGER.warning("can't save the result of the check %r: %s", check.id, error)
 
-    def forget_service(self, id_: str) -> None:
+    def delete_service(self, id_: str) -> None:
         """Delete a saved service; an unknown one is ignored."""
         _file(self._services, id_).unlink(missing_ok=True)
 
-    def forget_check(self, check_id: str) -> None:
+    def delete_check(self, check_id: str) -> None:
         """Delete a saved check; an unknown one is ignored."""
         _file(self._checks, check_id).unlink(missing_ok=True)
 
-    def keep_token(self, name: str, secret: str) -> None:
+    def save_token(self, name: str, secret: str) -> None:
         """Save one of the agent's own tokens.
 
         Raises:
@@ -92,7 +92,7 @@ class Memory:
         """Return the saved tokens of the agent."""
         return {content["Name"]: content["Secret"] for content in _read(self._tokens)}
 
-    def recall(self, local: LocalState, *, allow_scripts: bool) -> None:
+    def restore(self, local: LocalState, *, allow_scripts: bool) -> None:
         """Register the saved services and checks; files may define them anew afterwards.
 
         Scripts that came by HTTP are forgotten if that is no longer allowed.
@@ -106,13 +106,13 @@ class Memory:
             record = content["Record"] | {"Node": local.node}
             if content["Definition"].get("ScriptArgs") and not (allow_scripts or is_from_file):
                 LOGGER.warning("the script check %r is forgotten: %s", record["CheckID"], _SCRIPTS)
-                self.forget_check(record["CheckID"])
+                self.delete_check(record["CheckID"])
                 continue
             until = content.get("Until")
             is_over = until is not None and until <= time.time()
             is_alone = record["ServiceID"] and record["ServiceID"] not in local.services
             if is_over if is_from_file else is_alone:
-                self.forget_check(record["CheckID"])
+                self.delete_check(record["CheckID"])
                 continue
             if is_over:
                 record |= {"Status": CRITICAL, "Output": "TTL expired"}

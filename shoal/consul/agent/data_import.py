@@ -20,13 +20,13 @@ from shoal.consul.errors import ConsulError
 from shoal.consul.rules.definitions import CHECK, SERVICE, read_service, validate_check
 from shoal.consul.rules.shapes import Shape
 
-LOGGER = logging.getLogger("shoal.consul.former")
+LOGGER = logging.getLogger("shoal.consul.data_import")
 
 #: The ending of the files that were read.
 DONE: Final = ".taken-over"
 
 
-def take_over(directory: Path, local: LocalState, *, allow_scripts: bool) -> None:
+def import_registrations(directory: Path, local: LocalState, *, allow_scripts: bool) -> None:
     """Register the services and checks that the original has saved in a directory."""
 
     def service(content: dict[str, Any]) -> None:

@@ -1,4 +1,4 @@
-"""The short commands: most send one request, and print the answer."""
+"""The simple commands: most send one request, and print the answer."""
 
 from __future__ import annotations
 
