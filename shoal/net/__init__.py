@@ -1,1 +1,1 @@
-"""Local addresses and address formatting."""
+"""Local addresses, address formatting and connection limits."""

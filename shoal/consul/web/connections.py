@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import resource
 import string
 from collections import Counter
 from collections.abc import Callable
@@ -26,14 +25,14 @@ from urllib.parse import quote
 
 from aiohttp import web
 
+from shoal.net.limiter import Evictor, files_max, files_reserved
+
 #: Seconds for the head of a request, from the opening of the connection or from its first byte.
 HEAD_TIME: Final = 30.0
 #: The most connections that owe the head of a request.
 SILENT_MAX: Final = 1000
 #: Seconds for the handshake of TLS. Source: Consul's `https_handshake_timeout`.
 HANDSHAKE_TIME: Final = 5.0
-#: Open files that are left to the agent itself: its logs, its checks, other agents.
-FILES_KEPT: Final = 500
 
 _REFUSAL: Final = (
     b"Your IP is issuing too many concurrent connections, please rate limit your calls"
@@ -53,9 +52,9 @@ _UNESCAPED: Final = re.compile(rb"[A-Z]+ (\S*[\x80-\xff]\S*) HTTP/1\.[01]\r?\n")
 class _Connection(web.RequestHandler):
     """A connection whose requests may have paths in plain UTF-8, which aiohttp refuses."""
 
-    __slots__ = ("crowd",)
+    __slots__ = ("limiter",)
 
-    crowd: Crowd
+    limiter: ConnectionLimiter
 
     def data_received(self, data: bytes) -> None:
         """Take bytes of the client (asyncio calls this)."""
@@ -66,23 +65,20 @@ class _Connection(web.RequestHandler):
             data = data[: line.start(1)] + path + data[line.end(1) :]
         super().data_received(data)
         if self._messages or self._current_request is not None:
-            self.crowd.asked(self)
+            self.limiter.asked(self)
         else:
-            self.crowd.begun(self)  # a part of a request's head
+            self.limiter.begun(self)  # a part of a request's head
 
     async def _handle_request(self, *args: Any) -> Any:
-        self.crowd.asked(self)
+        self.limiter.asked(self)
         try:
             return await super()._handle_request(*args)
         finally:
-            self.crowd.answered(self)
+            self.limiter.answered(self)
 
 
-class Crowd:
-    """The connections that have no request at work: when there are too many, the oldest go.
-
-    But never one whose request may lie unread in our own buffers: a connection is ended only after
-    the loop has looked once for what it has sent.
+class ConnectionLimiter:
+    """Tracks the connections with no request in flight, and closes the oldest over a limit.
 
     Args:
         room: Returns how many more connections there may be; negative if some must go.
@@ -96,7 +92,7 @@ class Crowd:
         self._room = room
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
-        self._is_relieving = False
+        self._evictor = Evictor(self._is_over_limit, self._oldest_surplus, self._end)
         self.silent: dict[_Connection, float] = {}
         self.idle: dict[_Connection, float] = {}
 
@@ -106,7 +102,7 @@ class Crowd:
         self.silent.setdefault(connection, self._loop.time())
         if self._timer is None:
             self._timer = self._loop.call_later(HEAD_TIME, self._expire)
-        self._relieve_soon()
+        self._evictor.check()
 
     def asked(self, connection: _Connection) -> None:
         """Note that a request has come, or that the connection has ended."""
@@ -132,26 +128,19 @@ class Crowd:
                 return
             self._end(connection)
 
-    def _relieve_soon(self) -> None:
-        is_crowded = len(self.silent) > SILENT_MAX or self._room() < 0
-        if is_crowded and not self._is_relieving:
-            self._is_relieving = True
-            # A timer runs after the loop has read what has come.
-            self._loop.call_later(0, self._relieve, self._loop.time())
+    def _is_over_limit(self) -> bool:
+        return len(self.silent) > SILENT_MAX or (
+            self._room() < 0 and bool(self.silent or self.idle)
+        )
 
-    def _relieve(self, until: float) -> None:
-        """End the oldest of those that have rested since `until`, as far as it is necessary."""
-        self._is_relieving = False
+    def _oldest_surplus(self) -> list[tuple[_Connection, float]]:
+        """Return the connections that must be closed to get back within the limits."""
         surplus = max(0, len(self.silent) - SILENT_MAX)
-        going = [*islice(self.silent.items(), surplus)]
+        oldest = [*islice(self.silent.items(), surplus)]
         if (needed := -self._room() - surplus) > 0:
             rest = chain(islice(self.silent.items(), surplus, surplus + needed), self.idle.items())
-            going += nsmallest(needed, rest, key=lambda each: each[1])
-        for connection, since in going:
-            if since <= until:
-                self._end(connection)
-        if self.silent or self.idle:
-            self._relieve_soon()
+            oldest += nsmallest(needed, rest, key=lambda each: each[1])
+        return oldest
 
 
 class LimitedServer(web.Server):
@@ -168,12 +157,12 @@ class LimitedServer(web.Server):
         self._limit = limit
         self._hosts: dict[web.RequestHandler, str] = {}
         self._count: Counter[str] = Counter()
-        self._crowd = Crowd(lambda: connections_max() - len(self._hosts))
+        self._limiter = ConnectionLimiter(lambda: connections_max() - len(self._hosts))
 
     def __call__(self) -> web.RequestHandler:
         """Return the handler of a new connection (asyncio calls this)."""
         connection = _Connection(self, loop=self._loop, **self._kwargs)
-        connection.crowd = self._crowd
+        connection.limiter = self._limiter
         return connection
 
     def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
@@ -186,7 +175,7 @@ class LimitedServer(web.Server):
             transport.close()
             return
         assert isinstance(handler, _Connection)
-        self._crowd.begun(handler)
+        self._limiter.begun(handler)
 
     def connection_lost(
         self, handler: web.RequestHandler, exc: BaseException | None = None
@@ -194,7 +183,7 @@ class LimitedServer(web.Server):
         """Count a connection no more."""
         super().connection_lost(handler, exc)
         assert isinstance(handler, _Connection)
-        self._crowd.asked(handler)
+        self._limiter.asked(handler)
         host = self._hosts.pop(handler)
         self._count[host] -= 1
         if not self._count[host]:
@@ -203,8 +192,8 @@ class LimitedServer(web.Server):
 
 def connections_max() -> int:
     """Return the most connections at once: the agent needs some of its open files for itself."""
-    files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return files - min(FILES_KEPT, files // 2)
+    files = files_max()
+    return files - files_reserved(files)
 
 
 class SecureSite(web.SockSite):

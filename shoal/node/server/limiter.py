@@ -12,24 +12,18 @@ A client connects again with its next request, and repeats one that was cut off.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from itertools import islice
 from typing import Final, Protocol
 
+from shoal.net.limiter import Evictor, files_max, files_reserved
 from shoal.node.wire.framing import FRAME_BYTES_MAX
-
-try:
-    import resource
-except ImportError:  # on Windows, where nobody keeps a store
-    resource = None  # type: ignore[assignment]
 
 #: The most connections that have not greeted: a thousand members may come at once after a restart.
 UNAUTHENTICATED_MAX: Final = 1000
 
 #: The most bytes of incomplete frames of all connections together.
 PARTS_BYTES_MAX: Final = 4 * FRAME_BYTES_MAX
-
-#: Open files that are left to the rest of the process: its log, its own clients.
-FILES_KEPT: Final = 500
 
 
 class Limited(Protocol):
@@ -52,7 +46,9 @@ class ConnectionLimiter:
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._is_relieving = False
+        self._evictor = Evictor(
+            lambda: len(self._strangers) > unauthenticated_max(), self._oldest_surplus, self._end
+        )
         # Those that have not greeted, with the time since when; and those that have.
         self._strangers: dict[Limited, float] = {}
         self._guests: dict[Limited, None] = {}
@@ -63,9 +59,9 @@ class ConnectionLimiter:
     def entered(self, connection: Limited) -> None:
         """Give a new connection a place."""
         self._strangers[connection] = self._loop.time()
-        self._relieve_soon()
+        self._evictor.check()
         files = files_max()
-        kept = min(FILES_KEPT, files // 2)
+        kept = files_reserved(files)
         if connection.number < files - kept:  # a new file gets the lowest number that is free
             return
         idle = [*islice((guest for guest in self._guests if guest.is_idle), 2)]
@@ -97,27 +93,10 @@ class ConnectionLimiter:
         self.left(connection)
         connection.close()
 
-    def _relieve_soon(self) -> None:
-        if len(self._strangers) > unauthenticated_max() and not self._is_relieving:
-            self._is_relieving = True
-            # A timer runs after the loop has read what has come: it may be a greeting.
-            self._loop.call_later(0, self._relieve, self._loop.time())
-
-    def _relieve(self, until: float) -> None:
-        """End the oldest strangers, as far as they came before `until`."""
-        self._is_relieving = False
-        surplus = max(0, len(self._strangers) - unauthenticated_max())
-        for connection, since in [*islice(self._strangers.items(), surplus)]:
-            if since <= until:
-                self._end(connection)
-        self._relieve_soon()
+    def _oldest_surplus(self) -> Iterable[tuple[Limited, float]]:
+        return islice(self._strangers.items(), max(0, len(self._strangers) - unauthenticated_max()))
 
 
 def unauthenticated_max() -> int:
     """Return how many connections that have not greeted there may be at once."""
     return min(UNAUTHENTICATED_MAX, files_max() // 4)
-
-
-def files_max() -> int:
-    """Return how many files this process may have open."""
-    return 1 << 30 if resource is None else resource.getrlimit(resource.RLIMIT_NOFILE)[0]

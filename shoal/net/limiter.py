@@ -1,0 +1,69 @@
+"""What the connection limiters of all servers share: deferred eviction and the descriptor budget.
+
+Each server has its own policy for which connections to close.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from typing import Final, Generic, TypeVar
+
+try:
+    import resource
+except ImportError:  # Windows
+    resource = None  # type: ignore[assignment]
+
+ConnectionT = TypeVar("ConnectionT")
+
+#: File descriptors reserved for the rest of the process: its log, its own clients.
+FILES_RESERVED: Final = 500
+
+
+class Evictor(Generic[ConnectionT]):
+    """Closes surplus connections, but only after the event loop has read what they sent.
+
+    In a burst, a connection that looks silent may have its request waiting in a socket buffer.
+
+    Args:
+        is_over_limit: Returns whether there is a connection to evict.
+        candidates: Returns the connections to evict, each with the loop time since which it has
+            been waiting.
+        close: Closes a connection, and removes it from the candidates.
+    """
+
+    def __init__(
+        self,
+        is_over_limit: Callable[[], bool],
+        candidates: Callable[[], Iterable[tuple[ConnectionT, float]]],
+        close: Callable[[ConnectionT], None],
+    ) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._is_over_limit = is_over_limit
+        self._candidates = candidates
+        self._close = close
+        self._is_scheduled = False
+
+    def check(self) -> None:
+        """Schedule an eviction if the limit is exceeded."""
+        if not self._is_scheduled and self._is_over_limit():
+            self._is_scheduled = True
+            # Unlike `call_soon`, a timer runs after the loop has polled the sockets.
+            self._loop.call_later(0, self._evict, self._loop.time())
+
+    def _evict(self, scheduled_at: float) -> None:
+        self._is_scheduled = False
+        for connection, since in list(self._candidates()):
+            if since <= scheduled_at:
+                self._close(connection)
+        self.check()
+
+
+def files_max() -> int:
+    """Return how many file descriptors this process may have open."""
+    return 1 << 30 if resource is None else resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+
+
+def files_reserved(files: int) -> int:
+    """Return how many of `files` descriptors must not be used for incoming connections."""
+    return min(FILES_RESERVED, files // 2)
