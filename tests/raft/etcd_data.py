@@ -40,7 +40,8 @@ def cases(folder: str, name: str) -> list[Case]:
     """Return the cases of one file; skips the test that asks if the file is not there."""
     path = FOLDER / folder / f"{name}.txt"
     if not path.exists():
-        pytest.skip(f"etcd-raft's data is not beside the repository: {folder}/{name}.txt")
+        source = f"{folder}/testdata/{name}.txt of https://github.com/etcd-io/raft"
+        pytest.skip(f"copy {source} to ../shared/data/etcd-raft/{folder}/")
     found, lines = [], [*enumerate(path.read_text().splitlines(), start=1)]
     while lines:
         number, line = lines.pop(0)

@@ -48,7 +48,8 @@ def raw(name: str) -> bytes:
     """Return a data file; skip the test that asked where it is absent."""
     path = DATA / name
     if not path.exists():
-        pytest.skip(f"{name} is not in ../shared/data: NetLatency-Data has it")
+        source = "https://github.com/uofa-rzhu3/NetLatency-Data"
+        pytest.skip(f"{name} is not in ../shared/data: its latency matrices are from {source}")
     return path.read_bytes()
 
 

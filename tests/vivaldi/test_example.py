@@ -66,8 +66,7 @@ def test_a_picture_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_measured_matrix_is_taken(tmp_path: Path) -> None:
-    if not (scenarios.DATA / scenarios.FIXTURE).exists():
-        pytest.skip(f"{scenarios.FIXTURE} is not in ../shared/data")
+    scenarios.raw(scenarios.FIXTURE)  # skips the test if the file is absent
 
     done = run(
         tmp_path / "map.png", "--rounds", "60", "--matrix", str(scenarios.DATA / scenarios.FIXTURE)

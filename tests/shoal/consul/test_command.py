@@ -20,8 +20,7 @@ from shoal.consul.command import lock
 from shoal.consul.command.client import Client, RequestError, Target
 from shoal.consul.command.main import run
 from shoal.consul.testing import Server, server
-
-RECORDS = Path(__file__).resolve().parents[4] / "shared" / "consul" / "cli.txt"
+from tests.shoal.consul.recorded import RECORDS
 
 
 @pytest.fixture(scope="module")
@@ -302,9 +301,10 @@ def test_a_watch_without_a_command_prints_what_there_is(shell: Shell) -> None:
     assert shell("watch", "-type=odd") == (1, "", "Unsupported watch type: odd\n")
 
 
-@pytest.mark.skipif(not RECORDS.exists(), reason="the recorded commands are not here")
 def test_figures_have_the_names_that_they_have_in_the_original(shell: Shell) -> None:
-    recorded = RECORDS.read_text().partition("$ consul info\n")[2].partition("[exit")[0]
+    recorded = (
+        (RECORDS / "cli.txt").read_text().partition("$ consul info\n")[2].partition("[exit")[0]
+    )
 
     code, told, _ = shell("info")
 

@@ -11,7 +11,6 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 
 import dns.message
@@ -21,8 +20,7 @@ import pytest
 
 from shoal.consul.testing import Server, server
 from shoal.node.wire.responses import Answer, Refused
-
-RECORDS = Path(__file__).resolve().parents[3].parent / "shared" / "consul"
+from tests.shoal.consul.recorded import RECORDS
 
 
 def ask(consul: Server, method: str, path: str, value: Any = None) -> Any:
@@ -196,7 +194,6 @@ def test_a_query_that_fails_over_answers_with_addresses_that_can_be_reached(
     assert [str(record) for record in answer.additional[0]] == ["198.18.0.1"]
 
 
-@pytest.mark.skipif(not RECORDS.exists(), reason="the recordings of a real Consul are not here")
 @pytest.mark.parametrize(
     ("pair", "environment"),
     [({}, "wan"), ({"translate_wan_addrs": True}, "translate")],
@@ -205,7 +202,7 @@ def test_a_query_that_fails_over_answers_with_addresses_that_can_be_reached(
 )
 def test_two_datacenters_answer_as_recorded(pair: tuple[Server, Server], environment: str) -> None:
     urls = ",".join(each.url for each in pair)
-    command = [sys.executable, f"{RECORDS}/replay.py", urls, f"{RECORDS}/consul.json"]
+    command = [sys.executable, f"{RECORDS}/replay.py", urls, f"{RECORDS}/consul.json.gz"]
 
     done = subprocess.run(
         [*command, "--env", environment], capture_output=True, text=True, check=False

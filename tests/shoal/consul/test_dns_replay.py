@@ -11,17 +11,14 @@ import pytest
 
 from shoal.consul.agent.configuration import read_command_line
 from shoal.consul.testing import running
+from tests.shoal.consul.recorded import RECORDS, recording
 
-RECORDS = Path(__file__).resolve().parents[3].parent / "shared" / "consul"
-
-pytestmark = pytest.mark.skipif(
-    not (RECORDS / "dns.json").exists(), reason="the recordings of a real Consul are not here"
-)
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("name", ["default", "ttl", "limits", "domain", "acl"])
 def test_questions_get_the_recorded_answers(name: str, tmp_path: Path) -> None:
-    recorded = json.loads((RECORDS / "dns.json").read_text())["environments"][name]
+    recorded = recording("dns")["environments"][name]
     free = dict.fromkeys(("http", "dns", "server", "serf_lan", "serf_wan"), 0)
     file = tmp_path / "config.json"
     file.write_text(json.dumps(recorded["config"] | {"ports": free}))
@@ -30,7 +27,7 @@ def test_questions_get_the_recorded_answers(name: str, tmp_path: Path) -> None:
     with running(read_command_line(options)) as consul:
         place = "{}:{}".format(*consul.agent.dns_address)
         command = [sys.executable, f"{RECORDS}/replay_dns.py", consul.url, place]
-        command += [f"{RECORDS}/dns.json", "--env", name]
+        command += [f"{RECORDS}/dns.json.gz", "--env", name]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
 
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr

@@ -1,8 +1,7 @@
 """What introductions to Consul have people type, and what they see: the same as of the original.
 
-The recorded sessions lie beside the checkout; where they are not, this test is skipped. They are
-typed as they stand, at other ports. What differs from one run to the next may differ here: ids,
-times, ports, indexes, and the order of answers.
+The recorded sessions are typed as they stand, at other ports. What differs from one run to the
+next may differ here: ids, times, ports, indexes, and the order of answers.
 """
 
 from __future__ import annotations
@@ -22,13 +21,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.shoal.consul.recorded import RECORDS
 from tests.shoal.ports import free_port
 
-SESSIONS = Path(__file__).resolve().parents[4] / "shared" / "consul" / "introductions.md"
+SESSIONS = RECORDS / "introductions.md"
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.skipif(not SESSIONS.exists(), reason="the recorded sessions are not here"),
     pytest.mark.skipif(not shutil.which("dig"), reason="`dig` is not installed (Debian: dnsutils)"),
     pytest.mark.skipif(not shutil.which("curl"), reason="`curl` is not installed"),
 ]

@@ -16,14 +16,10 @@ from pathlib import Path
 import pytest
 
 from shoal.consul.testing import Server
-from tests.shoal.consul.test_replay import RECORDS, cluster
+from tests.shoal.consul.recorded import RECORDS
+from tests.shoal.consul.test_replay import cluster
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(
-        not (RECORDS / "cli.txt").exists(), reason="the recorded commands are not here"
-    ),
-]
+pytestmark = pytest.mark.slow
 
 _USAGE = "tells how it is used in words of its own"
 

@@ -1,7 +1,4 @@
-"""What a real Consul 1.10 answered, asked of ours.
-
-The recordings lie beside the checkout; where they are not, these tests are skipped.
-"""
+"""What a real Consul 1.10 answered, asked of ours."""
 
 from __future__ import annotations
 
@@ -22,17 +19,10 @@ from shoal.consul.agent.configuration import read_command_line
 from shoal.consul.agent.settings import Settings
 from shoal.consul.testing import Server, running
 from tests.conftest import REQUIRE_PEERS
+from tests.shoal.consul.recorded import RECORDS, recording
 from tests.shoal.ports import free_port
 
-RECORDS = Path(__file__).resolve().parents[4] / "shared" / "consul"
-
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(
-        not (RECORDS / "consul.json").exists(),
-        reason="the recordings of a real Consul are not here",
-    ),
-]
+pytestmark = pytest.mark.slow
 
 #: Exchanges that may differ, and why: by area, scenario and number.
 TOLERATED = {
@@ -54,7 +44,7 @@ _PLACE = re.compile(r"(?P<area>\w+) / (?P<scenario>.*) / (?P<number>\d+): ")
 
 def environment(name: str, directory: Path, **changes: Any) -> Settings:
     """Return the settings of one of the recorded environments, with free ports."""
-    config = json.loads((RECORDS / "consul.json").read_text())["environments"][name]["config"]
+    config = recording("consul")["environments"][name]["config"]
     free = dict.fromkeys(("http", "dns", "server", "serf_lan", "serf_wan"), 0)
     ports = free | changes.pop("ports", {})
     directory.mkdir()
@@ -83,7 +73,7 @@ def cluster(directory: Path) -> Iterator[list[Server]]:
 
 def replay(urls: Sequence[str], *options: str) -> list[str]:
     """Replay recorded exchanges; return what differs and may not."""
-    command = [sys.executable, f"{RECORDS}/replay.py", ",".join(urls), f"{RECORDS}/consul.json"]
+    command = [sys.executable, f"{RECORDS}/replay.py", ",".join(urls), f"{RECORDS}/consul.json.gz"]
     done = subprocess.run([*command, *options], capture_output=True, text=True, check=False)
     assert "exchanges as recorded" in done.stdout, done.stdout + done.stderr
     found = []
@@ -96,12 +86,12 @@ def replay(urls: Sequence[str], *options: str) -> list[str]:
 
 def areas(name: str) -> list[str]:
     """Return the areas that an environment has scenarios of."""
-    scenarios = json.loads((RECORDS / "consul.json").read_text())["scenarios"]
+    scenarios = recording("consul")["scenarios"]
     return sorted({each["area"] for each in scenarios if each["env"] == name})
 
 
 def test_what_may_differ_are_two_of_a_hundred_exchanges_at_most() -> None:
-    scenarios = json.loads((RECORDS / "consul.json").read_text())["scenarios"]
+    scenarios = recording("consul")["scenarios"]
     exchanges = sum(count_exchanges(each["steps"]) for each in scenarios)
 
     assert exchanges > 1600

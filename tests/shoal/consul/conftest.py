@@ -1,0 +1,3 @@
+"""The replay scripts are programs, not test modules."""
+
+collect_ignore = ["recordings"]

@@ -1,0 +1,1 @@
+"""Recordings of a real Consul, and the scripts that replay them."""
