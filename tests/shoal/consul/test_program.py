@@ -13,11 +13,10 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-import shoal
 from shoal.consul.command.client import Client, RequestError, Target
 from tests.shoal.ports import free_port
 
-EXAMPLES = Path(shoal.__file__).parents[1]
+EXAMPLES = Path(__file__).parents[3] / "examples"
 
 
 def test_the_program_introduces_itself_and_runs(tmp_path: Path) -> None:

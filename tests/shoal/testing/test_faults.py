@@ -178,7 +178,8 @@ def test_a_seed_is_the_same_run_each_time() -> None:
 
 
 STORY = """
-import cron, hashlib
+import hashlib
+from examples import cron
 from shoal.testing.runner.decorator import play
 
 async def test(cluster):
