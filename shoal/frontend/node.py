@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from itertools import compress
 from typing import Final, TypeVar, cast
 
-from memberlist import Address
+from memberlist import Address, PingCompleted, PingFailed
 from raft import Raft, Role
+from shoal.errors import Refused
 from shoal.frontend.replica import FrontendReplica
 from shoal.node.client.pending import Decode, plain
 from shoal.node.cluster.machine import NodeMachine
+from shoal.node.cluster.roster import keeps_quorum
 from shoal.node.core import NodeCore
 from shoal.node.server.log_writer import InlineLogWriter
 from shoal.node.server.metrics import Timings
@@ -19,6 +22,13 @@ from shoal.node.state.replicated_store import ReplicatedStore
 
 #: Seconds between two looks whether another server leads.
 TRANSFER_PAUSE: Final = 0.01
+
+#: Seconds for which a new cluster waits for all of its servers, before a majority bootstraps it.
+#: The delay also lets servers with empty disks find a server that still has the data.
+BOOTSTRAP_DELAY: Final = 5.0
+
+#: Pings after which a silent server counts as unreachable.
+PROBES: Final = 3
 
 T = TypeVar("T")
 
@@ -33,6 +43,7 @@ class FrontendNode(NodeCore):
 
     replica = FrontendReplica
     log_writer = InlineLogWriter
+    majority_after: float | None = BOOTSTRAP_DELAY
     copy: FrontendReplica
 
     on_change: Callable[[], None] | None = None
@@ -46,6 +57,7 @@ class FrontendNode(NodeCore):
         self.copy = cast("FrontendReplica", machine.store.replica)
         self.copy.changed = self._copy_changed
         self._moved = asyncio.Event()
+        self._probes: dict[int, asyncio.Future[bool]] = {}
         return machine
 
     def _copy_changed(self) -> None:
@@ -81,6 +93,36 @@ class FrontendNode(NodeCore):
         known = [each for each in self.machine.servers.values() if each.name == name]
         if known and not known[0].is_alive:
             self._call(self.machine.force_leave, name)
+
+    async def can_remove(self, raft_id: str) -> bool:
+        """Return whether the cluster keeps a quorum without a server. Any server can check this.
+
+        The other voters are probed now, because gossip needs several seconds to detect a failure.
+        """
+        voters, servers = self.raft.configuration.voters, self.machine.servers
+        if raft_id not in voters:
+            return True
+        others = [id_ for id_ in voters if id_ in servers and id_ not in {raft_id, self.raft.id}]
+        responses = await asyncio.gather(*(self._responds(servers[id_].name) for id_ in others))
+        return keeps_quorum(voters, {self.raft.id, *compress(others, responses)}, without=raft_id)
+
+    async def _responds(self, name: str) -> bool:
+        for _ in range(PROBES):
+            try:
+                number = self._call(self.machine.probe, name)
+            except Refused:  # gossip already considers the member dead
+                return False
+            self._probes[number] = response = asyncio.get_running_loop().create_future()
+            if await response:
+                return True
+        return False
+
+    def _handle(self, output: object) -> None:
+        if isinstance(output, (PingCompleted, PingFailed)) and output.ping in self._probes:
+            response = self._probes.pop(output.ping)
+            if not response.done():
+                response.set_result(isinstance(output, PingCompleted))
+        super()._handle(output)
 
     async def transfer(self, raft_id: str) -> None:
         """As the leader, have another server lead; wait until one does."""

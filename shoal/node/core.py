@@ -46,6 +46,7 @@ from shoal.node.cluster.outputs import (
     DirectoryCopied,
     SaveBootstrapState,
 )
+from shoal.node.cluster.roster import Roster
 from shoal.node.server.bootstrap_file import BootstrapFile
 from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.metrics import store_metrics
@@ -83,6 +84,8 @@ class NodeCore(KeyValueAPI, MemberCore):
         log_writer: The class that writes to the disk.
         compact_every: The fewest entries between two snapshots; a subclass may set another number.
         mark: A tag that all members have since connections are encrypted; see `TlsPolicy`.
+        roster: The operator's decisions about who votes; set it before the start.
+        majority_after: See `ServerOptions`.
     """
 
     replica: type[Replica] = Replica
@@ -90,6 +93,8 @@ class NodeCore(KeyValueAPI, MemberCore):
     log_writer: type[LogWriter] = LogWriter
     compact_every: int = COMPACT_EVERY
     mark: str = ""
+    roster: Roster | None = None
+    majority_after: float | None = None
 
     def __init__(
         self,
@@ -232,6 +237,8 @@ class NodeCore(KeyValueAPI, MemberCore):
                 replica=self.replica,
                 looks=self._memory.was_there and self._expects_others,
                 takes_tls=certificates is not None,
+                roster=self.roster,
+                majority_after=self.majority_after,
             )
         machine = NodeMachine(
             self.name,

@@ -44,6 +44,7 @@ class Nodes:
     Attributes:
         cluster: The simulator: its clock, its faults.
         on_answer: Hears what a node's store answered.
+        options: Further fields of each node's `ServerOptions`.
         log: What was committed at each index, by cluster: the same at every node.
     """
 
@@ -65,6 +66,7 @@ class Nodes:
         self.memories: dict[str, BootstrapState] = {}
         self.expects: dict[str, int] = {}
         self.on_answer: Callable[[str, Answered], None] = lambda *_: None
+        self.options: dict[str, Any] = {}
         self.log: dict[tuple[str, int], tuple[int, bytes]] = {}
         self._compact_every = compact_every
         self._disks_made = 0
@@ -174,6 +176,7 @@ class Nodes:
                 compact_every=self._compact_every,
                 replica=self._replica,
                 looks=name in self._used,
+                **self.options,
             ),
         )
 

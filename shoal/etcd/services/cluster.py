@@ -166,7 +166,12 @@ class Cluster:
 
     async def member_remove(self, message: bytes, caller: Caller) -> bytes:
         """Remove a server: one that runs leaves and stops, a dead one loses its vote."""
-        await self._find(parsed(pb.MemberRemoveRequest, message).ID)
+        node = self._backend.node
+        server = await self._find(parsed(pb.MemberRemoveRequest, message).ID)
+        if tuple(node.raft.configuration.voters) == (server.raft_id,):
+            raise refused("re-configuration failed due to not enough started members")
+        if not await node.can_remove(server.raft_id):
+            raise refused("unhealthy cluster", Code.UNAVAILABLE)
         await self._backend.change("MemberRemove", message, caller)
         await self._backend.catch_up()
         return self._answer(pb.MemberRemoveResponse)

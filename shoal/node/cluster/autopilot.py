@@ -24,6 +24,11 @@ cluster would survive a failure less. If the number of votes is even, a dead ser
 with one vote less the cluster survives as many failures. That happens when its successor got a vote
 before the server was known to be dead.
 
+With a `Roster`, the operator decides instead. Only a server that the roster names as a voter is
+promoted, and a dead voter keeps its vote until the roster changes or the same member returns with
+a new disk. A voter that the roster no longer names loses its vote as soon as a majority of the
+remaining voters is reachable.
+
 Source: Raft dissertation 4.2; Consul's autopilot, which removes dead servers at once.
 """
 
@@ -35,6 +40,7 @@ from typing import Final
 from raft import AddLearner, Change, DemoteVoter, PromoteLearner, RemoveMember, Role, Status
 from raft.promotion import CatchUp, Readiness
 from serfevents.members import Status as MemberStatus
+from shoal.node.cluster.roster import Assignment, Roster, keeps_quorum
 from shoal.node.cluster.server_tag import ServerInfo, Stage, name_in
 
 #: Election timeouts after which a server that gossip doesn't know is dead if Raft hasn't heard it.
@@ -49,11 +55,17 @@ class Autopilot:
         cluster: The cluster's name.
         election_timeout: Raft's, in seconds.
         may_vote: As `Replica.may_vote`.
+        roster: The operator's decisions; None if the autopilot decides.
     """
 
     def __init__(
-        self, cluster: str, election_timeout: float, may_vote: Callable[..., bool]
+        self,
+        cluster: str,
+        election_timeout: float,
+        may_vote: Callable[..., bool],
+        roster: Roster | None = None,
     ) -> None:
+        self._roster = roster
         self._cluster = cluster
         self._may_vote = may_vote
         self._election_timeout = election_timeout
@@ -78,13 +90,45 @@ class Autopilot:
         gone = self._gone(servers, voters, learners, dead - {status.id})
         if gone is not None:
             return Change([RemoveMember(gone)])
+        ordered = self._ordered_change(status, servers)
+        if ordered is not None:
+            return ordered
         regressed = self._regressed(status, servers)
         if regressed is not None:
             return Change([DemoteVoter(regressed)])
         for id_, known in servers.items():
-            if id_ not in voters | learners and self._may_join(known):
+            is_new = id_ not in voters | learners and self._may_join(known)
+            if is_new and self._assignment(id_, servers) is not Assignment.REMOVED:
                 return Change([AddLearner(id_)])
         return self._promotion(status, servers, dead, now)
+
+    def _assignment(self, id_: str, servers: Mapping[str, ServerInfo]) -> Assignment:
+        if self._roster is None:
+            return Assignment.VOTER
+        return self._roster(id_, servers[id_].name if id_ in servers else name_in(id_))
+
+    def _ordered_change(self, status: Status, servers: Mapping[str, ServerInfo]) -> Change | None:
+        """Return the next demotion or removal that the roster requires and that is safe now."""
+        voters, learners = status.configuration.voters, status.configuration.learners
+        # A new leader has not yet noticed which servers are silent, so require a response to it.
+        reachable = self._reachable(status) - {peer.id for peer in status.peers if not peer.match}
+        # Unreachable servers first, because their removal never costs a vote. The leader is last.
+        for id_ in sorted((*voters, *learners), key=lambda x: (x in reachable, x == status.id, x)):
+            assignment = self._assignment(id_, servers)
+            if assignment is Assignment.VOTER:
+                continue
+            if id_ in voters and not keeps_quorum(voters, reachable, without=id_):
+                continue
+            if assignment is Assignment.REMOVED:
+                return Change([RemoveMember(id_)])
+            if id_ in voters:
+                return Change([DemoteVoter(id_)])
+        return None
+
+    def _reachable(self, status: Status) -> set[str]:
+        """Return the leader and the servers that have responded within an election timeout."""
+        recent = (peer.id for peer in status.peers if peer.silent_for < self._election_timeout)
+        return {status.id, *recent}
 
     def _may_join(self, known: ServerInfo) -> bool:
         """Return whether a server is alive, takes part, and belongs to no other cluster."""
@@ -106,12 +150,15 @@ class Autopilot:
                 dead.add(peer.id)
         return dead
 
-    @staticmethod
     def _gone(
-        servers: Mapping[str, ServerInfo], voters: set[str], learners: set[str], dead: set[str]
+        self,
+        servers: Mapping[str, ServerInfo],
+        voters: set[str],
+        learners: set[str],
+        dead: set[str],
     ) -> str | None:
         """Return a server that has left, or is dead and not needed as a voter; None without one."""
-        is_one_too_many = len(voters) > 2 and len(voters) % 2 == 0
+        is_one_too_many = self._roster is None and len(voters) > 2 and len(voters) % 2 == 0
         voting = {servers[id_].name for id_ in voters if id_ in servers}
         for id_ in sorted(voters | learners):
             if id_ in voters and len(voters) == 1:
@@ -126,10 +173,9 @@ class Autopilot:
     def _regressed(self, status: Status, servers: Mapping[str, ServerInfo]) -> str | None:
         """Return a voter that has to copy the log again first, if the others can do without it."""
         voters = set(status.configuration.voters)
-        heard = {peer.id for peer in status.peers if peer.silent_for < self._election_timeout}
-        for id_ in sorted(heard & voters & servers.keys()):
-            others = voters - {id_}
-            is_enough = 2 * len((heard | {status.id}) & others) > len(others)
+        reachable = self._reachable(status)
+        for id_ in sorted((reachable - {status.id}) & voters & servers.keys()):
+            is_enough = keeps_quorum(voters, reachable, without=id_)
             if servers[id_].server.stage is Stage.REGRESSED and is_enough:
                 return id_
         return None
@@ -139,7 +185,11 @@ class Autopilot:
     ) -> Change | None:
         """Return the change that gives a vote to a learner that is ready for it, or None."""
         configuration = status.configuration
-        learners = sorted(configuration.learners)
+        learners = [
+            id_
+            for id_ in sorted(configuration.learners)
+            if self._assignment(id_, servers) is Assignment.VOTER
+        ]
         self._rounds = {id_: rounds for id_, rounds in self._rounds.items() if id_ in learners}
         for id_ in learners:
             rounds = self._rounds.setdefault(id_, CatchUp(id_, self._election_timeout))
@@ -156,7 +206,7 @@ class Autopilot:
             if not self._may_vote(id_, replaces=bool(former)):
                 continue
             replaced = sorted(
-                dead.intersection(configuration.voters),
+                dead.intersection(configuration.voters if self._roster is None else former),
                 key=lambda voter: (voter not in former, voter),
             )
             return Change([PromoteLearner(id_), *map(RemoveMember, replaced[:1])])

@@ -21,6 +21,9 @@ majority of it (3), so that it can't have elected a leader.
 Two sets without a common server can't know of each other as long as they have not met: expect
 more than half of the servers that are started.
 
+A server may also accept a mere majority of `expect`, as etcd and ZooKeeper do. The three rules do
+not depend on the size of a set, and any two majorities of `expect` servers intersect.
+
 Source: Consul's `bootstrap_expect` for the task; Paxos made simple (2001) for ballots.
 """
 
@@ -100,7 +103,11 @@ class BootstrapState:
 
 
 def next_bootstrap_state(
-    memory: BootstrapState, expect: int, servers: Mapping[str, ServerInfo]
+    memory: BootstrapState,
+    expect: int,
+    servers: Mapping[str, ServerInfo],
+    *,
+    accept_majority: bool = False,
 ) -> BootstrapState | None:
     """Return what a server has to write to its disk next, or None if it has to wait.
 
@@ -108,6 +115,7 @@ def next_bootstrap_state(
         memory: What it wrote last.
         expect: How many servers found a cluster; 0 if this one only joins.
         servers: All known servers, itself included, by their ids.
+        accept_majority: Whether a majority of `expect` servers is enough.
     """
     if memory.cluster or not expect:
         return None
@@ -116,7 +124,8 @@ def next_bootstrap_state(
     found = _complete(memory, servers)
     if found is not None:
         return evolve(memory, cluster=found.cluster, founds=True)
-    pledge = _next_promise(memory, expect, servers)
+    minimum = expect // 2 + 1 if accept_majority else expect
+    pledge = _next_promise(memory, expect, minimum, servers)
     return None if pledge is None else evolve(memory, pledges=(*memory.pledges, pledge))
 
 
@@ -160,11 +169,11 @@ def _founders(servers: Mapping[str, ServerInfo]) -> list[ServerInfo]:
 
 
 def _next_promise(
-    memory: BootstrapState, expect: int, servers: Mapping[str, ServerInfo]
+    memory: BootstrapState, expect: int, minimum: int, servers: Mapping[str, ServerInfo]
 ) -> Promise | None:
     """Return the pledge to give now, or None."""
     present = _present(expect, servers)
-    if len(present) < expect or not _takes_along_majorities(memory, present):
+    if len(present) < minimum or not _takes_along_majorities(memory, present):
         return None
     last = memory.pledge
     ballot = 0 if last is None else last.ballot

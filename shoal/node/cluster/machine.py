@@ -38,6 +38,7 @@ from shoal.node.cluster.outputs import (
     SaveBootstrapState,
 )
 from shoal.node.cluster.reconciler import Reconciler
+from shoal.node.cluster.roster import Roster
 from shoal.node.cluster.server_tag import TAG, ServerInfo, Stage, find_clone, known_servers
 from shoal.node.state.replica import Replica
 from shoal.node.state.replicated_store import ReplicatedStore
@@ -59,6 +60,9 @@ class ServerOptions:
         replica: Creates the state; another class may execute more than the store's commands.
         looks: Whether to look first if another member runs on a copy of the disk; see `copies`.
         takes_tls: Whether the port takes encrypted connections.
+        roster: The operator's decisions about who votes; None if the autopilot decides.
+        majority_after: Seconds after the start from which a majority of `expect` servers is enough
+            to bootstrap a cluster; None to wait for all of them.
     """
 
     memory: BootstrapState
@@ -70,6 +74,8 @@ class ServerOptions:
     replica: Callable[[], Replica] = Replica
     looks: bool = False
     takes_tls: bool = False
+    roster: Roster | None = None
+    majority_after: float | None = None
 
 
 def check_tags(tags: Mapping[str, str]) -> dict[str, str]:
@@ -131,7 +137,7 @@ class NodeMachine(SerfAgent):
         self._memory_count = self._memory_written = 0
         self._is_led = False
         self._reported: set[str] = set()
-        self._reconcile_at = now
+        self._started_at = self._reconcile_at = now
         self.reconcile_interval = RECONCILE_INTERVAL
         looks = keeping is not None and keeping.looks
         self._took_part = self._has_regressed = False
@@ -291,6 +297,13 @@ class NodeMachine(SerfAgent):
 
     # --- inputs of the member
 
+    def probe(self, name: str, now: float) -> int:
+        """Ping a member once and return the ping's number; see `Memberlist.ping`."""
+        number = self.membership.ping(name, now)
+        self._advance(now)
+        self._route()
+        return number
+
     def leave(self, now: float) -> None:
         """Leave the cluster; the next leader removes our server."""
         self.hand_over(now)
@@ -346,7 +359,8 @@ class NodeMachine(SerfAgent):
         memory, store = self._memory, self.store
         assert memory is not None
         assert store is not None
-        self._reconciler = Reconciler(store, memory)
+        assert self._server_options is not None
+        self._reconciler = Reconciler(store, memory, self._server_options.roster)
         is_new = not store.raft.last_index
         founders = memory.founders if is_new else ()
         self._outputs.append(ClusterEntered(memory.cluster, founders))
@@ -364,7 +378,7 @@ class NodeMachine(SerfAgent):
             return
         if not memory.cluster:
             if self._may_found:
-                self._found(memory, keeping.expect)
+                self._found(memory, keeping)
             return
         is_led = self._is_led or store.raft.leader is not None or store.raft.commit_index > 1
         has_regressed = store.raft.status().regressed
@@ -374,9 +388,11 @@ class NodeMachine(SerfAgent):
         assert self._reconciler is not None
         self._outputs.extend(self._reconciler.care(self.servers, self._now))
 
-    def _found(self, memory: BootstrapState, expect: int) -> None:
+    def _found(self, memory: BootstrapState, options: ServerOptions) -> None:
         """Take the next step to found a cluster, or report whom it needs."""
-        following = next_bootstrap_state(memory, expect, self.servers)
+        expect, delay = options.expect, options.majority_after
+        is_late = delay is not None and self._now >= self._started_at + delay
+        following = next_bootstrap_state(memory, expect, self.servers, accept_majority=is_late)
         if following is not None:
             self._remember(following)
         if following is not None or not is_stuck(memory, expect, self.servers):

@@ -14,6 +14,7 @@ from raft import CampaignRefused, ChangePending, ChangeRefused, ProposalDropped
 from shoal.node.cluster.autopilot import Autopilot
 from shoal.node.cluster.bootstrap import BootstrapState
 from shoal.node.cluster.outputs import ClusterForeign
+from shoal.node.cluster.roster import Roster
 from shoal.node.cluster.server_tag import ServerInfo, Stage
 from shoal.node.state.replicated_store import ReplicatedStore
 
@@ -24,16 +25,19 @@ class Reconciler:
     Args:
         store: The server's store.
         memory: The cluster that it belongs to.
+        roster: The operator's decisions about who votes; None if the autopilot decides.
 
     Attributes:
         hurries: Whether `care` is due again at once.
     """
 
-    def __init__(self, store: ReplicatedStore, memory: BootstrapState) -> None:
+    def __init__(
+        self, store: ReplicatedStore, memory: BootstrapState, roster: Roster | None = None
+    ) -> None:
         self._store = store
         self._memory = memory
         timeout = store.raft.config.election_timeout
-        self._autopilot = Autopilot(memory.cluster, timeout, store.replica.may_vote)
+        self._autopilot = Autopilot(memory.cluster, timeout, store.replica.may_vote, roster)
         self._knew_leader = False  # since the start
         # The last configuration that all were told to be committed. None is before the first one.
         self._confirmed = 1

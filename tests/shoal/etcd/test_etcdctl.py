@@ -75,6 +75,9 @@ def test_a_server_is_replaced_by_another(cluster: Cluster) -> None:
     listed = cluster.ctl("member", "list").splitlines()
     (line,) = [line for line in listed if f", n{dead}, " in line]
 
+    healthy = next(each for each in listed if each != line).split(",")[0]
+    assert "unhealthy cluster" in cluster.run("member", "remove", healthy).stderr
+
     cluster.ctl("member", "remove", line.split(",")[0])
     cluster.add()
     peers = f"http://127.0.0.1:{cluster.peers[3]}"

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
+import grpc
 import pytest
 
+import shoal.etcd
 from kvstore.dialects.etcd.messages import EtcdError
 from shoal.etcd.state.replica import CHANGES, EtcdReplica
 from shoal.etcd.state.requests import decode_answer, encode_request
+from tests.shoal.etcd.client import Client
 
 URL = "http://10.0.0.4:2380"
 
@@ -107,3 +110,13 @@ def test_learners_outlive_a_snapshot_and_end_with_their_removal() -> None:
     change(copy, "MemberRemove", ID=4)
 
     assert (copy.state.learners, copy.state.removed) == (set(), {4})
+
+
+@pytest.mark.slow
+def test_the_only_server_cannot_be_removed() -> None:
+    with shoal.etcd.server() as server:
+        client = Client(server)
+        (member,) = client("Cluster/MemberList").members
+        with pytest.raises(grpc.RpcError, match="not enough started members"):
+            client("Cluster/MemberRemove", ID=member.ID)
+        client("KV/Put", key=b"a")
