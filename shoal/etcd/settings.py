@@ -71,6 +71,9 @@ class Settings:
     key_file: str
     trusted_ca_file: str
     client_cert_auth: bool
+    cipher_suites: tuple[str, ...]
+    tls_min_version: str
+    tls_max_version: str
     client_crl_file: str
     peer_tls: tuple[str, str, str] | None
     auth_token_ttl: int
@@ -143,6 +146,9 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
         trusted_ca_file=texts["trusted-ca-file"],
         client_cert_auth=_switch(texts, "client-cert-auth"),
         client_crl_file=texts["client-crl-file"],
+        cipher_suites=tuple(texts["cipher-suites"].replace(",", " ").split()),
+        tls_min_version=texts["tls-min-version"],
+        tls_max_version=texts["tls-max-version"],
         peer_tls=_peer_tls(texts, listening),
         auth_token_ttl=_number(texts, "auth-token-ttl", 1),
         bcrypt_cost=min(_number(texts, "bcrypt-cost", 4), 31),

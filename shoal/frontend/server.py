@@ -8,6 +8,7 @@ import ssl
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, contextmanager
+from ipaddress import ip_address
 from typing import Any, Self
 
 from memberlist import Address
@@ -85,11 +86,15 @@ def listening(place: str) -> Iterator[None]:
 
 
 def bind(address: Address, place: str) -> socket.socket:
-    """Return a socket that is bound to an address.
+    """Return a socket that is bound to an address; a wildcard address accepts IPv4 and IPv6.
 
     Raises:
         CannotStart: It can't be; see `listening`.
     """
     with listening(place):
         family, own = find_own(*address)
+        if ip_address(own[0]).is_unspecified and socket.has_dualstack_ipv6():
+            return socket.create_server(
+                ("::", own[1]), family=socket.AF_INET6, backlog=1024, dualstack_ipv6=True
+            )
         return socket.create_server(own, family=family, backlog=1024)

@@ -52,6 +52,9 @@ DEFAULTS: Final[Mapping[str, str]] = {
     "peer-key-file": "",
     "peer-trusted-ca-file": "",
     "client-crl-file": "",
+    "cipher-suites": "",
+    "tls-min-version": "TLS1.2",
+    "tls-max-version": "",
     "auth-token-ttl": "300",
     "bcrypt-cost": "10",
     LEARNERS: "1",
@@ -85,8 +88,8 @@ IGNORED: Final = _names(
     grpc-keepalive-min-time grpc-keepalive-interval grpc-keepalive-timeout socket-reuse-port
     socket-reuse-address initial-election-tick-advance strict-reconfig-check pre-vote enable-v2
     v2-deprecation enable-grpc-gateway enable-pprof metrics logger log-outputs log-format
-    enable-log-rotation log-rotation-config-json cors host-whitelist cipher-suites
-    tls-min-version tls-max-version auth-token self-signed-cert-validity discovery-fallback
+    enable-log-rotation log-rotation-config-json cors host-whitelist
+    auth-token self-signed-cert-validity discovery-fallback
     discovery-proxy unsafe-no-fsync debug log-package-levels peer-client-cert-auth
     client-cert-file client-key-file raft-read-timeout raft-write-timeout proxy-failure-wait
     proxy-refresh-interval proxy-dial-timeout proxy-write-timeout proxy-read-timeout

@@ -3,18 +3,53 @@
 from __future__ import annotations
 
 import ssl
+from functools import partial
+from typing import Final
 
 from shoal.errors import CannotStart
 from shoal.etcd.settings import Settings
+from shoal.frontend.tls import ReloadingContext, restrict_ciphers
+
+_VERSIONS: Final = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
 
 
 def tls_context(settings: Settings) -> ssl.SSLContext:
-    """Return how connections are encrypted; with a `trusted_ca_file` clients need a certificate.
+    """Return the context for clients, which follows changes of the certificate files.
+
+    With a `trusted_ca_file`, clients need a certificate.
 
     Raises:
         CannotStart: A file can't be used; the message names its flag.
     """
+    files = settings.cert_file, settings.key_file, settings.trusted_ca_file
+    return ReloadingContext(partial(_build, settings), (*files, settings.client_crl_file))
+
+
+def _restrict(context: ssl.SSLContext, settings: Settings) -> None:
+    """Apply the limits on versions and cipher suites. As in Go, the suites concern TLS 1.2 only."""
+    minimum = _version("tls-min-version", settings.tls_min_version or "TLS1.2")
+    maximum = _version("tls-max-version", settings.tls_max_version or "TLS1.3")
+    if minimum > maximum:
+        raise CannotStart("--tls-min-version is greater than --tls-max-version")
+    context.minimum_version, context.maximum_version = minimum, maximum
+    if settings.cipher_suites:
+        if minimum is ssl.TLSVersion.TLSv1_3:
+            raise CannotStart("--cipher-suites cannot be configured when only TLS1.3 is enabled")
+        try:
+            restrict_ciphers(context, settings.cipher_suites)
+        except ValueError as error:
+            raise CannotStart(f"--cipher-suites: {error}") from error
+
+
+def _version(flag: str, name: str) -> ssl.TLSVersion:
+    if name not in _VERSIONS:
+        raise CannotStart(f"--{flag} must be TLS1.2 or TLS1.3, not {name!r}")
+    return _VERSIONS[name]
+
+
+def _build(settings: Settings) -> ssl.SSLContext:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    _restrict(context, settings)
     # Clients of gRPC offer only "h2". Who offers both, as `curl` does, wants JSON or a page.
     context.set_alpn_protocols(["http/1.1", "h2"])
     flag, file = "cert-file", settings.cert_file

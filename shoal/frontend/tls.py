@@ -1,0 +1,101 @@
+"""TLS for the client ports of the etcd and ZooKeeper servers: cipher suites and file reloading."""
+
+from __future__ import annotations
+
+import logging
+import re
+import ssl
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from typing import Any, Final, Self
+
+from shoal.errors import ShoalError
+
+LOGGER = logging.getLogger("shoal.frontend")
+
+#: The cipher suites of TLS 1.3. Python's `ssl` module cannot disable them individually.
+TLS13_SUITES: Final = frozenset(
+    {"TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"}
+)
+
+_SUITE: Final = re.compile(r"(?:TLS|SSL)_([A-Za-z0-9_]+)_WITH_([A-Z0-9_]+)")
+
+
+def openssl_name(suite: str) -> str:
+    """Return OpenSSL's name of a TLS 1.2 cipher suite, given the IANA name that Go and Java use.
+
+    Raises:
+        ValueError: `suite` is not an IANA name.
+
+    >>> openssl_name("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256")
+    'ECDHE-RSA-AES128-GCM-SHA256'
+    >>> openssl_name("TLS_RSA_WITH_AES_256_CBC_SHA")
+    'AES256-SHA'
+    """
+    match = _SUITE.fullmatch(suite)
+    if match is None:
+        raise ValueError(f"unknown cipher suite {suite!r}")
+    cipher = match[2].replace("AES_", "AES").replace("_CBC", "")
+    cipher = cipher.replace("POLY1305_SHA256", "POLY1305")
+    return (cipher if match[1] == "RSA" else f"{match[1]}_{cipher}").replace("_", "-")
+
+
+def restrict_ciphers(context: ssl.SSLContext, suites: Iterable[str]) -> None:
+    """Allow only these cipher suites for TLS 1.2, and disable TLS 1.2 if all belong to TLS 1.3.
+
+    Raises:
+        ValueError: A name is malformed, or OpenSSL supports none of the TLS 1.2 suites.
+    """
+    names = [openssl_name(suite) for suite in suites if suite not in TLS13_SUITES]
+    if not names:
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
+        return
+    try:
+        context.set_ciphers(":".join(names))
+    except ssl.SSLError:
+        raise ValueError(f"OpenSSL supports none of {', '.join(names)}") from None
+    if missing := set(names) - {cipher["name"] for cipher in context.get_ciphers()}:
+        LOGGER.warning("OpenSSL does not support the cipher suites %s", ", ".join(sorted(missing)))
+
+
+class ReloadingContext(ssl.SSLContext):
+    """A server context that is rebuilt when one of its files changes.
+
+    Each connection uses a completely built context, so a reload has no moment in which a check is
+    missing, and a client cannot resume a TLS session from before the reload. If the new files are
+    invalid, the previous context stays in use.
+
+    Args:
+        build: Returns a context from the current files.
+        files: The files that `build` reads.
+    """
+
+    def __new__(cls, build: Callable[[], ssl.SSLContext], files: Sequence[str]) -> Self:  # noqa: ARG004
+        """Create the object; `ssl.SSLContext` takes its protocol here."""
+        return super().__new__(cls, ssl.PROTOCOL_TLS_SERVER)
+
+    def __init__(self, build: Callable[[], ssl.SSLContext], files: Sequence[str]) -> None:
+        self._build = build
+        self._files = [Path(file) for file in files if file]
+        self._stamps = self._read_stamps()
+        self._current = build()
+
+    def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
+        """Begin a connection with the current files; asyncio calls this for each client."""
+        stamps = self._read_stamps()
+        if stamps != self._stamps:
+            self._stamps = stamps
+            try:
+                self._current = self._build()
+            except ShoalError as error:
+                LOGGER.warning("the previous TLS files stay in use: %s", error)
+            else:
+                LOGGER.info("reloaded the TLS files")
+        return self._current.wrap_bio(*args, **options)
+
+    def _read_stamps(self) -> list[tuple[int, int, int]]:
+        try:
+            stats = [file.stat() for file in self._files]
+        except OSError:
+            return []
+        return [(stat.st_ino, stat.st_ctime_ns, stat.st_size) for stat in stats]
