@@ -3,23 +3,26 @@
 `WalStorage` does all of it, on anything that has the six operations of `Files`: it keeps the rules
 below. Under it `WalWriter` turns `Persist`s into bytes to append; `Recovery` turns the bytes back
 into the state that a server starts from, and distinguishes corruption from a last write that a
-crash tore.
+crash tore. `read_log` verifies a directory without writing to it, and `salvage` returns what is
+left of a damaged one.
 
 Rules for the driver. Each is what makes recovery right after a crash at any moment:
 
 1. A segment is a new file, named by its number, that begins with the bytes of `begin_segment`.
-   Sync the segment before, which ends in a mark, then the new file and its directory; report
+   Sync the previous segment, then the new file and its directory; report
    that with `synced`. Until then the writer refuses to append.
 2. Append the bytes of `append` and `mark`, in the order of the calls, to the latest segment only.
 3. Report `synced(number)`, and `persisted(seq)` to the machine, only after a sync of every file
    that holds records up to it. Any number of records may share one sync.
 4. A snapshot's data is a file of its own: synced, and its directory, before the `Persist` that
    has it is appended. Keep it until a later snapshot's record is durable.
-5. After each sync append `mark()`, without syncing that. It lets recovery distinguish a damaged
-   last record from a torn one.
-6. Start from `Recovery`, fed with all segments there are, in order. Sync every file that was read
-   before the machine is made, as it acts on all that was read, durable or not. Then begin a new
-   segment; never append to an old one, nor cut or repair it.
+5. After each sync append `watermark()` to a separate file, without syncing that file; after a
+   restart, replace the file instead of appending. The watermark lets `Recovery` distinguish a log
+   that has lost its end from a torn last write. A driver without such a file can append `mark()`
+   to the segment, which detects a damaged last record but not a truncated or deleted segment.
+6. Start from `Recovery`, given the watermark file and all segments in order. Sync every file that
+   was read before the machine is created, as it acts on all that was read, durable or not. Then
+   begin a new segment; never append to an old one, nor truncate or repair it.
 7. Delete only the segments that `release` returned, oldest first, and sync the directory after
    each: if the oldest came back without the next, there would be a gap.
 8. Stop at the first error of a write or a sync, and recover. Never repeat a failed sync: it may
@@ -31,8 +34,7 @@ Rules for the driver. Each is what makes recovery right after a crash at any mom
 >>> writer.synced(writer.last_number)
 >>> file += writer.append(Persist(1, HardState(1, "n1"), Entries(1, ((1, 1),), (b"set x 1",))))
 >>> writer.synced(writer.last_number)  # once it is: now `persisted(1, now)`
->>> file += writer.mark()
->>> recovery = Recovery()
+>>> recovery = Recovery(writer.watermark())
 >>> recovery.begin(1)
 >>> recovery.feed(file)
 >>> recovery.finish().stored().entries
@@ -41,24 +43,30 @@ Rules for the driver. Each is what makes recovery right after a crash at any mom
 
 from __future__ import annotations
 
+from raft.wal.errors import SnapshotMissing, WalCorrupted, WalDamaged, WalFailed, WalForeign
 from raft.wal.files import Files
+from raft.wal.reading import LogContents, read_log, salvage
 from raft.wal.records import SnapshotMarker
-from raft.wal.recovered import Recovered, SnapshotMissing, TornTail
-from raft.wal.recovery import Recovery, WalCorrupted, WalForeign
-from raft.wal.storage import WalFailed, WalStorage
+from raft.wal.recovered import Recovered, TornTail
+from raft.wal.recovery import Recovery
+from raft.wal.storage import WalStorage
 from raft.wal.writer import SEGMENT_BYTES, WalWriter
 
 __all__ = [
     "SEGMENT_BYTES",
     "Files",
+    "LogContents",
     "Recovered",
     "Recovery",
     "SnapshotMarker",
     "SnapshotMissing",
     "TornTail",
     "WalCorrupted",
+    "WalDamaged",
     "WalFailed",
     "WalForeign",
     "WalStorage",
     "WalWriter",
+    "read_log",
+    "salvage",
 ]

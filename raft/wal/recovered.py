@@ -11,21 +11,9 @@ from collections.abc import Mapping
 from attrs import field, frozen
 
 from raft.entries import Entries
-from raft.errors import RaftError
 from raft.stored import HardState, Snapshot, SnapshotData, Stored
+from raft.wal.errors import SnapshotMissing
 from raft.wal.records import SnapshotMarker
-
-
-class SnapshotMissing(RaftError):
-    """The data of the snapshot that the log refers to is missing or damaged.
-
-    Attributes:
-        marker: The snapshot as the log has it.
-    """
-
-    def __init__(self, marker: SnapshotMarker) -> None:
-        super().__init__(f"no snapshot of {marker.size} bytes as of index {marker.index}")
-        self.marker = marker
 
 
 @frozen
@@ -53,6 +41,8 @@ class Recovered:
         log_id: The random id of the log, or None if there is none yet.
         last_number: Number of the last record.
         segments: For each segment, in order, the largest index of an entry in it, or 0.
+        snapshot_record: Number of the record that introduced the snapshot; 0 if that record's
+            segment has been deleted.
     """
 
     hard_state: HardState
@@ -62,6 +52,7 @@ class Recovered:
     log_id: bytes | None
     last_number: int
     segments: Mapping[int, int] = field(factory=dict)
+    snapshot_record: int = 0
 
     def stored(
         self, data: SnapshotData | None = None, *, applied: int = 0, trailing: int = 1024

@@ -6,16 +6,17 @@ change the state (`raft.wal.replay`).
 
 A record that can't be read is a hole. No record behind a hole is replayed; these are only searched
 for a proof that the hole was durable once. If there is one, the log is corrupted: the server must
-not start from it, because it may have acknowledged the record that is lost. Without a proof the
-hole is a torn tail, a last write that was never acknowledged.
+not start from it, because it may have acknowledged the record that is lost. The watermark is such
+a proof too, and the only one for the end of the log. Without a proof the hole is a torn tail, a
+last write that was never acknowledged.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from raft.errors import RaftError
 from raft.stored import HardState
+from raft.wal.errors import WalCorrupted, WalForeign
 from raft.wal.records import (
     FORMAT_VERSION,
     HEADER_BYTES,
@@ -34,41 +35,10 @@ from raft.wal.records import (
 )
 from raft.wal.recovered import Recovered, TornTail
 from raft.wal.replay import Replay
+from raft.wal.watermark import last_watermark
 
 FIRST_SEGMENT_BYTES: Final = PREAMBLE_BYTES + HEADER_BYTES + len(encode_body(Body(HardState())))
 """Size of the first segment of a new log until its first record is durable."""
-
-
-class WalCorrupted(RaftError):
-    """The log lacks records that were durable once: the server must not start from it.
-
-    It can come back as a new server, under a new id, or from a copy of its disk.
-
-    Attributes:
-        segment: Number of the segment.
-        position: Byte in it.
-        reason: What is wrong there.
-    """
-
-    def __init__(self, segment: int, position: int, reason: str) -> None:
-        super().__init__(f"segment {segment}, byte {position}: {reason}")
-        self.segment = segment
-        self.position = position
-        self.reason = reason
-
-
-class WalForeign(RaftError):
-    """A segment of another log, of another number, or in a format that this version does not know.
-
-    Attributes:
-        segment: Its number, by the name of its file.
-        reason: What is different.
-    """
-
-    def __init__(self, segment: int, reason: str) -> None:
-        super().__init__(f"segment {segment}: {reason}")
-        self.segment = segment
-        self.reason = reason
 
 
 class Recovery:
@@ -76,11 +46,24 @@ class Recovery:
 
     In memory are only the log so far and one record.
 
+    Args:
+        watermark: The content of the watermark file. Without it, a log that has lost its end
+            cannot be distinguished from one whose last write was torn.
+
+    Attributes:
+        last_segment: Number of the last segment of which a record was read; 0 before the first.
+
     >>> Recovery().finish().entries
     <Entries >
     """
 
-    def __init__(self) -> None:
+    def __init__(self, watermark: bytes = b"") -> None:
+        self.last_segment = 0
+        self._watermark = last_watermark(watermark)
+        # The first segment of which a record was read, and the end of the previous segment.
+        self._first_segment = 0
+        self._previous_end = TornTail(0, 0)
+        self._snapshot_record = 0
         self._replay = Replay()
         self._log_id: bytes | None = None
         self._segment = 0
@@ -113,6 +96,9 @@ class Recovery:
         if segment <= self._segment:
             raise ValueError(f"segment {segment} after segment {self._segment}")
         self._end_segment()
+        is_next = segment == self._segment + 1
+        end = TornTail(self._segment, self._position)
+        self._previous_end = end if is_next else TornTail(self._segment + 1, 0)
         self._segment = segment
         self._segments[segment] = 0
         self._buffer.clear()
@@ -143,9 +129,12 @@ class Recovery:
         """Return the contents of the log.
 
         Raises:
-            WalCorrupted: As for `feed`, or entries behind the snapshot are missing.
+            WalCorrupted: As for `feed`, or the log ends before the watermark, or entries after the
+                snapshot are missing.
+            WalForeign: The watermark belongs to another log.
         """
         self._end_segment()
+        self._check_watermark()
         # Only the first record of a segment repeats the state of the segments before it, and it is
         # durable before any other record is written. If no such record can be read, that is
         # harmless only if no record was ever durable.
@@ -153,10 +142,18 @@ class Recovery:
             self._longest > FIRST_SEGMENT_BYTES or min(self._segments, default=1) > 1
         ):
             raise self._corrupted("the beginning of the log can't be read")
+        return self.prefix()
+
+    def prefix(self) -> Recovered:
+        """Return the records that were read up to the first damage; also after `WalCorrupted`.
+
+        Raises:
+            WalCorrupted: Entries between the snapshot and the first segment are missing.
+        """
         try:
             entries = self._replay.entries()
         except ValueError as error:
-            raise WalCorrupted(self._segment, self._position, str(error)) from None
+            raise WalCorrupted(max(1, self._first_segment - 1), 0, str(error)) from None
         return Recovered(
             self._replay.hard_state,
             self._replay.snapshot,
@@ -165,9 +162,24 @@ class Recovery:
             self._log_id,
             self._number,
             self._segments,
+            self._snapshot_record,
         )
 
     # --- internals
+
+    def _check_watermark(self) -> None:
+        """Raise if the log ends before the last record that is known to have been durable."""
+        watermark = self._watermark
+        if watermark is None:
+            return
+        if self._log_id not in (None, watermark.log_id):
+            raise WalForeign(self._segment, "of another log than the file named watermark")
+        if self._number >= watermark.number:
+            return
+        reason = f"record {watermark.number} was durable, but the log ends at {self._number}"
+        if watermark.segment not in self._segments:
+            raise WalCorrupted(watermark.segment, 0, reason)
+        raise self._corrupted(reason)
 
     def _is_in_order(self) -> bool:
         """Whether a record is to be read next: nothing is missing, or this segment may explain
@@ -251,6 +263,7 @@ class Recovery:
         if self._is_first:
             self._number = header.number - 1  # the earlier segments are not needed any more
         if header.number > self._number + 1:
+            self._hole = self._hole or self._previous_end
             self._open_hole()
             return False
         # An earlier recovery ended at the hole, if there is one, and the log went on in this
@@ -262,16 +275,19 @@ class Recovery:
         """Apply a record to the state."""
         is_first = self._is_first
         self._wants_segment_record = self._is_first = False
-        self._number = header.number
+        self._number, self.last_segment = header.number, self._segment
         if header.kind == RecordKind.MARK:
             return
         try:
             decoded = decode_body(body)
             if is_first:
+                self._first_segment = self._segment
                 self._replay.begin_at(decoded.entries.first_index)
             self._replay.apply(decoded)
         except ValueError as error:
             raise self._corrupted(str(error)) from None
+        if decoded.snapshot is not None and header.kind == RecordKind.PERSIST:
+            self._snapshot_record = header.number
         entries = decoded.entries
         if entries:
             largest = max(self._segments[self._segment], entries.last_index)

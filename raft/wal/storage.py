@@ -1,10 +1,7 @@
 """A server's persistent state on files, by the rules of `raft.wal`.
 
-Owns the names of files, and when each is synced and deleted. It reaches files through
-`raft.wal.files` only: the same code is crash-tested on a simulated disk and runs on a real one.
-
-    00000001.wal ...                  segments of the log
-    00000000000000000042.snapshot     the data of a snapshot, by the number of its record
+Decides when each file is written, synced and deleted. Files are accessed through `raft.wal.files`
+only, so the same code is crash-tested on a simulated disk and runs on a real one.
 """
 
 from __future__ import annotations
@@ -12,20 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from raft.errors import RaftError
 from raft.outputs import Persist
 from raft.stored import SnapshotData, Stored
+from raft.wal.errors import WalFailed
 from raft.wal.files import Files
-from raft.wal.recovered import Recovered
-from raft.wal.recovery import Recovery
+from raft.wal.names import WATERMARK, segment_name, snapshot_name, snapshot_names
+from raft.wal.reading import read_log
 from raft.wal.writer import SEGMENT_BYTES, WalWriter
 
-#: Bytes of a segment that are read into memory at a time.
-_READ_BYTES: Final = 1 << 20
-
-
-class WalFailed(RaftError):
-    """A write failed earlier, so that the contents of the disk are not known: open the log anew."""
+#: Watermarks after which their file is replaced, which limits the file to 640 KiB.
+WATERMARKS_MAX: Final = 1 << 14
 
 
 class WalStorage:
@@ -41,9 +34,9 @@ class WalStorage:
         trailing: Entries that are kept behind a snapshot.
 
     Raises:
-        WalCorrupted: A record that was durable once can't be read. The server must not start.
-        WalForeign: A segment is of another log, or of another version.
-        SnapshotMissing: The log refers to a snapshot that is not there.
+        WalDamaged: Data that was durable is missing or unreadable (`WalCorrupted`,
+            `SnapshotMissing`). The server must not start. No file has been changed.
+        WalForeign: A segment belongs to another log, or to a later release.
 
     Attributes:
         recovered: The contents of the log when it was opened.
@@ -78,15 +71,16 @@ class WalStorage:
         self._disk = disk
         self._trailing = trailing
         self.syncs = 0
-        # Whether a write failed.
-        self._has_failed = False
-        self.recovered = self._recover()
-        # Names of the newest snapshot's file, "" if there is no snapshot, and of files to be
-        # deleted.
-        self._snapshot = ""
-        self._obsolete = self._names(".snapshot")
-        self.stored = self._with_snapshot()
+        self._has_failed = self._is_closed = False
+        contents = read_log(disk, trailing=trailing)
+        self.recovered, self.stored = contents.recovered, contents.stored
+        # Names of the current snapshot's file ("" without a snapshot), and of files to delete.
+        self._snapshot = contents.snapshot_file
+        self._obsolete = [name for name in snapshot_names(disk.names()) if name != self._snapshot]
+        # Number of watermarks in their file.
+        self._watermarks = 0
         self._writer = WalWriter(self.recovered, log_id=log_id, segment_bytes=segment_bytes)
+        self._sync_recovered()
         self._begin_segment()
 
     def load(self) -> Stored:
@@ -100,20 +94,21 @@ class WalStorage:
             persists: In order; at least one.
 
         Raises:
-            ValueError: `persists` is empty.
+            ValueError: `persists` is empty, or the log is closed.
             WalFailed: An earlier write failed.
         """
         persists = tuple(persists)
         if not persists:
             raise ValueError("persists is empty: there is nothing to write")
+        if self._is_closed:
+            raise ValueError("the log is closed")
         if self._has_failed:
             raise WalFailed("an earlier write failed: open the log anew, and start from that")
         self._has_failed = True
         disk, writer = self._disk, self._writer
         if writer.is_full:
-            disk.sync(_segment_name(writer.segment))  # the mark at its end
             self._begin_segment()
-        name, records = _segment_name(writer.segment), []
+        name, records = segment_name(writer.segment), []
         for persist in persists:
             if persist.snapshot is not None:
                 self._keep(persist.snapshot.data)
@@ -122,43 +117,32 @@ class WalStorage:
         disk.sync(name)
         self.syncs += 1
         writer.synced(writer.last_number)
-        disk.append(name, writer.mark())
+        if self._watermarks < WATERMARKS_MAX:
+            disk.append(WATERMARK, writer.watermark())
+            self._watermarks += 1
+        else:
+            self._replace_watermarks()
         self._clean()
         self._has_failed = False
         return persists[-1].seq
 
+    def close(self) -> None:
+        """Make the last watermark durable, and reject further writes. A second call does nothing.
+
+        Every write that has returned is durable without this call.
+        """
+        was_open, self._is_closed = not self._is_closed, True
+        if was_open and not self._has_failed:
+            self._disk.sync(WATERMARK)
+
     # --- opening
 
-    def _recover(self) -> Recovered:
-        """Read the log, and sync the files that were read (rule 6)."""
-        disk, recovery = self._disk, Recovery()
-        for name in self._names(".wal"):
-            recovery.begin(int(name.partition(".")[0]))
-            position = 0
-            while data := disk.read(name, position, _READ_BYTES):
-                recovery.feed(data)
-                position += len(data)
-        recovered = recovery.finish()
-        for name in (*self._names(".wal"), *self._names(".snapshot")):
+    def _sync_recovered(self) -> None:
+        """Sync the files that were read (rule 6)."""
+        disk = self._disk
+        for name in (*map(segment_name, self.recovered.segments), *snapshot_names(disk.names())):
             disk.sync(name)
         disk.sync_directory()
-        return recovered
-
-    def _with_snapshot(self) -> Stored:
-        """Return the recovered state with the snapshot's data."""
-        marker = self.recovered.snapshot
-        if marker is None:
-            return self.recovered.stored(trailing=self._trailing)
-        # The oldest file that matches: a newer one with the same data may belong to a record that a
-        # crash has removed, and its name will be used again.
-        data = None
-        for name in self._obsolete:
-            data = self._disk.read(name)
-            if marker.matches(data):
-                self._snapshot = name
-                self._obsolete.remove(name)
-                break
-        return self.recovered.stored(data, trailing=self._trailing)
 
     # --- writing
 
@@ -166,16 +150,27 @@ class WalStorage:
         """Begin a segment (rule 1)."""
         disk, writer = self._disk, self._writer
         data = writer.begin_segment()
-        name = _segment_name(writer.segment)
+        name = segment_name(writer.segment)
         disk.append(name, data)
         disk.sync(name)
         disk.sync_directory()
         writer.synced(writer.last_number)
+        self._replace_watermarks()
+
+    def _replace_watermarks(self) -> None:
+        """Start a new watermark file, whose first watermark is durable (rule 5)."""
+        disk = self._disk
+        if WATERMARK in disk.names():
+            disk.delete(WATERMARK)
+        disk.append(WATERMARK, self._writer.watermark())
+        disk.sync(WATERMARK)
+        disk.sync_directory()
+        self._watermarks = 1
 
     def _keep(self, data: SnapshotData) -> None:
         """Make a snapshot's data durable (rule 4), in a new file."""
         disk = self._disk
-        name = f"{self._writer.last_number + 1:020}.snapshot"
+        name = snapshot_name(self._writer.last_number + 1)
         if name in self._obsolete:  # left by a crash, and no record refers to it
             disk.delete(name)
             self._obsolete.remove(name)
@@ -190,14 +185,7 @@ class WalStorage:
         """Delete segments and snapshots that are not needed any more (rules 4 and 7)."""
         disk = self._disk
         for segment in self._writer.release(trailing=self._trailing):
-            disk.delete(_segment_name(segment))
+            disk.delete(segment_name(segment))
             disk.sync_directory()
         while self._obsolete:
             disk.delete(self._obsolete.pop())
-
-    def _names(self, ending: str) -> list[str]:
-        return [name for name in self._disk.names() if name.endswith(ending)]
-
-
-def _segment_name(segment: int) -> str:
-    return f"{segment:08}.wal"

@@ -26,6 +26,7 @@ from raft.wal.records import (
     split_entries,
 )
 from raft.wal.recovered import Recovered
+from raft.wal.watermark import encode_watermark
 
 SEGMENT_BYTES: Final = 64 * 2**20
 """Default size at which a segment is full, as in etcd."""
@@ -81,6 +82,9 @@ class WalWriter:
         self._header_number = 0
         self._position = 0
         self._seed = 0
+        # The last configuration that was written: its index, and the number of its voters.
+        self._configuration_index = self._voters = 0
+        self._record_voters(recovered.snapshot, recovered.entries)
 
     @property
     def is_full(self) -> bool:
@@ -123,6 +127,8 @@ class WalWriter:
             raise ValueError(f"an entry is larger than the limit of {BODY_BYTES_MAX} bytes")
         records = [self._record(RecordKind.PERSIST, encoded) for encoded in bodies]
         self._hard_state = persist.hard_state
+        if marker is not None or persist.entries.marks:
+            self._record_voters(marker, persist.entries)
         if persist.truncate_from:
             self._last_index = min(self._last_index, persist.truncate_from - 1)
         if marker is not None:
@@ -142,6 +148,15 @@ class WalWriter:
         """
         self._check_begun()
         return self._record(RecordKind.MARK, b"")
+
+    def watermark(self) -> bytes:
+        """Return the bytes to append to the watermark file after `synced` (rule 5).
+
+        Raises:
+            ValueError: As for `append`.
+        """
+        self._check_begun()
+        return encode_watermark(self._log_id, self.segment, self.durable, self._voters)
 
     def synced(self, number: int) -> None:
         """Note that all records up to a number are durable.
@@ -177,6 +192,15 @@ class WalWriter:
         for segment in released:
             del self._segments[segment]
         return released
+
+    def _record_voters(self, snapshot: SnapshotMarker | None, entries: Entries) -> None:
+        """Record the size of the latest configuration in a snapshot and in entries."""
+        if snapshot is not None and snapshot.configuration_index >= self._configuration_index:
+            self._configuration_index = snapshot.configuration_index
+            self._voters = len(snapshot.configuration.voters)
+        for index, configuration in entries.marks:
+            if configuration is not None:
+                self._configuration_index, self._voters = index, len(configuration.voters)
 
     def _check_begun(self) -> None:
         """Refuse to append before a segment was begun and is durable."""

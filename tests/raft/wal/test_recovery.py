@@ -10,6 +10,7 @@ from raft.entries import NO_ENTRIES, Entries, Entry, EntryKind
 from raft.membership.configuration import Configuration
 from raft.outputs import Persist
 from raft.stored import HardState, Snapshot, Stored
+from raft.wal.errors import SnapshotMissing, WalCorrupted, WalForeign
 from raft.wal.records import (
     HEADER_BYTES,
     PREAMBLE_BYTES,
@@ -22,8 +23,8 @@ from raft.wal.records import (
     encode_record,
     segment_seed,
 )
-from raft.wal.recovered import Recovered, SnapshotMissing, TornTail
-from raft.wal.recovery import FIRST_SEGMENT_BYTES, Recovery, WalCorrupted, WalForeign
+from raft.wal.recovered import Recovered, TornTail
+from raft.wal.recovery import FIRST_SEGMENT_BYTES, Recovery
 from raft.wal.replay import Replay
 from raft.wal.writer import WalWriter
 from tests.raft.effort import peak_of
@@ -286,7 +287,7 @@ def test_a_missing_segment_is_corruption() -> None:
 
     _, content, _ = written([persist(7, 1)], recovered=third)
 
-    with pytest.raises(WalCorrupted, match="segment 3, byte 36: record 4 was durable"):
+    with pytest.raises(WalCorrupted, match="segment 2, byte 0: record 4 was durable"):
         recover({1: first, 3: content})
 
 

@@ -14,9 +14,10 @@ from raft.outputs import Persist
 from raft.stored import HardState, Snapshot, Stored
 from raft.testing.simulated_disk import DiskStopped, SimulatedDisk
 from raft.testing.storage_checks import PersistModel, check_crashes
+from raft.wal.errors import SnapshotMissing, WalCorrupted, WalForeign
 from raft.wal.records import SPLIT_BYTES, SnapshotMarker
-from raft.wal.recovered import Recovered, SnapshotMissing
-from raft.wal.recovery import Recovery, WalCorrupted, WalForeign
+from raft.wal.recovered import Recovered
+from raft.wal.recovery import Recovery
 from raft.wal.storage import WalStorage
 from raft.wal.writer import WalWriter
 
@@ -337,15 +338,6 @@ def skip_sync_of(ending: str) -> Callable[[SimulatedDisk, str], None]:
     return skipping
 
 
-def recover_only(driver: WalStorage) -> Recovered:
-    """Recover without making durable what was read."""
-    recovery = Recovery()
-    for name in driver._names(".wal"):
-        recovery.begin(int(name.partition(".")[0]))
-        recovery.feed(driver._disk.read(name))
-    return recovery.finish()
-
-
 def release_all(writer: WalWriter, *, trailing: int) -> tuple[int, ...]:
     """Release every segment but the last."""
     released = [segment for segment in writer._segments if segment != writer.segment]
@@ -372,7 +364,7 @@ def test_a_driver_that_keeps_all_rules_loses_nothing() -> None:
         (1, SimulatedDisk, "sync_directory", lambda disk: None),
         (3, SimulatedDisk, "sync", skip_sync_of(".wal")),
         (4, SimulatedDisk, "sync", skip_sync_of(".snapshot")),
-        (6, WalStorage, "_recover", recover_only),
+        (6, WalStorage, "_sync_recovered", lambda storage: None),
         (7, WalWriter, "release", release_all),
     ],
 )

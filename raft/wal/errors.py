@@ -1,0 +1,86 @@
+"""The errors of the write-ahead log. Each error about a file names the file and the remedy."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raft.errors import RaftError
+from raft.wal.names import segment_name
+from raft.wal.records import SnapshotMarker
+
+_REMEDY: Final = (
+    "Nothing was changed. If a majority of the other voters is intact, replace this server with one"
+    " that has a new ID and an empty directory. Otherwise restore a backup, or accept the loss and"
+    " recover the readable part with raft.wal.salvage()"
+)
+
+
+class WalDamaged(RaftError):
+    """Data that was durable is missing or unreadable: the server must not start from this log.
+
+    Attributes:
+        file: Name of the damaged or missing file.
+        problem: The message without the remedy.
+        voters: Number of voters in the last configuration that was written to the log, or 0 if
+            that is unknown. With three or more, the other voters can replace this server.
+    """
+
+    def __init__(self, file: str, problem: str) -> None:
+        super().__init__(f"{problem}. {_REMEDY}")
+        self.file = file
+        self.problem = problem
+        self.voters = 0
+
+
+class WalCorrupted(WalDamaged):
+    """A segment lacks records that were durable.
+
+    Attributes:
+        segment: Number of the segment.
+        position: Offset in the segment at which the damage begins.
+        reason: What is wrong at that offset.
+    """
+
+    def __init__(self, segment: int, position: int, reason: str) -> None:
+        file = segment_name(segment)
+        where = f"segment {segment}, byte {position}"
+        super().__init__(file, f"{file} is damaged or missing ({where}: {reason})")
+        self.segment = segment
+        self.position = position
+        self.reason = reason
+
+
+class SnapshotMissing(WalDamaged):
+    """The data of the snapshot that the log refers to is missing or damaged.
+
+    Attributes:
+        marker: The log's description of the snapshot.
+    """
+
+    def __init__(self, marker: SnapshotMarker, file: str = "*.snapshot") -> None:
+        wanted = f"no snapshot of {marker.size} bytes as of index {marker.index}"
+        super().__init__(file, f"{file} is damaged or missing ({wanted} matches its checksum)")
+        self.marker = marker
+
+
+class WalForeign(RaftError):
+    """A segment belongs to another log, was renamed, or has a format of a later release.
+
+    Attributes:
+        segment: Number of the segment, according to its file name.
+        file: That file name.
+        reason: What is different.
+    """
+
+    def __init__(self, segment: int, reason: str) -> None:
+        self.file = segment_name(segment)
+        super().__init__(
+            f"{self.file} does not fit this log (segment {segment}: {reason}). Nothing was changed."
+            " Use the release that wrote the file, or restore the directory from one backup"
+        )
+        self.segment = segment
+        self.reason = reason
+
+
+class WalFailed(RaftError):
+    """An earlier write failed, so the contents of the disk are unknown: open the log again."""

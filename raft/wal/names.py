@@ -1,0 +1,39 @@
+"""The names of a log's files.
+
+00000001.wal ...                  segments of the log
+00000000000000000042.snapshot     the data of a snapshot, by the number of its record
+watermark                         how far the log is known to be durable
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+WATERMARK: Final = "watermark"
+
+
+def segment_name(segment: int) -> str:
+    """Return the file name of a segment."""
+    return f"{segment:08}.wal"
+
+
+def snapshot_name(record: int) -> str:
+    """Return the file name of the snapshot that a record refers to."""
+    return f"{record:020}.snapshot"
+
+
+def segment_numbers(names: Iterable[str]) -> list[int]:
+    """Return the numbers of the segments among file names, in ascending order.
+
+    >>> segment_numbers(["00000002.wal", "00000002 (copy).wal", "lock", "00000001.wal"])
+    [1, 2]
+    """
+    stems = {name.removesuffix(".wal") for name in names if name.endswith(".wal")}
+    return sorted(int(stem) for stem in stems if stem.isdecimal())
+
+
+def snapshot_names(names: Iterable[str]) -> list[str]:
+    """Return the names of the snapshots among file names, oldest first."""
+    snapshots = (name for name in names if name.endswith(".snapshot"))
+    return sorted(name for name in snapshots if name.removesuffix(".snapshot").isdecimal())

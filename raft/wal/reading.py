@@ -1,0 +1,129 @@
+"""Reading a log from its files, without changing any of them."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from attrs import evolve, frozen
+
+from raft.stored import Stored
+from raft.wal.errors import SnapshotMissing, WalCorrupted, WalDamaged
+from raft.wal.files import Files
+from raft.wal.names import WATERMARK, segment_name, segment_numbers, snapshot_name, snapshot_names
+from raft.wal.recovered import Recovered
+from raft.wal.recovery import Recovery
+from raft.wal.watermark import last_watermark
+
+#: Bytes of a segment that are read into memory at a time.
+_READ_BYTES: Final = 1 << 20
+
+
+@frozen
+class LogContents:
+    """What the files of an intact log contain.
+
+    Attributes:
+        recovered: The contents of the segments.
+        stored: The state that the server starts from.
+        snapshot_file: Name of the file with the snapshot's data, or "" without a snapshot.
+    """
+
+    recovered: Recovered
+    stored: Stored
+    snapshot_file: str
+
+
+def read_log(disk: Files, *, trailing: int = 1024) -> LogContents:
+    """Read and verify a log. Nothing is written, so this is safe on a damaged directory.
+
+    Args:
+        disk: The directory with the files.
+        trailing: Entries that are kept before a snapshot.
+
+    Raises:
+        WalDamaged: Data that was durable is missing or unreadable.
+        WalForeign: A segment belongs to another log, or to a later release.
+    """
+    names = disk.names()
+    watermark = disk.read(WATERMARK) if WATERMARK in names else b""
+    try:
+        recovery = Recovery(watermark)
+        for segment in segment_numbers(names):
+            _feed(recovery, disk, segment)
+        recovered = recovery.finish()
+        if not recovered.last_number and (snapshots := snapshot_names(names)):
+            # A snapshot is written only after a segment is durable.
+            segment = max(recovered.segments, default=1)
+            raise WalCorrupted(segment, 0, f"there is {snapshots[-1]}, but no log")
+        return _with_snapshot(disk, recovered, trailing)
+    except WalDamaged as error:
+        last = last_watermark(watermark)
+        error.voters = 0 if last is None else last.voters
+        raise
+
+
+def salvage(disk: Files) -> Stored:
+    """Return the most recent consistent state that a damaged log still contains. UNSAFE.
+
+    Acknowledged entries and votes may be missing from the result. Use it only when no intact server
+    or backup is left, to start a new cluster with `Raft.unsafe_force_configuration`. The files are
+    not changed. The result is empty if neither the first entries nor a snapshot can be read.
+
+    Raises:
+        WalForeign: A segment belongs to another log, or to a later release.
+    """
+    best = Stored()
+    segments = segment_numbers(disk.names())
+    while segments:
+        # Each segment repeats the hard state and the snapshot's marker, so the segments after a
+        # damaged one are usable if their snapshot covers the damage.
+        recovery = Recovery()
+        with suppress(WalCorrupted):
+            for segment in segments:
+                _feed(recovery, disk, segment)
+        with suppress(WalDamaged):
+            found = _salvaged(disk, recovery.prefix())
+            best = max(found, best, key=_last_index)
+        segments = [each for each in segments[1:] if each > recovery.last_segment]
+    return best
+
+
+def _salvaged(disk: Files, recovered: Recovered) -> Stored:
+    """Return the state with its snapshot, or without if the entries go back to the first."""
+    try:
+        return _with_snapshot(disk, recovered, 0).stored
+    except SnapshotMissing:
+        if recovered.entries.first_index > 1:
+            raise
+        return evolve(recovered, snapshot=None).stored()
+
+
+def _last_index(stored: Stored) -> int:
+    return max(stored.applied, stored.entries.last_index if stored.entries else 0)
+
+
+def _feed(recovery: Recovery, disk: Files, segment: int) -> None:
+    recovery.begin(segment)
+    name, position = segment_name(segment), 0
+    while data := disk.read(name, position, _READ_BYTES):
+        recovery.feed(data)
+        position += len(data)
+
+
+def _with_snapshot(disk: Files, recovered: Recovered, trailing: int) -> LogContents:
+    """Combine the contents of the segments with the snapshot's data."""
+    marker = recovered.snapshot
+    if marker is None:
+        return LogContents(recovered, recovered.stored(trailing=trailing), "")
+    # The oldest file that matches: a newer one with the same data may belong to a record that a
+    # crash has removed, and its name will be used again.
+    names = snapshot_names(disk.names())
+    for name in names:
+        with suppress(SnapshotMissing):
+            return LogContents(
+                recovered, recovered.stored(disk.read(name), trailing=trailing), name
+            )
+    if recovered.snapshot_record:
+        raise SnapshotMissing(marker, snapshot_name(recovered.snapshot_record))
+    raise SnapshotMissing(marker, *names[:1])

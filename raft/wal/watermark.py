@@ -1,0 +1,56 @@
+"""The watermark: a record, outside the segments, of how far the log is durable.
+
+A segment that was truncated, deleted or replaced by an older copy looks exactly like one whose last
+write was torn by a crash. Only a second file can distinguish the two. After each sync the driver
+appends a watermark to that file, without syncing it. A watermark never claims more than was
+durable, so a lost or outdated watermark never causes a false alarm.
+"""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import Final
+from zlib import crc32
+
+from attrs import frozen
+
+# Log ID, segment, record number, voters. A CRC-32 follows.
+_FIELDS: Final = Struct("<16sQQI")
+_CHECKSUM_BYTES: Final = 4
+WATERMARK_BYTES: Final = _FIELDS.size + _CHECKSUM_BYTES
+
+
+@frozen
+class Watermark:
+    """A lower bound on what the log contains.
+
+    Attributes:
+        log_id: The random ID of the log.
+        segment: The segment that contains record `number`.
+        number: All records up to this number were durable.
+        voters: Number of voters in the last configuration that was written, or 0 without one.
+    """
+
+    log_id: bytes
+    segment: int
+    number: int
+    voters: int
+
+
+def encode_watermark(log_id: bytes, segment: int, number: int, voters: int) -> bytes:
+    """Return a watermark as bytes; the arguments are the attributes of `Watermark`."""
+    fields = _FIELDS.pack(log_id, segment, number, voters)
+    return fields + crc32(fields).to_bytes(_CHECKSUM_BYTES, "little")
+
+
+def last_watermark(data: bytes) -> Watermark | None:
+    """Return the last intact watermark in the content of a watermark file, or None.
+
+    >>> last_watermark(encode_watermark(bytes(16), 2, 41, 3) + b"torn").number
+    41
+    """
+    for begin in reversed(range(0, len(data) - WATERMARK_BYTES + 1, WATERMARK_BYTES)):
+        watermark = _FIELDS.unpack_from(data, begin)
+        if data[begin : begin + WATERMARK_BYTES] == encode_watermark(*watermark):
+            return Watermark(*watermark)
+    return None
