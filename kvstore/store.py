@@ -193,6 +193,36 @@ class Store:
             self._digest.add(state.trim_history(), first)
         return applied
 
+    def skip_to(self, revision: int, *, compact: bool = True) -> None:
+        """Continue above `revision`, after this store was restored from an outdated copy.
+
+        The lost cluster may have issued revisions, fencing tokens and session IDs that this store
+        would issue again. Later ones are all greater than `revision`. This is not a command of the
+        log: call it on one copy, and start all replicas from a snapshot of that copy.
+
+        Args:
+            revision: Greater than any revision of the lost cluster.
+            compact: Whether to discard the history, so that a watch which resumes from an earlier
+                revision is lost instead of skipping the changes that this copy lacks.
+
+        Raises:
+            ValueError: `revision` is not above the newest revision, or is above 2**62.
+
+        >>> from kvstore.commands import Put
+        >>> store = Store()
+        >>> store.skip_to(1000)
+        >>> store.apply(Put("web/port", b"80")).index
+        1001
+        """
+        state = self._state
+        if type(revision) is not int or not state.newest < revision <= 2**62:
+            raise ValueError(f"revision must be from {state.newest + 1} to 2**62, not {revision!r}")
+        state.applied = max(state.applied, revision)
+        if state.counted_from:
+            state.reconfigure(attrs.evolve(state.config, counted_from=revision))
+        if compact and revision > state.tree.history.floor + 1:
+            state.tree.history.raise_floor(revision - 1)
+
     def query(
         self, command: Command, *, actor: str | None = None, answer_max: int | None = None
     ) -> Result:
