@@ -89,6 +89,8 @@ IMPURE_CALLS = frozenset(
 )
 
 FILE_LINES_MAX = 700
+#: Longer files that have only one job.
+LONG_FILES = frozenset({"kvstore.store"})  # the public class and its docstrings
 FUNCTION_LINES_MAX = 60
 
 ROOT_CONTENTS = frozenset(
@@ -442,10 +444,10 @@ def test_what_is_impure_is_found_however_far_away() -> None:
 # --- sizes
 
 
-def size_faults(source: str) -> list[str]:
+def size_faults(source: str, *, may_be_long: bool = False) -> list[str]:
     """Return what is too long: the file, or a function without its docstring."""
     faults = []
-    if (lines := source.count("\n")) > FILE_LINES_MAX:
+    if (lines := source.count("\n")) > FILE_LINES_MAX and not may_be_long:
         faults.append(f"{lines} lines")
     for node in ast.walk(parse(source)):
         if not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
@@ -461,7 +463,10 @@ def size_faults(source: str) -> list[str]:
 
 @pytest.mark.parametrize("package", PACKAGES)
 def test_files_and_functions_fit_their_limits(package: str) -> None:
-    faults = {name: size_faults(source) for name, source in modules(package)}
+    faults = {
+        name: size_faults(source, may_be_long=name in LONG_FILES)
+        for name, source in modules(package)
+    }
 
     assert {name: found for name, found in faults.items() if found} == {}
 

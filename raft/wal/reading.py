@@ -100,7 +100,8 @@ def _salvaged(disk: Files, recovered: Recovered) -> Stored:
 
 
 def _last_index(stored: Stored) -> int:
-    return max(stored.applied, stored.entries.last_index if stored.entries else 0)
+    covered = 0 if stored.snapshot is None else stored.snapshot.index
+    return max(covered, stored.entries.last_index if stored.entries else 0)
 
 
 def _feed(recovery: Recovery, disk: Files, segment: int) -> None:

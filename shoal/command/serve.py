@@ -18,7 +18,7 @@ from shoal.member.options import read_address
 from shoal.net.addresses import format_address
 from shoal.node.cluster.bootstrap import is_bootstrapped
 from shoal.node.cluster.server_tag import ServerInfo, name_in
-from shoal.node.core import FULL, NodeCore
+from shoal.node.core import NodeCore, is_disk_full
 from shoal.node.node import Node
 from shoal.process.arguments import Parser, natural, secret, text
 from shoal.process.logs import printed_log
@@ -192,7 +192,7 @@ def state_of(node: Node, expect: int) -> str:
     try:
         return node.look(lambda core: status(core, expect))
     except NotRunning as error:
-        if isinstance(error.__cause__, OSError) and error.__cause__.errno in FULL:
+        if is_disk_full(error):
             return "waits until its disk has room"
         raise
 

@@ -1,8 +1,8 @@
-"""`shoal store`: the disk of a server that doesn't run, when a majority of the servers is lost."""
+"""`shoal store`: inspect and recover the data directory of a stopped server."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 from shoal.node.recovery import LogSummary, inspect, recover
@@ -10,48 +10,70 @@ from shoal.process.arguments import Parser
 from shoal.process.menu import choose
 
 COMMANDS = {
-    "show": "tell how much of the store a server's disk has",
-    "recover": "bring the store back from one disk, when a majority of the servers is lost",
+    "show": "verify a server's data directory, and print how far its log goes",
+    "recover": "recover the store from one data directory, after a majority of the servers is lost",
 }
 
 ABOUT = {
-    "show": "Tell how much of the store is on the disk of a server that doesn't run. Of several "
-    "disks, that with the highest term has most, and between equal terms that with the highest "
-    "entry.",
-    "recover": "Bring the store back from the disk of one server, when a majority of the servers "
-    "is lost for good. Stop all that are left, and choose the disk that has most. Its server "
-    "becomes the only one of a new cluster. What only other disks had is lost.",
+    "show": "Verify the data directory of a stopped server, and print how far its log goes. Of "
+    "several directories, the newest has the highest term, and among equal terms the highest "
+    "entry. Nothing is changed. The exit code is 1 if the directory is damaged.",
+    "recover": "Recover the store from one server's data directory, after a majority of the "
+    "servers is permanently lost. Stop all remaining servers, and choose the newest directory. Its "
+    "server becomes the only voter of a new cluster. Writes that only other servers had are lost. "
+    "Revisions, fencing tokens and zxids continue above those of the lost cluster.",
 }
 
 
 def main(arguments: Sequence[str], program: str) -> int:
     """Run the command; return the exit code."""
-    works: dict[str, Callable[[Path], None]] = {"show": show, "recover": bring_back}
 
     def call(name: str, rest: Sequence[str]) -> int:
         parser = Parser(prog=f"{program} {name}", description=ABOUT[name])
-        about = "the server's --directory, or a Consul server's -data-dir"
-        parser.add_argument("directory", type=Path, metavar="DIRECTORY", help=about)
-        works[name](parser.parse_args(rest).directory)
-        return 0
+        about = "the server's --directory, --data-dir or -data-dir, or ZooKeeper's dataDir"
+        parser.add_argument("directory", type=_data_directory, metavar="DIRECTORY", help=about)
+        if name == "show":
+            return _show(parser.parse_args(rest).directory)
+        parser.add_argument(
+            "--accept-data-loss",
+            action="store_true",
+            help="keep the readable part of a damaged log, or recover a single server whose "
+            "directory was restored from an older copy",
+        )
+        options = parser.parse_args(rest)
+        return _recover(options.directory, accept_data_loss=options.accept_data_loss)
 
-    return choose(arguments, program, "Look after the disks of servers.", COMMANDS, call)
+    about = "Inspect and recover the data directory of a stopped server."
+    return choose(arguments, program, about, COMMANDS, call)
 
 
-def show(directory: Path) -> None:
-    """Print what a disk has."""
-    disk = inspect(directory)
-    print(f"server {disk.id} of cluster {disk.cluster}, where {' '.join(disk.voters)} vote")
-    print(f"has {_extent(disk)}")
+def _data_directory(argument: str) -> Path:
+    """Return the directory that contains `store`; a ZooKeeper server has it one level down."""
+    directory = Path(argument)
+    is_zookeeper = not (directory / "store").exists() and (directory / "shoal/store").exists()
+    return directory / "shoal" if is_zookeeper else directory
 
 
-def bring_back(directory: Path) -> None:
-    """Bring the store back, and say what may be lost and what to do next."""
-    disk = recover(directory)
-    print(f"server {disk.id} is the only one of the new cluster {disk.cluster}")
-    print(f"It has {_extent(disk)}. Writes that only other servers had are lost.")
+def _show(directory: Path) -> int:
+    log = inspect(directory)
+    print(f"server {log.id} of cluster {log.cluster}, where {' '.join(log.voters)} vote")
+    print(f"has {_extent(log)}")
+    if log.damage:
+        print(f"is damaged: {log.damage}")
+    return 1 if log.damage else 0
+
+
+def _recover(directory: Path, *, accept_data_loss: bool) -> int:
+    log = recover(directory, accept_data_loss=accept_data_loss)
+    print(f"server {log.id} is the only one of the new cluster {log.cluster}")
+    print(f"It has {_extent(log)}. Writes that only other servers had are lost.")
+    if log.damage:
+        print("So are the writes after the damage.")
+        print(f"The damaged files are kept in {directory / 'store.damaged-*'}.")
+    print("Revisions and fencing tokens will continue above those of the lost cluster.")
     print("Start it as before. Start the others with empty directories: they copy the store.")
+    return 0
 
 
-def _extent(disk: LogSummary) -> str:
-    return f"the entries up to {disk.index}, of term {disk.term}"
+def _extent(log: LogSummary) -> str:
+    return f"the entries up to {log.index}, of term {log.term}"

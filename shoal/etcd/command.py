@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import asyncio
 import logging
 import os
@@ -37,14 +38,14 @@ Run a server in the place of etcd's, with the flags, ETCD_... variables and file
 
 Begin with the keys of another etcd, from what `etcdctl snapshot save` wrote:
 
-  {program} restore SNAPSHOT --data-dir /var/lib/etcd
+  {program} restore SNAPSHOT --data-dir /var/lib/etcd [--bump-revision N --mark-compacted]
 
 Its manual, shoal/etcd/README.md, lists what differs."""
 
 
 def run_command(arguments: Sequence[str], program: str) -> int:
     """Run the command; return the exit code."""
-    snapshot = ""
+    snapshot, bump_revision = "", 0
     match arguments:
         case ["--help" | "-h" | "-help" | "help", *_]:
             print(_HELP.format(program=program))
@@ -53,7 +54,7 @@ def run_command(arguments: Sequence[str], program: str) -> int:
             print(f"etcd Version: {VERSION}\nShoal Version: {__version__}")
             return 0
         case ["restore", snapshot, *arguments] if not snapshot.startswith("-"):
-            pass
+            bump_revision, arguments = _restore_flags(arguments, program)
         case ["restore", *_]:
             print(f"{program} restore: which snapshot?", file=sys.stderr)
             return 2
@@ -64,18 +65,37 @@ def run_command(arguments: Sequence[str], program: str) -> int:
         print(f"{program}: {error}", file=sys.stderr)
         return 2
     if snapshot:
-        return _restore(Path(snapshot), settings.data_dir)
+        return _restore(Path(snapshot), settings.data_dir, bump_revision)
     level = settings.log_level.upper()
     with printed_log(_LEVELS.get(level, level)):
         return run(_serve(settings, without))
 
 
-def _restore(snapshot: Path, directory: Path) -> int:
+def _restore_flags(arguments: Sequence[str], program: str) -> tuple[int, list[str]]:
+    """Return the value of `--bump-revision`, and the flags that a server has too."""
+    parser = argparse.ArgumentParser(prog=f"{program} restore", allow_abbrev=False)
+    about = "add N to the revision, so that it is above any that clients have seen"
+    parser.add_argument("--bump-revision", type=int, default=0, metavar="N", help=about)
+    about = "mark all earlier revisions as compacted, which cancels watches that resume from one"
+    booleans = ("true", "false")
+    parser.add_argument("--mark-compacted", nargs="?", const="true", choices=booleans, help=about)
+    options, rest = parser.parse_known_args(arguments)
+    if options.bump_revision < 0:
+        parser.error("--bump-revision must not be negative")
+    if (options.mark_compacted == "true") != (options.bump_revision > 0):  # as in etcdutl
+        parser.error("--mark-compacted and a --bump-revision above 0 must be given together")
+    return options.bump_revision, rest
+
+
+def _restore(snapshot: Path, directory: Path, bump_revision: int) -> int:
     try:
-        found = prepare(snapshot, directory)
+        found = prepare(snapshot, directory, bump_revision=bump_revision)
     except (OSError, ValueError) as error:
         raise CannotStart(f"can't restore {snapshot}: {error}") from error
     print(f"{directory} has {found}: start the server on it")
+    if not bump_revision:
+        print("Later revisions will be issued again. If clients have seen any, restore with")
+        print("--bump-revision 1000000000 --mark-compacted instead.")
     return 0
 
 
@@ -89,7 +109,7 @@ async def _serve(settings: Settings, without: Sequence[str]) -> int:
             for host, port in server.addresses:
                 LOGGER.info("%s: serves clients at %s:%d", settings.name, host, port)
             notify("READY=1")
-            await server.over.wait()
+            await server.serve_forever()
     except asyncio.CancelledError:  # a signal, which is the normal end of a server
         LOGGER.info("%s: stopped", settings.name)
     return 0

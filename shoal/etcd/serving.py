@@ -67,14 +67,12 @@ class Server(FrontendServer):
         settings: The same.
         node: Its node.
         addresses: Where it serves clients, once it does.
-        over: Set when it was removed from the cluster, and has to stop.
     """
 
     def __init__(self, settings: Settings, faults: Faults | None = None) -> None:
         super().__init__(faults)
         self.settings = settings
         self.addresses: list[tuple[str, int]] = []
-        self.over = asyncio.Event()
         self._leaving: asyncio.Task[None] | None = None
 
     async def _start(self) -> None:

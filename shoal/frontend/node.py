@@ -9,12 +9,12 @@ from typing import Final, TypeVar, cast
 
 from memberlist import Address, PingCompleted, PingFailed
 from raft import Raft, Role
-from shoal.errors import Refused
+from shoal.errors import NotRunning, Refused
 from shoal.frontend.replica import FrontendReplica
 from shoal.node.client.pending import Decode, plain
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.roster import keeps_quorum
-from shoal.node.core import NodeCore
+from shoal.node.core import NodeCore, is_disk_full
 from shoal.node.server.log_writer import InlineLogWriter
 from shoal.node.server.metrics import Timings
 from shoal.node.server.server import Answering
@@ -39,6 +39,7 @@ class FrontendNode(NodeCore):
     Attributes:
         copy: Our own copy, which may be behind.
         on_change: Called once in a turn of the event loop in which our copy may have changed.
+        on_failure: Called when the node has stopped permanently, as after a disk error.
     """
 
     replica = FrontendReplica
@@ -47,6 +48,7 @@ class FrontendNode(NodeCore):
     copy: FrontendReplica
 
     on_change: Callable[[], None] | None = None
+    on_failure: Callable[[NotRunning], None] | None = None
     _will_report = False
     _store: ReplicatedStore  # kept for those who still ask while the node ends
 
@@ -59,6 +61,11 @@ class FrontendNode(NodeCore):
         self._moved = asyncio.Event()
         self._probes: dict[int, asyncio.Future[bool]] = {}
         return machine
+
+    def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
+        super()._end(reason, wanted=wanted)
+        if not wanted and not is_disk_full(reason) and self.on_failure is not None:
+            self.on_failure(reason)
 
     def _copy_changed(self) -> None:
         if not self._will_report:

@@ -13,7 +13,7 @@ from typing import Any, Self
 
 from memberlist import Address
 from shoal.drivers.shared import find_own
-from shoal.errors import CannotStart, describe_os_error
+from shoal.errors import CannotStart, NotRunning, describe_os_error
 from shoal.frontend.faults import Faults, FaultyProtocol
 from shoal.frontend.node import FrontendNode
 
@@ -26,6 +26,7 @@ class FrontendServer(ABC):
 
     Attributes:
         node: Its node.
+        over: Set when the server has to stop: it was removed from the cluster, or has failed.
     """
 
     node: FrontendNode
@@ -33,10 +34,15 @@ class FrontendServer(ABC):
     def __init__(self, faults: Faults | None) -> None:
         self._faults = faults
         self._stack = AsyncExitStack()
+        self.over = asyncio.Event()
+        self._failure: NotRunning | None = None
 
     async def __aenter__(self) -> Self:
         async with self._stack as stack:
             await self._start()
+            self.node.on_failure = self._fail
+            if self.node.has_ended:
+                self._fail(NotRunning("the server failed while it was starting"))
             self._stack = stack.pop_all()
         return self
 
@@ -51,6 +57,20 @@ class FrontendServer(ABC):
     async def ready(self) -> None:
         """Wait until the cluster has a leader, and our copy has all that was acknowledged."""
         await self.node.catch_up()
+
+    async def serve_forever(self) -> None:
+        """Wait until the server has to stop.
+
+        Raises:
+            NotRunning: The server has failed, and its process should exit so that it is restarted.
+        """
+        await self.over.wait()
+        if self._failure is not None:
+            raise self._failure
+
+    def _fail(self, reason: NotRunning) -> None:
+        self._failure = reason
+        self.over.set()
 
     @abstractmethod
     async def _start(self) -> None:

@@ -51,8 +51,9 @@ from shoal.node.server.bootstrap_file import BootstrapFile
 from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.metrics import store_metrics
 from shoal.node.server.server import StoreServer
+from shoal.node.server.store_directory import open_store
 from shoal.node.server.tls_policy import TlsPolicy
-from shoal.node.state.replica import Replica
+from shoal.node.state.replica import CannotRestore, Replica
 from shoal.node.state.snapshots import COMPACT_EVERY
 from shoal.node.wire.certificates import Certificates, Files, KeyCertificates, read_tls
 from shoal.node.wire.framing import clamp_to_frame_size
@@ -192,13 +193,14 @@ class NodeCore(KeyValueAPI, MemberCore):
         return bool(self._discovery.seeds or (self._snapshot and self._snapshot.recovered.alive))
 
     async def _open_disk(self, directory: Path) -> None:
-        """Open the log, the memory file beside it, and the port that serves the store."""
-        opening = in_thread(LogDirectory, directory)
+        """Open the log, the bootstrap state, and the port that serves the store."""
+        opening = in_thread(open_store, directory, self.name, self.replica)
         try:
-            self._disk = await asyncio.wrap_future(opening)
-            self._memory = BootstrapFile(self._disk.files, self.name, self._disk.log_id)
-        except (OSError, DirectoryInUse, RaftError) as error:
+            self._disk, self._memory = await asyncio.wrap_future(opening)
+        except (OSError, DirectoryInUse, RaftError, CannotRestore) as error:
             text = f"can't use directory={str(directory)!r}: {describe_os_error(error)}"
+            if isinstance(error, OSError) and error.filename not in (None, str(directory)):
+                text = f"{text} ({error.filename})"
             raise CannotStart(text) from error
         except asyncio.CancelledError:
             opening.add_done_callback(_close_log)  # nothing stops the thread that reads the log
@@ -312,12 +314,13 @@ class NodeCore(KeyValueAPI, MemberCore):
 
     async def close(self) -> None:
         """Stop at once, without leaving: a server stays a member of its cluster."""
-        returning, self._returning = self._returning, None
+        returning = self._returning
         if returning is not None and returning is not asyncio.current_task():
+            self._returning = None
             returning.cancel()
             await asyncio.wait([returning])
         if self._freeing is not None:
-            await self._freeing
+            await asyncio.shield(self._freeing)
         if self._service is not None:
             self._service.hand_over()
         await self._free()
@@ -354,20 +357,25 @@ class NodeCore(KeyValueAPI, MemberCore):
         self._end(reason)
         # At once: a leader that can't write but still sends heartbeats would block the cluster.
         self._freeing = asyncio.create_task(self._free())
-        if isinstance(error, OSError) and error.errno in FULL:
+        if is_disk_full(reason):
             self._returning = asyncio.create_task(self._return())
 
     async def _return(self) -> None:
         """Start again once a full disk has room; until then calls raise what has happened."""
         reason = self._ended
         assert self._freeing is not None
-        await self._freeing
+        await asyncio.shield(self._freeing)  # `close` cancels this task, and then awaits that one
         while True:
             await asyncio.sleep(ROOM_INTERVAL)
             self._freeing = None
             try:
                 await self.start()
             except ShoalError as error:
+                if isinstance(error.__cause__, (OSError, RaftError)) and not is_disk_full(error):
+                    LOGGER.critical("%s: the server cannot restart: %s", self.name, error)
+                    self._ended = None
+                    self._end(NotRunning(f"the disk failed: {error}"))
+                    return
                 LOGGER.debug("%s: not yet: %s", self.name, error)
                 self._ended = reason
             else:
@@ -439,7 +447,12 @@ class NodeCore(KeyValueAPI, MemberCore):
                 super()._handle(output)
 
 
-def _close_log(opening: Future[LogDirectory]) -> None:
+def is_disk_full(error: BaseException) -> bool:
+    """Return whether a full disk caused an error; the server restarts once the disk has room."""
+    return isinstance(error.__cause__, OSError) and error.__cause__.errno in FULL
+
+
+def _close_log(opening: Future[tuple[LogDirectory, BootstrapFile]]) -> None:
     """Close a log that was opened after the start had been cancelled."""
     if not opening.cancelled() and opening.exception() is None:
-        opening.result().close()
+        opening.result()[0].close()

@@ -1,37 +1,50 @@
-"""Brings a store back from one disk when a majority of its servers is lost for good.
+"""Recovers a store from one data directory after a majority of the servers is permanently lost.
 
-The server of that disk becomes the only voter, and all that its log has counts as committed. The
-store gets a new name as a cluster: a lost server that comes back all the same is one of another
-cluster, so that the old majority can't lead beside the new one.
+The server of that directory becomes the only voter, and its whole log counts as committed. The
+cluster gets a new ID, so a lost server that returns belongs to another cluster and the old majority
+cannot serve alongside the new one. Revisions continue above those of the lost cluster; see
+`shoal.node.server.skipping`.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from random import SystemRandom
 
-from attrs import frozen
+from attrs import evolve, frozen
 
-from raft import Config, Configuration, Persist, Raft, RaftError
+from raft import Config, Configuration, HardState, Persist, Raft, RaftError, Snapshot, Stored
+from raft.wal import Files, SnapshotMissing, WalDamaged, read_log, salvage
+from raft.wal.names import snapshot_names
 from shoal.errors import CannotStart, describe_os_error
 from shoal.node.cluster.bootstrap import BootstrapState
-from shoal.node.server.bootstrap_file import BootstrapFile
-from shoal.storage.log_directory import DirectoryInUse, LogDirectory
+from shoal.node.cluster.server_tag import name_in
+from shoal.node.server.bootstrap_file import BootstrapFile, read_bootstrap_state
+from shoal.node.server.skipping import last_configuration, request_skip
+from shoal.node.server.store_directory import (
+    check_bootstrap_state,
+    damaged_directories,
+    finish_replacement,
+    replacing,
+)
+from shoal.storage.directory_lock import DirectoryInUse
+from shoal.storage.log_directory import Directory, LogDirectory
 
 
 @frozen
 class LogSummary:
-    """What a server's disk has.
+    """What a server's data directory contains.
 
     Attributes:
-        id: The server's id.
-        cluster: The cluster that it belongs to.
-        voters: The ids of the servers that vote, as far as this one knows.
-        term: The term of the last entry: of several disks that with the highest has most.
+        id: The server's ID.
+        cluster: The ID of its cluster.
+        voters: The IDs of the voters, according to this log.
+        term: The term of the last entry. Of several logs, the one with the highest term is newest.
         index: The index of the last entry, which decides between equal terms.
+        damage: What is damaged, or "". Term and index then describe the readable part.
     """
 
     id: str
@@ -39,68 +52,130 @@ class LogSummary:
     voters: tuple[str, ...]
     term: int
     index: int
+    damage: str = ""
 
 
 def inspect(directory: Path) -> LogSummary:
-    """Return what the disk of a server that doesn't run has.
+    """Verify and summarise the directory of a stopped server, without changing it.
 
     Raises:
-        CannotStart: There is no store, its server runs, or the disk can't be read.
+        CannotStart: The directory has no store, its server is running, or it cannot be read.
     """
-    with _opened(directory) as (log, file):
-        return _describe(log, file)
+    with _using(directory) as path, closing(Directory(path)) as files:
+        return _read(files, path)[0]
 
 
-def recover(directory: Path) -> LogSummary:
-    """Make a server that doesn't run the only one of a new cluster with its data; return that.
+def recover(directory: Path, *, accept_data_loss: bool = False) -> LogSummary:
+    """Make a stopped server the only voter of a new cluster with its data; return the result.
 
-    If this is interrupted, the server waits for others until it was called again.
+    If this is interrupted, call it again.
+
+    Args:
+        directory: The server's data directory.
+        accept_data_loss: Whether to use the readable part of a damaged log, and to recover a server
+            that is the only voter already, as when its directory was restored from a copy.
 
     Raises:
-        CannotStart: As for `inspect`; or the server needs no other one.
+        CannotStart: As for `inspect`; or `accept_data_loss` is needed; or nothing is readable.
     """
-    with _opened(directory) as (log, file):
-        id_ = file.memory.id
-        if _describe(log, file).voters == (id_,):
-            raise CannotStart(f"the server of {directory} needs no other one: just start it")
-        # The name first: no server of the old cluster may talk to one with the new voters.
-        file.write(BootstrapState(id_, cluster=os.urandom(8).hex()))
-        raft = _restored(log, file)
-        raft.unsafe_force_configuration(Configuration(voters=[id_]), 0.0)
-        while (output := raft.poll()) is not None:
-            if isinstance(output, Persist):
-                raft.persisted(log.write([output]), 0.0)
-        return _describe(log, file, raft)
+    cluster = os.urandom(8).hex()
+    with _using(directory) as path:
+        with closing(Directory(path)) as files:
+            summary, stored = _read(files, path)
+            _check_recoverable(directory, summary, accept_data_loss=accept_data_loss)
+            if summary.damage:
+                with replacing(path, name_in(summary.id), cluster) as (log, bootstrap):
+                    state = HardState(max(stored.hard_state.term, summary.term))
+                    log.write([Persist(1, state, stored.entries, stored.snapshot)])
+                    _make_only_voter(log, bootstrap.memory.id, evolve(stored, hard_state=state))
+        if not summary.damage:
+            with closing(LogDirectory(path)) as log:
+                # The cluster ID first: no server of the old cluster may see the new configuration.
+                bootstrap = BootstrapFile(log.files, "server", log.log_id)
+                bootstrap.write(BootstrapState(summary.id, cluster=cluster))
+                _make_only_voter(log, summary.id, log.stored)
+    return evolve(inspect(directory), damage=summary.damage)
 
 
 @contextmanager
-def _opened(directory: Path) -> Iterator[tuple[LogDirectory, BootstrapFile]]:
-    """Open the disk of a server that has belonged to a cluster."""
+def _using(directory: Path) -> Iterator[Path]:
+    """Yield the path of the store in a data directory, and report errors as `CannotStart`."""
     path = directory / "store"
-    if not any(path.glob("*.wal")):
-        raise CannotStart(f"{directory} has no store: pass the directory of a server")
     try:
-        log = LogDirectory(path)
-        try:
-            file = BootstrapFile(log.files, "server", log.log_id)
-            if not file.memory.cluster:
-                raise CannotStart(
-                    f"the server of {directory} was never in a cluster: it has no data"
-                )
-            yield log, file
-        finally:
-            log.close()
+        finish_replacement(path)
+        if not path.is_dir():
+            raise CannotStart(f"{directory} has no store: pass the directory of a server")
+        yield path
     except (OSError, DirectoryInUse, RaftError) as error:
-        raise CannotStart(f"can't use {directory}: {describe_os_error(error)}") from error
+        raise CannotStart(f"cannot use {directory}: {describe_os_error(error)}") from error
 
 
-def _restored(log: LogDirectory, file: BootstrapFile) -> Raft:
-    return Raft(file.memory.id, Config(), rng=SystemRandom(), now=0.0, stored=log.stored)
+def _read(files: Files, path: Path) -> tuple[LogSummary, Stored]:
+    """Read a store; one that replaced a damaged store and is still empty stands for that store."""
+    summary, stored = _summarise(files, path)
+    if not summary.index and (earlier := damaged_directories(path)):
+        with closing(Directory(earlier[-1])) as damaged:
+            summary, stored = _summarise(damaged, earlier[-1])
+        summary = evolve(summary, damage=summary.damage or f"the data is in {earlier[-1]}")
+    if not summary.cluster and not summary.damage:
+        raise CannotStart(f"the server of {path.parent} was never in a cluster: it has no data")
+    return summary, stored
 
 
-def _describe(log: LogDirectory, file: BootstrapFile, raft: Raft | None = None) -> LogSummary:
-    raft = raft or _restored(log, file)
-    index, snapshot = raft.last_index, raft.snapshot
-    entries = raft.entries(index, index)
-    term = entries.last_term if len(entries) else snapshot.term if snapshot else 0
-    return LogSummary(file.memory.id, file.memory.cluster, raft.configuration.voters, term, index)
+def _summarise(files: Files, path: Path) -> tuple[LogSummary, Stored]:
+    state, problem = read_bootstrap_state(files), ""
+    try:
+        contents = read_log(files)
+        stored = contents.stored
+        check_bootstrap_state(state, contents.recovered.log_id or b"no log", stored)
+    except WalDamaged as damage:
+        stored, problem = _salvage(files, damage), f"in {path}, {damage.problem}"
+    term, index = 0, 0
+    if stored.snapshot is not None:
+        term, index = stored.snapshot.term, stored.snapshot.index
+    if stored.entries and stored.entries.last_index > index:
+        term, index = stored.entries.last_term, stored.entries.last_index
+    state = state or BootstrapState("server.unknown")
+    voters = last_configuration(stored).voters
+    return LogSummary(state.id, state.cluster, voters, term, index, problem), stored
+
+
+def _salvage(files: Files, damage: WalDamaged) -> Stored:
+    """Return the readable part of a log, or else a snapshot that has lost its log."""
+    stored, snapshots = salvage(files), snapshot_names(files.names())
+    if stored.entries or stored.snapshot or not snapshots or isinstance(damage, SnapshotMissing):
+        return stored
+    # The index was in the log. Any will do: the first start verifies the data and skips ahead. The
+    # oldest file is used, because a later one may be incomplete.
+    snapshot = Snapshot(1, 1, Configuration(voters=["unknown"]), 1, files.read(snapshots[0]))
+    return Stored(hard_state=HardState(1), snapshot=snapshot)
+
+
+def _check_recoverable(directory: Path, summary: LogSummary, *, accept_data_loss: bool) -> None:
+    if not summary.index:
+        problem = summary.damage or "its log is empty"
+        raise CannotStart(
+            f"nothing can be recovered from {directory}: {problem}. Use another server's directory,"
+            " or restore a backup"
+        )
+    if accept_data_loss:
+        return
+    if summary.damage:
+        raise CannotStart(
+            f"{summary.damage}. Prefer an intact server's directory, or a backup. To keep the"
+            " readable part of this directory, add --accept-data-loss"
+        )
+    if summary.voters == (summary.id,):
+        raise CannotStart(
+            f"the server of {directory} is the only voter: just start it. If the directory is an"
+            " older copy, add --accept-data-loss, so that no revision is issued twice"
+        )
+
+
+def _make_only_voter(log: LogDirectory, server: str, stored: Stored) -> None:
+    request_skip(log)
+    raft = Raft(server, Config(), rng=SystemRandom(), now=0.0, stored=stored)
+    raft.unsafe_force_configuration(Configuration(voters=[server]), 0.0)
+    while (output := raft.poll()) is not None:
+        if isinstance(output, Persist):
+            raft.persisted(log.write([output]), 0.0)

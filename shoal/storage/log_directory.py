@@ -6,6 +6,7 @@ synced. All calls block: run them in a thread of their own.
 
     00000001.wal ...                  segments of the log
     00000000000000000042.snapshot     the data of a snapshot, by the number of its record
+    watermark                         how far the log is known to be durable
     lock                              held while a process uses the directory
 """
 
@@ -14,10 +15,12 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 from pathlib import Path
+from threading import Lock
 from typing import Final
 
 from raft.stored import SnapshotData
 from raft.wal import SEGMENT_BYTES, Files, WalStorage
+from raft.wal.names import WATERMARK
 from shoal.storage.directory_lock import DirectoryInUse, DirectoryLock
 
 __all__ = [
@@ -52,10 +55,9 @@ class LogDirectory(WalStorage):
 
     Raises:
         DirectoryInUse: Another process uses the directory.
-        raft.wal.WalCorrupted: Data that was durable can't be read. The server must not start
-            from it.
-        raft.wal.WalForeign: A file belongs to another log or another version.
-        raft.wal.SnapshotMissing: The log names a snapshot that doesn't exist.
+        raft.wal.WalDamaged: Data that was durable is missing or unreadable. The server must not
+            start from this directory.
+        raft.wal.WalForeign: A file belongs to another log, or to a later release.
         OSError: The disk failed, or is full; `write` raises it too.
 
     Attributes:
@@ -75,7 +77,7 @@ class LogDirectory(WalStorage):
                 trailing=trailing,
             )
         except BaseException:
-            self.close()
+            self._directory.close()
             raise
         self.log_id = self.recovered.log_id or log_id
 
@@ -85,8 +87,13 @@ class LogDirectory(WalStorage):
         return self._directory
 
     def close(self) -> None:
-        """Unlock the directory; everything that was reported is durable already."""
-        self._directory.close()
+        """Unlock the directory; later writes raise `ValueError`. A second call does nothing."""
+        try:
+            # Every write that has returned is durable already; this only syncs the watermark.
+            with suppress(OSError, ValueError):
+                super().close()
+        finally:
+            self._directory.close()
 
 
 class Directory(Files):
@@ -102,16 +109,20 @@ class Directory(Files):
         DirectoryInUse: Another process uses it.
         OSError: It can't be created or opened; every operation may raise it. `filename` names the
             file.
+        ValueError: From every operation after `close`.
     """
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        # The file that was written last, kept open as the next write is mostly to the same.
-        self._open: _Open | None = None
+        # The watermark file and the last other file that was written, which stay open.
+        self._open: dict[str, _Open] = {}
+        # Held during each operation, so that `close` on another thread waits for a write.
+        self._busy = Lock()
+        self._is_closed = False
         path.mkdir(parents=True, exist_ok=True)
         self._lock = DirectoryLock(path)
         try:
-            _sync_path(path.parent)
+            sync_path(path.parent)
         except BaseException:
             self._lock.release()
             raise
@@ -120,65 +131,86 @@ class Directory(Files):
 
     def close(self) -> None:
         """Unlock the directory. A second call does nothing."""
-        self._leave_file()
-        self._lock.release()
+        with self._busy:
+            self._is_closed = True
+            try:
+                self._close_files(*self._open)
+            finally:
+                self._lock.release()
 
     def names(self) -> list[str]:
         """Return the names of all files, in order."""
+        self._check_open()
         return sorted(path.name for path in self._path.iterdir() if path.name != DirectoryLock.NAME)
 
     def read(self, name: str, begin: int = 0, size: int | None = None) -> bytes:
         """Return a file's content from `begin` on, at most `size` bytes of it."""
-        if self._open is not None and self._open.name == name:
-            self._leave_file()
-        with (self._path / name).open("rb") as file:
-            file.seek(begin)
-            return file.read(size)
+        with self._busy:
+            self._check_open()
+            self._close_files(name)
+            try:
+                with (self._path / name).open("rb") as file:
+                    file.seek(begin)
+                    return file.read(size)
+            except OSError as error:
+                error.filename = str(self._path / name)
+                raise
 
     def append(self, name: str, data: SnapshotData) -> None:
         """Append all of the data to a file, which is created if it doesn't exist."""
-        if self._open is None or self._open.name != name:
-            self._leave_file()
-            self._open = _Open(self._path, name)
-        try:
-            self._open.append(data)
-        except OSError as error:
-            error.filename = str(self._path / name)
-            raise
+        with self._busy:
+            file = self._open.get(name)
+            if file is None:
+                self._check_open()
+                if name != WATERMARK:
+                    self._close_files(*(self._open.keys() - {WATERMARK}))
+                file = self._open[name] = _Open(self._path, name)
+            try:
+                file.append(data)
+            except OSError as error:
+                error.filename = str(self._path / name)
+                raise
 
     def sync(self, name: str) -> None:
         """Make a file's content durable."""
-        if self._open is None or self._open.name != name:
-            _sync_path(self._path / name)
-            return
-        try:
-            self._open.sync()
-        except OSError as error:
-            error.filename = str(self._path / name)
-            raise
+        with self._busy:
+            file = self._open.get(name)
+            if file is None:
+                self._check_open()
+                sync_path(self._path / name)
+                return
+            try:
+                file.sync()
+            except OSError as error:
+                error.filename = str(self._path / name)
+                raise
 
     def sync_directory(self) -> None:
         """Make the creation and deletion of files durable."""
-        _sync_path(self._path)
+        self._check_open()
+        sync_path(self._path)
 
     def delete(self, name: str) -> None:
         """Delete a file."""
-        if self._open is not None and self._open.name == name:
-            self._leave_file()
-        (self._path / name).unlink()
+        with self._busy:
+            self._check_open()
+            self._close_files(name)
+            (self._path / name).unlink()
 
-    def _leave_file(self) -> None:
-        """Close the file that was written last."""
-        if self._open is not None:
-            file, self._open = self._open, None
-            file.close()
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise ValueError(f"{self._path} is closed, and may belong to another server by now")
+
+    def _close_files(self, *names: str) -> None:
+        for name in names:
+            if name in self._open:
+                self._open.pop(name).close()
 
 
 class _Open:
     """A file that is open for appending."""
 
     def __init__(self, directory: Path, name: str) -> None:
-        self.name = name
         self._file = os.open(directory / name, os.O_WRONLY | os.O_CREAT, 0o644)
         # The end of the content, and the end of the room behind it.
         self._end = self._room_end = os.fstat(self._file).st_size
@@ -212,7 +244,7 @@ class _Open:
             left, position = left[written:], position + written
 
 
-def _sync_path(path: Path) -> None:
+def sync_path(path: Path) -> None:
     """Make the content of a file durable, or the list of files in a directory."""
     file = os.open(path, os.O_RDONLY)
     try:

@@ -56,5 +56,5 @@ async def _serve(settings: Settings) -> int:
     async with Server(settings) as server:
         LOGGER.info("%s: serves clients at %s", server.name, format_address(server.address))
         with suppress(asyncio.CancelledError):  # a signal, which is the normal end of a server
-            await asyncio.Event().wait()
+            await server.serve_forever()
     return 0

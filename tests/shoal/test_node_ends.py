@@ -121,7 +121,7 @@ def test_a_start_that_is_cancelled_frees_the_directory(
 
     async def story() -> None:
         with monkeypatch.context() as patched:
-            patched.setattr("shoal.node.core.LogDirectory", Long)
+            patched.setattr("shoal.node.server.store_directory.LogDirectory", Long)
             starting = asyncio.create_task(node("n1", tmp_path).start())
             await asyncio.to_thread(is_reading.wait)
             starting.cancel()

@@ -111,8 +111,10 @@ def test_a_torn_write_loses_nothing_that_was_reported_wherever_it_is_torn(tmp_pa
     disk.write([persist(1, 1, b"reported")])
     path = tmp_path / "log" / "00000001.wal"
     durable = path.stat().st_size
+    watermark = (tmp_path / "log" / "watermark").read_bytes()
     disk.write([persist(2, 2, b"torn")])
     disk.close()
+    (tmp_path / "log" / "watermark").write_bytes(watermark)  # as before the second write returned
     size = path.stat().st_size
     outcomes = set()
 
@@ -198,7 +200,7 @@ def test_everything_is_synced_before_it_is_reported(
 
         def call(file: int, *rest: Any) -> Any:
             target = Path(f"/proc/self/fd/{file}").readlink()
-            calls.append((label, target.suffix or "directory"))
+            calls.append((label, "directory" if target.is_dir() else target.suffix or target.name))
             return real(file, *rest)
 
         monkeypatch.setattr(home, name, call)
@@ -210,10 +212,12 @@ def test_everything_is_synced_before_it_is_reported(
     disk.write([persist(1, 2, b"b", snapshot=Snapshot(1, 1, ONE, 1, b"state"))])
 
     assert calls == [
-        # The old segment's end, the new segment's beginning, its name.
-        ("sync", ".wal"),
+        # The new segment's beginning and its name; only then the watermark that refers to it.
         ("write", ".wal"),
         ("sync", ".wal"),
+        ("sync", "directory"),
+        ("write", "watermark"),
+        ("sync", "watermark"),
         ("sync", "directory"),
         # The snapshot and its name, before the record that tells of it.
         ("write", ".snapshot"),
@@ -221,8 +225,7 @@ def test_everything_is_synced_before_it_is_reported(
         ("sync", "directory"),
         ("write", ".wal"),
         ("sync", ".wal"),
-        # The mark that all is durable, and one directory sync for each segment that is deleted.
-        ("write", ".wal"),
+        ("write", "watermark"),
     ]
 
 

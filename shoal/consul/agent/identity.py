@@ -6,6 +6,7 @@ from pathlib import Path
 from uuid import UUID, uuid4
 
 from shoal.consul.agent.error_texts import ConfigurationError
+from shoal.parsing.text import decode_text
 from shoal.serf.files import replace
 
 
@@ -17,7 +18,7 @@ def node_id(directory: Path | None, given: str = "") -> str:
         given: The id in the configuration, which counts instead.
 
     Raises:
-        ConfigurationError: That is no id.
+        ConfigurationError: The given ID, or the one in the directory, is not a UUID.
     """
     if given:
         try:
@@ -28,8 +29,14 @@ def node_id(directory: Path | None, given: str = "") -> str:
         return str(uuid4())
     file = directory / "node-id"
     try:
-        return str(UUID(file.read_text().strip()))
-    except (FileNotFoundError, ValueError):
+        return str(UUID(decode_text(file.read_bytes()).strip()))
+    except ValueError:
+        raise ConfigurationError(
+            f"{file} does not contain a valid UUID. Write this node's ID into the file (the catalog"
+            " has it), or restore the file from a backup. To start under a new ID, delete the file"
+            " and deregister the old node"
+        ) from None
+    except FileNotFoundError:
         directory.mkdir(parents=True, exist_ok=True)
         made = str(uuid4())
         replace(file, made.encode())

@@ -47,6 +47,9 @@ _CALLED: Final = frozenset({RequestKind.READ, RequestKind.STALE})
 #: The key of the settings of access control.
 SETTINGS: Final = path("settings", ACL)
 
+#: A key whose revision is the index at which the cluster was last recovered from one server.
+_RECOVERED: Final = path("recovery", "last")
+
 #: The store's configuration: Consul's limits, except for those that our own records exceed, and
 #: that of values, which an operator may raise: `agent.settings` has its highest value.
 CONFIG: Final = attrs.evolve(
@@ -68,13 +71,13 @@ class ConsulReplica(Replica):
 
     tells_waiting = False
 
-    __slots__ = ("_keys_index", "_rights", "consensus", "lookups")
+    __slots__ = ("_keys_index", "_recovered_at", "_rights", "consensus", "lookups")
 
     def __init__(self) -> None:
         super().__init__()
         self.store = Store(CONFIG)
         self.lookups = Lookups(self.store)
-        self._keys_index = 0
+        self._keys_index = self._recovered_at = 0
         self._rights = Rights()
         self.consensus: Callable[[], Record] = dict
 
@@ -88,6 +91,14 @@ class ConsulReplica(Replica):
         super().restore(data)
         self.lookups = Lookups(self.store)
         self._keys_index = self.store.index_below("")
+        recovered = self.store.get(_RECOVERED)
+        self._recovered_at = 0 if recovered is None else recovered.mod_revision
+
+    def skip_to(self, index: int) -> None:
+        """Also record the index: no read reports a lower one, so all blocking queries return."""
+        super().skip_to(index - 1)
+        self.store.apply(Put(_RECOVERED, b"\x80"), index=index)  # an empty record
+        self.index = index
 
     @property
     def secret(self) -> str:
@@ -141,7 +152,8 @@ class ConsulReplica(Replica):
         found: Found = READS[call.name](reader, *call.arguments)
         if any(found.value) if isinstance(found.value, tuple) else found.value:
             _check_asked(call, access)
-        return Found(found.value, found.index, found.watch, self.store.applied_index)
+        index = max(found.index, self._recovered_at)
+        return Found(found.value, index, found.watch, self.store.applied_index)
 
     def query(self, data: bytes) -> Answer:
         """Answer a read of another agent; empty `data` asks only whether our copy is up to date."""

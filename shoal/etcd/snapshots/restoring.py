@@ -11,12 +11,15 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from kvstore.commands import Noop
 from kvstore.dialects.etcd.messages import EtcdError
 from shoal.errors import CannotStart
 from shoal.etcd.services.backend import Backend, encoded
 from shoal.etcd.snapshots.loading import read_database
 from shoal.etcd.state.importing import export_state, parts
 from shoal.etcd.web.calls import Caller
+from shoal.node.server.skipping import MARGIN, above_lost_numbers
+from shoal.serf.files import replace
 
 #: The file.
 NAME: Final = "restore"
@@ -38,19 +41,32 @@ def refuse_foreign(directory: Path) -> None:
         )
 
 
-def prepare(snapshot: Path, directory: Path) -> str:
-    """Write the file for a server; return what it has in words.
+def prepare(snapshot: Path, directory: Path, *, bump_revision: int = 0) -> str:
+    """Write the file for a server; return a description of its contents.
+
+    New leases never get the ID of a lease that was granted after the snapshot was saved. Revisions
+    are kept by default, as `etcdutl snapshot restore` keeps them.
+
+    Args:
+        snapshot: A snapshot of etcd or of `shoal etcd`.
+        directory: The new data directory.
+        bump_revision: Added to the revision; all earlier revisions are then marked as compacted.
 
     Raises:
         NotASnapshot: The snapshot is damaged, or something else.
+        ValueError: `bump_revision` is too large.
         FileExistsError: The directory has data.
         OSError: A file can't be read or written.
     """
     if directory.exists() and any(directory.iterdir()):
         raise FileExistsError(f"{directory} is not empty")
     state = read_database(snapshot.read_bytes())
+    store = state.etcd.store
+    store.apply(Noop(), index=above_lost_numbers(store.applied_index))  # lease IDs derive from it
+    if bump_revision:
+        store.skip_to(state.etcd.revision + bump_revision)
     directory.mkdir(parents=True, exist_ok=True)
-    (directory / NAME).write_bytes(export_state(state))
+    replace(directory / NAME, export_state(state))
     keys = state.etcd.store.count("")
     return f"{keys} keys at revision {state.etcd.revision}"
 
@@ -61,14 +77,19 @@ async def restore(backend: Backend, directory: Path, report: Callable[[str], Non
     if not file.exists():
         return
     await backend.catch_up()
-    if backend.etcd.revision == 1:
+    if _is_new(backend):
         report("restores a snapshot")
-    while backend.etcd.revision == 1:
+    while _is_new(backend):
         if backend.node.leads:
             await _import(backend, await asyncio.to_thread(file.read_bytes))
         else:
             await asyncio.sleep(PAUSE)
     file.unlink()
+
+
+def _is_new(backend: Backend) -> bool:
+    """Return whether nothing was restored yet; a snapshot without keys has revision 1 as well."""
+    return backend.etcd.revision == 1 and backend.etcd.store.applied_index < MARGIN
 
 
 async def _import(backend: Backend, exported: bytes) -> None:

@@ -184,7 +184,7 @@ class StoreClient:
             ask = partial(self._attempt, kind=kind, data=request)
             try:
                 with self.clock.limit(until):
-                    answer = await find_history(lambda: () if self._over else self._servers(), ask)
+                    answer = await find_history(lambda: {} if self._over else self._servers(), ask)
             except TimeoutError:
                 raise NoAnswer("no server that has the changes answered", sent=True) from None
             if self._over:

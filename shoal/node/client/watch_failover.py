@@ -6,10 +6,11 @@ A server that has installed a snapshot lacks the changes before it, and others m
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
+from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.wire.responses import Answer, Done, Retry
 from shoal.node.wire.watch_messages import WatchResponse, encode_watch_response
 
@@ -24,29 +25,35 @@ NO_HISTORY: Final = Done(encode_watch_response(WatchResponse((), None)))
 
 
 async def find_history(
-    servers: Callable[[], Collection[str]], ask: Callable[[str], Awaitable[Answer]]
+    servers: Callable[[], Mapping[str, ServerInfo]], ask: Callable[[str], Awaitable[Answer]]
 ) -> Answer:
     """Ask each server, and return the first answer with changes.
 
     Args:
-        servers: Returns the ids of the known servers.
+        servers: Returns the known servers by their IDs.
         ask: Asks one for the changes; `ConnectionError` if it doesn't answer.
 
     Returns:
-        `NO_HISTORY` only if all servers say so, those left out that stay silent.
+        `NO_HISTORY` if every server of the responding cluster lacks the changes or stays silent.
+        The servers of the cluster that it was recovered from are not waited for.
     """
     now = asyncio.get_running_loop().time
     silent_until = now() + SEARCH_TIME
     lacking: set[str] = set()
+    cluster = ""
     while True:
-        present = set(servers())
-        for server in sorted(present - lacking):
+        known = dict(servers())
+        for server in sorted(known, key=lambda id_: (not known[id_].is_alive, id_)):
+            if server in lacking or cluster not in ("", known[server].server.cluster):
+                continue
             with suppress(ConnectionError):
                 answer = await ask(server)
                 if answer == NO_HISTORY:
                     lacking.add(server)
+                    cluster = known[server].server.cluster
                 elif not isinstance(answer, Retry):
                     return answer
+        present = {id_ for id_, each in known.items() if cluster in ("", each.server.cluster)}
         if lacking >= present or now() > silent_until:
             return NO_HISTORY
         await asyncio.sleep(PAUSE)

@@ -4,7 +4,8 @@ Owns the rules. From the state of Raft and of gossip it returns the next change,
 
 - A living server that is not in the configuration becomes a learner.
 - A learner that keeps up gets a vote, if the state lets it: that of a dead server, if there is one,
-  and rather that of its own earlier disk than another's.
+  and rather that of its own earlier disk than another's. The promotion waits until every voter has
+  either responded or been declared dead, so that a replacement takes over a vote and adds none.
 - A server whose disk has lost entries, as when an old copy was put back, becomes a learner: the log
   that its vote was given for is gone. It gets its vote again with the whole log.
 - A server that has left is removed, and so are a dead learner and a lost disk whose member votes
@@ -47,6 +48,9 @@ from shoal.node.cluster.server_tag import ServerInfo, Stage, name_in
 #: After a restart of all, gossip may know it later than Raft does.
 FORGOTTEN_AFTER: Final = 5
 
+#: Seconds for which a promotion waits for a silent voter that gossip has not declared dead.
+SILENT_VOTER_TIMEOUT: Final = 60.0
+
 
 class Autopilot:
     """Decides the changes to the configuration of a cluster while its server leads.
@@ -70,6 +74,8 @@ class Autopilot:
         self._may_vote = may_vote
         self._election_timeout = election_timeout
         self._rounds: dict[str, CatchUp] = {}
+        # When each learner was first seen.
+        self._learner_since: dict[str, float] = {}
 
     def next_change(
         self, status: Status, servers: Mapping[str, ServerInfo], now: float
@@ -84,6 +90,7 @@ class Autopilot:
         configuration = status.configuration
         if status.role is not Role.LEADER or configuration.is_joint:
             self._rounds.clear()
+            self._learner_since.clear()
             return None
         voters, learners = set(configuration.voters), set(configuration.learners)
         dead = self._dead(status, servers)
@@ -191,6 +198,7 @@ class Autopilot:
             if self._assignment(id_, servers) is Assignment.VOTER
         ]
         self._rounds = {id_: rounds for id_, rounds in self._rounds.items() if id_ in learners}
+        self._learner_since = {id_: self._learner_since.get(id_, now) for id_ in learners}
         for id_ in learners:
             rounds = self._rounds.setdefault(id_, CatchUp(id_, self._election_timeout))
             readiness = rounds.observe(status, now)
@@ -205,9 +213,27 @@ class Autopilot:
                 continue  # the vote of its lost disk is free in a moment
             if not self._may_vote(id_, replaces=bool(former)):
                 continue
+            if _awaits_voter(status, dead, now - self._learner_since[id_]):
+                continue
             replaced = sorted(
                 dead.intersection(configuration.voters if self._roster is None else former),
                 key=lambda voter: (voter not in former, voter),
             )
             return Change([PromoteLearner(id_), *map(RemoveMember, replaced[:1])])
         return None
+
+
+def _awaits_voter(status: Status, dead: set[str], waited: float) -> bool:
+    """Return whether a voter has neither responded since a learner was added, nor been found dead.
+
+    Args:
+        status: Raft's status at the leader.
+        dead: The members that are known to be dead.
+        waited: Seconds since the learner was added.
+    """
+    voters = [peer for peer in status.peers if not peer.is_learner]
+    if waited >= SILENT_VOTER_TIMEOUT or any(peer.id in dead for peer in voters):
+        return False  # the learner takes over the dead server's vote
+    return any(
+        peer.match < status.configuration_index and peer.silent_for >= waited for peer in voters
+    )

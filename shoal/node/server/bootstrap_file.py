@@ -1,14 +1,15 @@
-"""A server's cluster and pledges (`BootstrapState`), in a small file beside its log.
+"""A server's cluster and bootstrap promises (`BootstrapState`), in two files beside its log.
 
-Each change appends a record, so that a crash can only cost the last one, which was not announced
-yet. A torn record stays in the file and is skipped. The last whole record counts, and only with the
-log that it was written for: a server that has lost its log begins as a new one.
+Each change appends a record to `cluster` and then to `cluster.copy`, so a crash can only lose a
+record that was not announced yet. A torn record stays in the file and is skipped. If one file is
+damaged, outdated or missing, it is completed from the other.
 
-It uses the disk through `Files`, as the log does; so the tests can simulate a crash for both.
+The files are accessed through `Files`, as the log is, so tests can simulate a crash for both.
 """
 
 from __future__ import annotations
 
+from typing import Final
 from zlib import crc32
 
 import msgpack
@@ -16,73 +17,92 @@ import msgpack
 from raft.wal.files import Files
 from shoal.node.cluster.bootstrap import BootstrapState, Promise
 
-_NAME = "cluster"
-_HEAD = 8
+NAME: Final = "cluster"
+_NAMES: Final = (NAME, "cluster.copy")
+_HEAD: Final = 8
 
 
 class BootstrapFile:
-    """The file of one server.
+    """The bootstrap state of one server.
 
     Args:
         files: The files of the log's directory.
-        name: The member's name, for the id of a new server.
-        log_id: The id of the log beside it.
+        name: The member's name, for the ID of a new server.
+        log_id: The ID of the log. A state that was written for another log is replaced.
 
     Raises:
-        OSError: The disk failed; so for `write`.
+        OSError: The disk failed; `write` raises it too.
 
     Attributes:
-        memory: The memory that was written last.
-        was_there: Whether an earlier server has left one.
+        memory: The state that was written last.
+        was_there: Whether the state was read from the disk.
     """
 
     def __init__(self, files: Files, name: str, log_id: bytes) -> None:
         self._files = files
-        suffix = f".{log_id.hex()[:12]}"
-        found = None
-        if _NAME in files.names():
-            # What a killed process wrote can be read, but may not be durable yet.
-            files.sync(_NAME)
-            files.sync_directory()
-            found = _last(files.read(_NAME))
-        self.was_there = found is not None and found.id.endswith(suffix)
-        if found is not None and self.was_there:
-            self.memory = found
+        copies = [_read(files, each) for each in _NAMES]
+        history = _newest(*copies)
+        for file, states in zip(_NAMES, copies, strict=True):
+            if history:
+                # Also syncs: what a killed process wrote can be read, but may not be durable yet.
+                self._append(file, [] if states[-1:] == history[-1:] else history)
+        self.was_there = bool(history) and history[-1].id.endswith(id_suffix(log_id))
+        if self.was_there:
+            self.memory = history[-1]
         else:
-            self.write(BootstrapState(f"{name}{suffix}"))
+            self.write(BootstrapState(f"{name}{id_suffix(log_id)}"))
 
     def write(self, memory: BootstrapState) -> None:
-        """Write `memory`, and return once it is durable."""
-        body = encode_bootstrap_state(memory)
-        is_new = _NAME not in self._files.names()
-        record = crc32(body).to_bytes(4, "big") + len(body).to_bytes(4, "big") + body
-        self._files.append(_NAME, record)
-        self._files.sync(_NAME)
-        if is_new:
-            self._files.sync_directory()
+        """Write a state, and return once it is durable."""
+        for file in _NAMES:
+            self._append(file, [memory])
         self.memory = memory
+
+    def _append(self, file: str, states: list[BootstrapState]) -> None:
+        for body in map(encode_bootstrap_state, states):
+            head = crc32(body).to_bytes(4, "big") + len(body).to_bytes(4, "big")
+            self._files.append(file, head + body)
+        self._files.sync(file)
+        self._files.sync_directory()
+
+
+def id_suffix(log_id: bytes) -> str:
+    """Return the end of the ID of the server that owns a log."""
+    return f".{log_id.hex()[:12]}"
+
+
+def read_bootstrap_state(files: Files) -> BootstrapState | None:
+    """Return the state that was written last, or None; nothing is written."""
+    history = _newest(*(_read(files, each) for each in _NAMES))
+    return history[-1] if history else None
 
 
 def encode_bootstrap_state(memory: BootstrapState) -> bytes:
-    """Return a server's memory as bytes.
+    """Return a state as bytes.
 
     >>> state = BootstrapState("n1.8f03", (Promise(1, ("n1.8f03",)),))
-    >>> decode_bootstrap_state(encode_bootstrap_state(state)).pledges
-    (Promise(ballot=1, servers=('n1.8f03',)),)
+    >>> decode_bootstrap_state(encode_bootstrap_state(state)) == state
+    True
     """
     pledges = tuple((pledge.ballot, pledge.servers) for pledge in memory.pledges)
     return bytes(msgpack.packb((memory.id, pledges, memory.cluster, memory.founds)))
 
 
 def decode_bootstrap_state(data: bytes) -> BootstrapState:
-    """Return the argument of `encode_bootstrap_state`. The caller has checked the checksum."""
+    """Return the argument of `encode_bootstrap_state`. The caller has verified the checksum."""
     id_, pledges, cluster, founds = msgpack.unpackb(data, use_list=False)
     return BootstrapState(id_, tuple(Promise(*pledge) for pledge in pledges), cluster, founds)
 
 
-def _last(data: bytes) -> BootstrapState | None:
-    """Return the last whole record, or None."""
-    at, last = 0, None
+def _newest(first: list[BootstrapState], copy: list[BootstrapState]) -> list[BootstrapState]:
+    """Return the states of the file that is more up to date. A server never repeats a state."""
+    return list(dict.fromkeys(copy if not first or first[-1] in copy else first))
+
+
+def _read(files: Files, name: str) -> list[BootstrapState]:
+    """Return the intact records of a file, oldest first."""
+    data = files.read(name) if name in files.names() else b""
+    at, states = 0, []
     while at + _HEAD < len(data):
         begin = at + _HEAD
         end = begin + int.from_bytes(data[at + 4 : begin], "big")
@@ -90,7 +110,8 @@ def _last(data: bytes) -> BootstrapState | None:
             begin < end <= len(data)
             and crc32(data[begin:end]).to_bytes(4, "big") == data[at : at + 4]
         ):
-            last, at = decode_bootstrap_state(data[begin:end]), end
+            states.append(decode_bootstrap_state(data[begin:end]))
+            at = end
         else:
             at += 1
-    return last
+    return states

@@ -32,6 +32,7 @@ from raft.sessions import (
     SessionClosed,
     SessionExpired,
     SessionRegistered,
+    Sessions,
 )
 from raft.statemachine.state import INTERNAL, VERSION, SessionState, entry_time, read_header
 from raft.statemachine.state import request_entry as request_entry  # noqa: PLC0414
@@ -161,6 +162,16 @@ class Replica(SessionState):
             self.store, self.sessions, self.index = reader.finish(), sessions, index
         except (ValueError, DecodeError) as error:
             raise CannotRestore(f"the store's snapshot cannot be read: {error}") from error
+
+    def skip_to(self, index: int) -> None:
+        """Continue at a much higher index, above all numbers that a lost cluster has issued.
+
+        Called once, on the only server of a recovered cluster, before it takes a snapshot. The
+        history and the clients' sessions are discarded, because both lack the lost writes.
+        """
+        self.store.skip_to(index)
+        self.sessions = Sessions()
+        self.index = index
 
     # --- internals
 

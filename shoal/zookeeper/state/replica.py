@@ -211,6 +211,12 @@ class ZookeeperReplica(FrontendReplica):
         """Take over nodes of another ZooKeeper; return how many."""
         return load(self.store, self.lists, rows)
 
+    def skip_to(self, index: int) -> None:
+        """Also expire all sessions, which is how ZooKeeper reports that watches are lost."""
+        for session in tuple(self.passwords):
+            self._close(self.store.clock - self.store.clock_offset, session)
+        super().skip_to(index)
+
     # --- snapshots
 
     def snapshot_pieces(self) -> Iterator[bytes]:

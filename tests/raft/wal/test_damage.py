@@ -64,7 +64,8 @@ def write_log(*, snapshots=(3, 7), trailing=2):
 
 
 def last_index(stored):
-    return stored.entries.last_index if stored.entries else stored.applied
+    covered = stored.snapshot.index if stored.snapshot else 0
+    return stored.entries.last_index if stored.entries else covered
 
 
 #: By kind of damage, the contents that a file may have afterwards; None is a deleted file.

@@ -1,0 +1,81 @@
+"""Makes a recovered cluster continue above every number that the lost cluster can have issued.
+
+Revisions, fencing tokens, zxids and the IDs of sessions and leases all derive from the log index or
+the store's index. `shoal store recover` does not know which kind of server owns a directory, so it
+only leaves a marker file. At the next start the server applies its whole log, advances the state,
+and replaces the log by a snapshot at the new index.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+from raft import Configuration, HardState, Persist, Snapshot, Stored
+from raft.entries import NO_ENTRIES
+from shoal.node.state.replica import Replica
+from shoal.storage.log_directory import LogDirectory
+
+_MARKER: Final = "recovered"
+
+#: The step if the clock is of no use: more than a year of 30,000 writes per second.
+MARGIN: Final = 1 << 40
+
+
+def above_lost_numbers(known: int) -> int:
+    """Return a number above all that a lost cluster has issued, given one that it did issue.
+
+    This is the wall-clock time in microseconds. A fixed step would give the same numbers twice if
+    one backup were restored twice. No cluster issues a million numbers per second, so a counter
+    never overtakes the clock. The result is below 2**53, so JSON parsers keep it exact.
+    """
+    clock = max(time.time_ns() // 1000, MARGIN)
+    return clock if clock > known else known + MARGIN
+
+
+def request_skip(log: LogDirectory) -> None:
+    """Record that the next start must call `skip_lost_numbers`."""
+    log.files.append(_MARKER, b"The next start skips the revisions of the lost cluster.\n")
+    log.files.sync(_MARKER)
+    log.files.sync_directory()
+
+
+def is_skip_pending(log: LogDirectory) -> bool:
+    """Return whether `request_skip` was called and the skip has not completed."""
+    return _MARKER in log.files.names()
+
+
+def skip_lost_numbers(log: LogDirectory, server: str, replica: Replica) -> None:
+    """Replace the log by a snapshot at a much higher index. The log must be reopened afterwards.
+
+    Args:
+        log: The log, all of which is committed.
+        server: The server's ID.
+        replica: An empty state of the server's kind.
+    """
+    stored, alone = log.stored, Configuration(voters=[server])
+    if last_configuration(stored) == alone:  # otherwise the recovery was interrupted
+        covered = 0
+        if stored.snapshot is not None:
+            covered = stored.snapshot.index
+            replica.restore(bytes(stored.snapshot.data))
+        for index, payload in stored.entries.commands():
+            if index > covered:
+                replica.apply(index, payload)
+        known = max(stored.entries.last_index, covered, replica.store.applied_index)
+        index, term = above_lost_numbers(max(known, replica.store.revision)), stored.hard_state.term
+        replica.skip_to(index)
+        snapshot = Snapshot(index, term, alone, index, replica.snapshot())
+        log.write([Persist(1, HardState(term, server, index), NO_ENTRIES, snapshot)])
+    log.files.delete(_MARKER)
+    log.files.sync_directory()
+
+
+def last_configuration(stored: Stored) -> Configuration:
+    """Return the latest configuration in a log, whether it is committed or not."""
+    snapshot = stored.snapshot
+    covered = 0 if snapshot is None else snapshot.index
+    for index, configuration in reversed(stored.entries.marks):
+        if configuration is not None and index > covered:
+            return configuration
+    return Configuration() if snapshot is None else snapshot.configuration

@@ -1,0 +1,189 @@
+"""Opens a server's `store` directory, and decides what happens if it is damaged.
+
+A server whose log has lost data must never vote under its old ID again: it may have acknowledged
+entries, or voted, in the part that is lost. If the other voters form a majority, the damaged
+directory is renamed and the server continues under a new ID with an empty log. The leader then
+treats it like any server with a new disk: as a learner, until it has caught up. Otherwise the
+server does not start. No file is deleted in either case.
+
+    store/             the log and the bootstrap state
+    store.new/         a replacement that is being written
+    store.damaged-1/   a damaged directory that was replaced
+"""
+
+from __future__ import annotations
+
+import logging
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Final
+
+from attrs import evolve
+
+from raft import Stored
+from raft.wal import Files, WalDamaged
+from raft.wal.names import WATERMARK, segment_numbers, snapshot_names
+from shoal.errors import CannotStart
+from shoal.node.cluster.bootstrap import BootstrapState
+from shoal.node.server import bootstrap_file
+from shoal.node.server.bootstrap_file import BootstrapFile, id_suffix, read_bootstrap_state
+from shoal.node.server.skipping import is_skip_pending, skip_lost_numbers
+from shoal.node.state.replica import Replica
+from shoal.storage.log_directory import Directory, LogDirectory, sync_path
+
+LOGGER = logging.getLogger("shoal.node")
+
+#: The minimum number of voters of which a majority remains without one of them.
+VOTERS_TO_REPAIR: Final = 3
+
+
+def open_store(
+    path: Path, name: str, replica: Callable[[], Replica]
+) -> tuple[LogDirectory, BootstrapFile]:
+    """Open or create the directory of a server. This blocks.
+
+    Args:
+        path: The directory.
+        name: The member's name.
+        replica: Creates the server's state, for the first start after `shoal store recover`.
+
+    Raises:
+        CannotStart: The directory is damaged, and other servers cannot replace its contents.
+        DirectoryInUse: Another server uses the directory.
+        raft.wal.WalForeign: A file belongs to another log, or to a later release.
+        OSError: The disk failed.
+    """
+    finish_replacement(path)
+    try:
+        log, bootstrap = _open(path, name)
+    except WalDamaged as damage:
+        _replace_damaged(path, name, damage)
+        log, bootstrap = _open(path, name)
+    if not is_skip_pending(log):
+        return log, bootstrap
+    with closing(log):
+        skip_lost_numbers(log, bootstrap.memory.id, replica())
+    return _open(path, name)
+
+
+def check_bootstrap_state(state: BootstrapState | None, log_id: bytes, stored: Stored) -> None:
+    """Verify that a bootstrap state and a log belong together.
+
+    Raises:
+        WalDamaged: They do not.
+    """
+    file = bootstrap_file.NAME
+    if state is not None and state.cluster:
+        if not state.id.endswith(id_suffix(log_id)):
+            raise WalDamaged(file, f"{file} belongs to server {state.id}, whose log is missing")
+    elif stored.hard_state.term:
+        raise WalDamaged(file, f"{file} and its copy are damaged or missing")
+
+
+@contextmanager
+def replacing(path: Path, name: str, cluster: str) -> Iterator[tuple[LogDirectory, BootstrapFile]]:
+    """Yield a new directory that replaces `path` atomically when the block ends.
+
+    The old directory is kept as the last of `damaged_directories`. The caller holds its lock.
+    """
+    path = path.resolve()
+    staged = _staged(path)
+    if staged.exists():  # incomplete, and never used by a server
+        shutil.rmtree(staged)
+    with closing(LogDirectory(staged)) as log:
+        bootstrap = BootstrapFile(log.files, name, log.log_id)
+        bootstrap.write(evolve(bootstrap.memory, cluster=cluster))
+        yield log, bootstrap
+    number = max(map(_number, damaged_directories(path)), default=0) + 1
+    path.rename(path.with_name(f"{path.name}.damaged-{number}"))
+    finish_replacement(path)
+
+
+def finish_replacement(path: Path) -> None:
+    """Move a complete replacement into place, also after a crash between the two renames."""
+    path = path.resolve()
+    if not path.exists() and _staged(path).exists():
+        _staged(path).rename(path)
+        sync_path(path.parent)
+
+
+def damaged_directories(path: Path) -> list[Path]:
+    """Return the earlier directories that `path` has replaced, oldest first."""
+    path = path.resolve()
+    return sorted(filter(_number, path.parent.glob(f"{path.name}.damaged-*")), key=_number)
+
+
+def _staged(path: Path) -> Path:
+    return path.with_name(f"{path.name}.new")
+
+
+def _number(damaged: Path) -> int:
+    number = damaged.name.rpartition("-")[2]
+    return int(number) if number.isdecimal() else 0
+
+
+def _open(path: Path, name: str) -> tuple[LogDirectory, BootstrapFile]:
+    with closing(Directory(path)) as files:
+        state = read_bootstrap_state(files)
+        if not _has_log(files):  # checked first, because opening would create a log
+            check_bootstrap_state(state, b"no log", Stored())
+    log = LogDirectory(path)
+    try:
+        check_bootstrap_state(state, log.log_id, log.stored)
+        return log, BootstrapFile(log.files, name, log.log_id)
+    except BaseException:
+        log.close()
+        raise
+
+
+def _has_log(files: Files) -> bool:
+    names = files.names()
+    return bool(WATERMARK in names or segment_numbers(names) or snapshot_names(names))
+
+
+def _replace_damaged(path: Path, name: str, damage: WalDamaged) -> None:
+    """Replace a damaged directory by an empty one that can only rejoin the same cluster.
+
+    Raises:
+        CannotStart: The other voters are too few, or unknown.
+    """
+    with closing(Directory(path)) as files:
+        state = read_bootstrap_state(files)
+        if damage.voters < VOTERS_TO_REPAIR or state is None or not state.cluster:
+            raise CannotStart(_refusal(path, damage)) from damage
+        try:
+            with replacing(path, name, state.cluster):
+                pass
+        except OSError as error:
+            text = f"{_refusal(path, damage)}. The directory could not be replaced: {error}"
+            raise CannotStart(text) from error
+    LOGGER.error(
+        "%s: %s. The server copies the store from the other servers under a new ID, and does not"
+        " vote until it has caught up. The damaged files are now in %s: delete that directory once"
+        " the server is ready, and check the disk",
+        name,
+        damage.problem,
+        damaged_directories(path)[-1],
+    )
+
+
+def _refusal(path: Path, damage: WalDamaged) -> str:
+    """Return the message of a server that cannot start: the file, and the remedies."""
+    salvage = f"`shoal store recover --accept-data-loss {path.parent}`"
+    remedy = f"restore a backup, or keep the readable part with {salvage}"
+    match damage.voters:
+        case 1:
+            remedy = f"No other server has the data: {remedy}"
+        case 2:
+            remedy = (
+                "The other server has no majority alone: stop it, run `shoal store recover` on its"
+                " directory, start it, and then start this server with an empty directory"
+            )
+        case _:
+            remedy = (
+                "If a majority of the servers is intact, start this server with an empty directory."
+                f" Otherwise {remedy}"
+            )
+    return f"cannot use {path}: {damage.problem}. No data was changed. {remedy}"
