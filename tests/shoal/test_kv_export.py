@@ -1,0 +1,68 @@
+"""`shoal kv export` and `import` do not make owned keys permanent, and keep queues in order."""
+
+import argparse
+import asyncio
+import json
+
+import pytest
+
+from kvstore import Config, Configure, Create, Lock, Put, SessionOpen, Store
+from shoal.command.kv import backup
+from shoal.errors import Refused
+
+
+class Local:
+    def __init__(self):
+        self.store = Store()
+
+    async def execute(self, command):
+        return self.store.apply(command).result
+
+    async def list(self, prefix):
+        return self.store.range(prefix).entries
+
+
+def imported(*keys, into=None):
+    into = into or Local()
+    asyncio.run(backup.import_(into, argparse.Namespace(puts=[*map(Put, keys)])))
+    return into.store
+
+
+def test_keys_of_sessions_are_left_out_with_a_warning(capsys):
+    local = Local()
+    for command in (SessionOpen(id="s"), Put("alive", owner="s"), Lock("job", "s"), Put("plain")):
+        local.store.apply(command)
+
+    asyncio.run(backup.export(local, argparse.Namespace(name="")))
+
+    out, err = capsys.readouterr()
+    assert [row["key"] for row in json.loads(out)] == ["job", "plain"]
+    assert "owned by a session, not exported: alive" in err
+    assert "exported without the lock: job" in err
+
+
+@pytest.mark.parametrize(
+    ("prefix", "width", "last"), [("jobs/", 10, 3), ("a/b/job-", 4, 300), ("v2", 10, 0)]
+)
+def test_counters_continue_after_the_imported_keys(prefix, width, last):
+    key = f"{prefix}{last:0{width}}"
+
+    store = imported(key)
+
+    assert [event.key for event in store.changes_since(0)] == [key]
+    created = store.apply(Create(prefix, sequence="counter", width=width)).result.key
+    assert created == f"{prefix}{last + 1:0{width}}"
+
+
+def test_numbers_that_cannot_be_continued_are_named(capsys):
+    imported("far/0999999999", f"revisions/{9:020}", "time/1700000000")
+
+    assert f"imported ones: revisions/{9:020}, far/\n" in capsys.readouterr().err
+
+
+def test_a_counter_that_cannot_be_advanced_is_an_error():
+    local = Local()
+    local.store.apply(Configure(Config(operations_max=2)))
+
+    with pytest.raises(Refused, match="the counter of 'jobs/'"):
+        imported("jobs/0000000005", into=local)
