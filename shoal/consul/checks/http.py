@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import string
 import zlib
 from http import HTTPStatus
 from typing import Any, Final
@@ -28,8 +29,6 @@ _HEADERS: Final = (
     ("Accept-Encoding", "gzip"),
     ("Connection", "close"),
 )
-#: The characters of a URL that are sent as they are written; all others are escaped.
-_WRITTEN: Final = "%/:@!$&'()*+,;=~?"
 _PORTS: Final = {"http": 80, "https": 443}
 _REDIRECTS: Final = frozenset({301, 302, 303, 307, 308})
 _REDIRECTS_MAX: Final = 10
@@ -113,8 +112,9 @@ async def _ask(
         raise _Failed(f"dial tcp {host}:{port}: {why(error)}") from error
     try:
         connection = h11.Connection(h11.CLIENT)
-        target = quote(place.path or "/", _WRITTEN)
-        target += f"?{quote(place.query, _WRITTEN)}" if place.query else ""
+        target = (place.path or "/") + ("?" + place.query if "?" in url.partition("#")[0] else "")
+        # Escape only what a request line cannot contain: spaces, controls and non-ASCII text.
+        target = quote(target, string.punctuation)
         headers = _headers(definition, place, body)
         request = h11.Request(method=method, target=target, headers=headers)
         writer.write(connection.send(request) or b"")

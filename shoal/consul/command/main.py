@@ -14,6 +14,7 @@ from typing import Final
 
 from shoal.consul.command.client import RequestError
 from shoal.consul.command.line import Command, CommandError, Line, menu, usage
+from shoal.consul.command.output import escaping_terminals
 from shoal.consul.command.signals import ended_by_signals
 
 #: The commands, with their descriptions.
@@ -61,6 +62,11 @@ UNKNOWN: Final = 127
 
 def run(arguments: Sequence[str], program: str = "shoal consul") -> int:
     """Run a command; return its exit code."""
+    with escaping_terminals():
+        return _dispatch(arguments, program)
+
+
+def _dispatch(arguments: Sequence[str], program: str) -> int:
     name = arguments[0] if arguments else ""
     if name in {"-v", "-version", "--version"}:
         name = "version"

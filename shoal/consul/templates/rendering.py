@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+import re
+from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 import jinja2
 from attrs import frozen
+from jinja2.ext import Extension
+from jinja2.lexer import TOKEN_DATA, Token, TokenStream
 
 from shoal.consul.templates.lookups import Lookup
 
@@ -34,6 +37,26 @@ class Rendered:
     missing: frozenset[Lookup]
 
 
+class _KeepLineEndings(Extension):
+    """Restores the ending of each line of the source, which Jinja2's lexer turns into LF."""
+
+    def preprocess(self, source: str, name: str | None, filename: str | None = None) -> str:  # noqa: ARG002
+        """Record the line endings."""
+        self._endings = re.findall(r"\r\n|\r|\n", source)
+        return source
+
+    def filter_stream(self, stream: TokenStream) -> Iterator[Token]:
+        """Yield the tokens, with the original line endings in literal text."""
+        for token in stream:
+            if token.type != TOKEN_DATA:
+                yield token
+                continue
+            *lines, rest = token.value.split("\n")
+            numbered = enumerate(lines, token.lineno - 1)
+            text = "".join(line + self._endings[number] for number, line in numbered)
+            yield token._replace(value=text + rest)
+
+
 class Template:
     """A template, compiled once.
 
@@ -49,6 +72,7 @@ class Template:
         self._name = name
         self._environment = jinja2.Environment(
             undefined=jinja2.ChainableUndefined,
+            extensions=[_KeepLineEndings],
             keep_trailing_newline=True,
             trim_blocks=True,
             lstrip_blocks=True,

@@ -16,8 +16,8 @@ from attrs import define, frozen
 from shoal.consul.command.client import Client, RequestError
 from shoal.consul.templates.lookups import BYTES, Lookup, request_for
 from shoal.consul.templates.rendering import Template, TemplateFault
-from shoal.parsing.text import read_text_file
 from shoal.serf.files import replace
+from vivaldi.saved_text import decode_saved
 
 #: Seconds without another change before files are written, so that a burst writes them once.
 _QUIET: Final = 0.1
@@ -188,7 +188,7 @@ class Runner:
 
 def _load(source: Path) -> Template:
     try:
-        return Template(read_text_file(source), str(source))
+        return Template(decode_saved(source.read_bytes()), str(source))
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else error
         raise TemplateFault(f"{source}: {reason}") from None

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from shoal.consul.command.line import Line
+from shoal.parsing.text import printable
 
 Record: TypeAlias = dict[str, Any]
 Describe: TypeAlias = Callable[[Record], str]
@@ -41,7 +42,9 @@ def _meta(record: Record) -> list[tuple[str, Any]]:
 
 
 def _fields(pairs: list[tuple[str, Any]], room: int) -> str:
-    return "\n".join(f"{f'{name}:':<{room}}{value}".rstrip() for name, value in pairs)
+    return "\n".join(
+        f"{f'{name}:':<{room}}{printable(str(value))}".rstrip() for name, value in pairs
+    )
 
 
 def _links(title: str, links: list[Record] | None) -> str:
