@@ -8,7 +8,7 @@ from typing import Final
 
 from kvstore.acl.authorizer import Authorizer
 from kvstore.acl.rules import Policy, Rule
-from shoal.consul.agent.state_client import StateClient
+from shoal.consul.agent.state_client import NO_LEADER, StateClient
 from shoal.consul.errors import ConsulError
 from shoal.consul.state import rights
 from shoal.consul.state.access import EVERYTHING, READ, WRITE, Access
@@ -37,9 +37,11 @@ class AccessCache:
         link: The connection to the state.
         down_policy: What holds while no server answers: "allow" permits all, "deny" nothing, and
             with anything else the cached rights stay valid.
+        default_policy: The ACL default policy, which applies at a server that has no leader yet.
     """
 
-    def __init__(self, link: StateClient, down_policy: str) -> None:
+    def __init__(self, link: StateClient, down_policy: str, default_policy: str = "deny") -> None:
+        self._default_policy = default_policy
         self._link = link
         self._down_policy = down_policy
         self._known: dict[str, tuple[float, Access]] = {}
@@ -50,7 +52,7 @@ class AccessCache:
         Raises:
             ConsulError: The token is unknown, or no server answers.
         """
-        here = self._link.access(secret)
+        here = await self._local(secret)
         if here is not None:
             return here
         now = time.monotonic()
@@ -72,5 +74,18 @@ class AccessCache:
             self._known.clear()
         expires, access = rights.access_from(reply.value)
         left = min(CACHE_TIME, expires - time.time()) if expires else CACHE_TIME
-        self._known[secret] = now + left, access
+        if reply.value is not None:  # "ACLs are disabled" must not outlive their being enabled
+            self._known[secret] = now + left, access
         return access
+
+    async def _local(self, secret: str) -> Access | None:
+        """Return a token's permissions from this server's own state; None on a client."""
+        try:
+            return await self._link.access(secret)
+        except ConsulError as error:
+            # As in Consul, the down policy falls back to the default policy.
+            policy = self._down_policy
+            policy = policy if policy in {"allow", "deny"} else self._default_policy
+            if error.text != NO_LEADER or policy != "allow":
+                raise
+            return rights.TokenAccess(Authorizer([], allow=True), lists_need_right=False)

@@ -34,6 +34,7 @@ from shoal.consul.agent.leading import Leadership
 from shoal.consul.agent.local import LocalCheck, LocalState
 from shoal.consul.agent.node import ConsulNode
 from shoal.consul.agent.options import (
+    acl_gate,
     consensus,
     gossip_host,
     gossip_tags,
@@ -42,7 +43,7 @@ from shoal.consul.agent.options import (
     registration,
 )
 from shoal.consul.agent.persistence import PersistedState
-from shoal.consul.agent.reload import changed_tokens, register_files, renewed
+from shoal.consul.agent.reload import changed_tokens, register_files, renewed, restart_warning
 from shoal.consul.agent.remote_exec import RemoteExec
 from shoal.consul.agent.replication import Replication
 from shoal.consul.agent.settings import Settings
@@ -170,7 +171,7 @@ class Agent:
             store_port=max(0, settings.server_port),
             patience=settings.rpc_hold_timeout,
             consensus=consensus(settings),
-            bind=f"{gossip_host(settings)}:{max(0, settings.serf_lan_port)}",
+            bind=format_address((gossip_host(settings), max(0, settings.serf_lan_port))),
             advertise=settings.advertise_addr or None,
             join=[lan_seed(settings, text) for text in settings.join + settings.retry_join],
             tags=gossip_tags(settings, self.id),
@@ -180,11 +181,12 @@ class Agent:
             other_keys=tuple if pool is None else pool.keys,
             others=tuple if pool is None else lambda: pool.peers,
             allowed=settings.serf_lan_allowed,
+            gate=acl_gate(settings),
         )
         await self.node.start()
         self._closing.push_async_callback(self.node.close)
-        self.link = StateClient(self.node, self.telemetry)
-        self._access = AccessCache(self.link, settings.acl_down_policy)
+        self.link = StateClient(self.node, self.telemetry, settings.rpc_hold_timeout)
+        self._access = AccessCache(self.link, settings.acl_down_policy, settings.acl_default_policy)
         others: WanPool | WanClient | None = pool
         if not settings.server:
             others = WanClient(settings, self.node)
@@ -413,6 +415,12 @@ class Agent:
         secret, master = self.token(request), self.tokens.get("agent_master", "")
         if master and compare_digest(secret.encode(), master.encode()):
             return of_agent_master(self.settings.node_name)
+        replica = self.node.replica_here
+        if replica is not None and not replica.enforces_acls():
+            # The state does not have the configured management token yet.
+            initial = self.settings.acl_tokens.get("master", "")
+            if initial and compare_digest(secret.encode(), initial.encode()):
+                return EVERYTHING
         with self.telemetry.timed("consul.acl.ResolveToken"):
             return await self._access.of(secret, afresh=afresh)
 
@@ -505,8 +513,12 @@ class Agent:
         Raises:
             ConfigurationError: It is wrong; then nothing has changed.
         """
+        self._apply_reload(self.settings if self._read_again is None else self._read_again())
+
+    def _apply_reload(self, read: Settings) -> None:
+        """Apply the reloadable settings, and warn about changes that need a restart."""
         if self._read_again is not None:
-            before, settings = self.settings, renewed(self.settings, self._read_again())
+            before, settings = self.settings, renewed(self.settings, read)
             register_files(self.local, settings)
             self.settings = settings
             self.local.keeps_output = not settings.discard_check_output
@@ -515,6 +527,8 @@ class Agent:
                 self._watch()
             self.sync.rename(registration(settings, self.id, self.node.address[0]))
             set_level(settings.log_level)
+            if warning := restart_warning(settings, read):
+                LOGGER.warning("%s", warning)
 
     def update_ttl(self, check: LocalCheck, status: str, output: str) -> None:
         """Update a TTL check with a reported status."""

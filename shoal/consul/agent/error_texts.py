@@ -30,7 +30,7 @@ def not_joined(reasons: Mapping[str, str]) -> str:
     """
     for where, why in reasons.items():
         if why != "that is ourselves":
-            host = where.rpartition(":")[0]
+            host = where.rpartition(":")[0].strip("[]")
             reason = "connection refused" if why == "unreachable" else why
             return several(f"Failed to join {host}: dial tcp {where}: connect: {reason}")
     return ""

@@ -20,7 +20,8 @@ from shoal.consul.agent.settings import Settings
 from shoal.consul.agent.state_client import StateClient
 from shoal.consul.errors import ConsulError
 from shoal.consul.rules.autopilot import read_autopilot
-from shoal.consul.state import autopilot, snapshots, tokens
+from shoal.consul.state import autopilot, servers, snapshots, tokens
+from shoal.consul.state.acl_gate import NOT_IN_EFFECT
 from shoal.consul.web.request import Reading
 from shoal.errors import ShoalError
 
@@ -46,8 +47,8 @@ class Leadership:
         link: The connection to the state.
 
     Attributes:
-        established: Set once the settings of access control are in the state. No request may be
-            answered before.
+        established: Set once the state has ACL settings. `AclGate` decides whether they are strict
+            enough for this server.
     """
 
     def __init__(self, settings: Settings, node: ConsulNode, link: StateClient) -> None:
@@ -55,6 +56,7 @@ class Leadership:
         self._node = node
         self._link = link
         self.established = asyncio.Event()
+        self._was_blocked = False
         # The number of uploaded parts at the last check, for each unfinished restore of a snapshot.
         self._staged: dict[str, int] = {}
         self._keeper = CatalogKeeper(node, link, self.secret, settings.datacenter)
@@ -81,12 +83,14 @@ class Leadership:
                     is_newer = not replica.covers_records and self._all_cover_records()
                     if not is_established or is_newer or repeat_at <= loop.time():
                         await self._establish()
+                        replica.gate.has_caught_up = True
                         self._keeper.forget()
                         is_established, repeat_at = True, loop.time() + REPEAT
                     await self._keeper.look()
                     await self._remove_servers()
                 except ConsulError as error:  # another server leads now, or none
                     LOGGER.warning("%s: %s", self._settings.node_name, error.text)
+            await self._open_gate()
             if self.secret() and (is_established or not self._node.leads):
                 self.established.set()
             await asyncio.sleep(LOOK_FIRST)
@@ -95,6 +99,21 @@ class Leadership:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(LOOK):
                         await change.wait()
+
+    async def _open_gate(self) -> None:
+        """Record when the server has caught up, and warn if its ACL settings are not in effect."""
+        replica = self._node.replica_here
+        assert replica is not None
+        if not replica.gate.enabled:
+            return
+        if not replica.gate.has_caught_up and self._node.contact()[1]:
+            with suppress(ConsulError):  # the leader is gone: try again in the next round
+                await self._link.read("", Reading(), servers.consensus)
+                replica.gate.has_caught_up = True
+        is_blocked = replica.gate.has_caught_up and not replica.enforces_acls()
+        if is_blocked and not self._was_blocked:
+            LOGGER.warning("%s: %s", self._settings.node_name, NOT_IN_EFFECT)
+        self._was_blocked = is_blocked
 
     def _all_cover_records(self) -> bool:
         """Return whether all servers check the right to each record.

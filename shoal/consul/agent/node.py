@@ -20,6 +20,7 @@ from serfevents import Member as Peer
 from shoal.consul.agent.encryption import Keys
 from shoal.consul.agent.keyring_member import KeyringMember
 from shoal.consul.agent.options import ENCRYPTS
+from shoal.consul.state.acl_gate import AclGate
 from shoal.consul.state.replica import ConsulReplica
 from shoal.consul.state.tree import Record
 from shoal.errors import NotRunning
@@ -59,9 +60,11 @@ class ConsulNode(KeyringMember, NodeCore):
         certify: Callable[[Keys], Certificates | None] | None = None,
         other_keys: Keys = tuple,
         others: Callable[[], Iterable[Peer]] = tuple,
+        gate: AclGate | None = None,
         **options: Any,
     ) -> None:
         super().__init__(name, **options)
+        self._gate = gate or AclGate()
         self._certify_by = certify
         self._other_keys = other_keys
         self._peers_elsewhere = others
@@ -76,6 +79,7 @@ class ConsulNode(KeyringMember, NodeCore):
         if machine.store is not None:
             replica = cast("ConsulReplica", machine.store.replica)
             replica.consensus = self.consensus_now
+            replica.gate = self._gate
         return machine
 
     def _certify(self, keyring: Keyring | None) -> Certificates | None:

@@ -11,6 +11,7 @@ from memberlist import parse_address
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
 from shoal.consul.rules.definitions import Definition
+from shoal.consul.state.acl_gate import AclGate
 from shoal.net.addresses import format_address
 from shoal.node.wire.framing import ENTRY_BYTES_MAX
 
@@ -139,6 +140,12 @@ def consensus(settings: Settings) -> raft.Config:
         heartbeat_interval=0.1 * election_timeout,
         payload_size_max=max(ENTRY_BYTES_MAX, settings.request_size_max + _ENTRY_ROOM),
     )
+
+
+def acl_gate(settings: Settings) -> AclGate:
+    """Return the gate for a server's ACL settings."""
+    denies = settings.acl_default_policy == "deny"
+    return AclGate(settings.acl_enabled, denies, settings.acl_key_list_policy)
 
 
 def node_meta(settings: Settings) -> dict[str, str]:

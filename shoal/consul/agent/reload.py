@@ -25,12 +25,37 @@ RELOADED: Final = (
     "watches",
 )
 
+#: The settings that a reload applies to HTTPS, but not to connections between agents.
+RELOADED_FOR_HTTPS: Final = (
+    "ca_file",
+    "ca_path",
+    "cert_file",
+    "key_file",
+    "tls_cipher_suites",
+    "tls_min_version",
+    "verify_incoming",
+    "verify_incoming_https",
+)
+
 _SCRIPTS: Final = "Scripts are disabled on this agent; to enable, configure"
 
 
 def renewed(settings: Settings, read: Settings) -> Settings:
     """Return an agent's settings with those of `RELOADED` from the files that were read again."""
     return attrs.evolve(settings, **{name: getattr(read, name) for name in RELOADED})
+
+
+def restart_warning(running: Settings, read: Settings) -> str:
+    """Return a warning that names the changed settings that need a restart; "" if there is none."""
+    names = [
+        f"{field.name} (applied to HTTPS only)" if field.name in RELOADED_FOR_HTTPS else field.name
+        for field in attrs.fields(Settings)
+        if getattr(running, field.name) != getattr(read, field.name)
+        and field.name not in {"without_effect", "verify_incoming_https"}
+    ]
+    if not names:
+        return ""
+    return f"These changed settings take effect only after a restart: {', '.join(names)}"
 
 
 def changed_tokens(

@@ -7,8 +7,10 @@ from typing import TYPE_CHECKING, Any
 from attrs import frozen
 
 from shoal.consul.agent.node import server_id
+from shoal.consul.agent.options import read_port
 from shoal.consul.state import servers
 from shoal.consul.web.request import Reading
+from shoal.net.addresses import format_address
 
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent
@@ -91,7 +93,7 @@ async def consensus(agent: Agent, datacenter: str = "") -> Consensus:
         if peer is None:
             found.append(Server("", raft_id, "", raft_id, False, raft_id in known["Voters"], False))
             continue
-        address = f"{peer.address[0]}:{peer.tags.get('port', '0')}"
+        address = format_address((peer.address[0], read_port(peer.tags.get("port", ""))))
         leads, votes = raft_id == known["Leader"], raft_id in known["Voters"]
         is_alive = int(peer.status) == 1
         id_ = peer.tags.get("id", "")

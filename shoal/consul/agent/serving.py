@@ -7,6 +7,7 @@ from collections.abc import Callable
 from shoal.consul.agent.agent import Agent
 from shoal.consul.agent.settings import Settings
 from shoal.consul.dns.server import DnsServer
+from shoal.consul.web.certificates import https_context
 from shoal.consul.web.server import HttpServer
 
 
@@ -35,13 +36,11 @@ class ServingAgent(Agent):
                 self.dns_address = self.dns_address if self.dns_address[1] else address
                 port = address[1]  # the same everywhere, if it was a free one
 
-    def reload(self) -> None:
-        """Read the configuration again.
-
-        Raises:
-            ConfigurationError: It is wrong; then nothing has changed.
-        """
-        self._web.renew()
-        super().reload()
+    def _apply_reload(self, read: Settings) -> None:
+        """Also apply the TLS settings to HTTPS, and the DNS settings."""
+        context = https_context(read) if self.https_address[1] else None
+        super()._apply_reload(read)
+        if context is not None:
+            self._web.use_tls(context)
         for names in self._names:
             names.renew()

@@ -54,6 +54,10 @@ class Settings:
         tagged_addresses: The node's other addresses there: "lan", "wan", ...
         pid_file: A file for the number of the agent's process.
         log_level: The least level of log lines to print.
+        log_file: A file that also receives the log, or a directory for one; "" for none.
+        log_rotate_bytes: The size at which a new log file is started; 0 for no limit.
+        log_rotate_duration: Seconds after which a new log file is started; 0 for no limit.
+        log_rotate_max_files: How many old log files to keep; 0 for all, -1 for none.
         leave_on_terminate: Whether SIGTERM makes it leave; None: only clients leave.
         skip_leave_on_interrupt: Whether SIGINT does not make it leave; None: only clients leave.
         raft_multiplier: The factor for Raft's times.
@@ -142,6 +146,10 @@ class Settings:
     tagged_addresses: Mapping[str, str] = field(factory=dict)
     pid_file: Path | None = None
     log_level: str = "info"
+    log_file: str = ""
+    log_rotate_bytes: int = 0
+    log_rotate_duration: float = 86_400.0
+    log_rotate_max_files: int = 0
     leave_on_terminate: bool | None = None
     skip_leave_on_interrupt: bool | None = None
     raft_multiplier: int = 5

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from functools import partial
 from random import Random, SystemRandom
 from time import perf_counter
 from typing import Any, Concatenate, Final, ParamSpec, Protocol, TypeVar, cast
@@ -19,8 +20,9 @@ from kvstore.codec.codec import encode_command
 from kvstore.commands import Count, Get
 from shoal.consul.agent.telemetry import Telemetry
 from shoal.consul.errors import ConsulError
-from shoal.consul.state import acl_precheck
+from shoal.consul.state import acl_precheck, tokens
 from shoal.consul.state.access import Access
+from shoal.consul.state.acl_gate import NOT_IN_EFFECT
 from shoal.consul.state.calls import Call, encode_call, name_of
 from shoal.consul.state.draft import Draft
 from shoal.consul.state.reader import KEY_WATCH, Found, Reader
@@ -41,6 +43,11 @@ NO_LEADER: Final = "No cluster leader"
 
 #: The part of its wait by which a blocking query may take longer, so that not all return together.
 _JITTER: Final = 1 / 16
+
+#: Seconds between two checks of whether the ACL settings have taken effect.
+_HOLD_INTERVAL: Final = 0.02
+
+_ESTABLISH: Final = name_of(tokens.establish)
 
 
 class Place(Protocol):
@@ -64,9 +71,13 @@ class StateClient:
     Args:
         node: The place of the state.
         telemetry: Where requests and their times are counted.
+        hold_timeout: Seconds that a request waits for the server's ACL settings to take effect.
     """
 
-    def __init__(self, node: Place, telemetry: Telemetry | None = None) -> None:
+    def __init__(
+        self, node: Place, telemetry: Telemetry | None = None, hold_timeout: float = 0.0
+    ) -> None:
+        self._hold_timeout = hold_timeout
         self._node = node
         self._telemetry = telemetry or Telemetry()
         self._rng = Random(SystemRandom().getrandbits(64))
@@ -91,6 +102,9 @@ class StateClient:
         call = Call(name, args, token, time.time())
         replica = self._node.replica_here
         try:
+            # The leader's `establish` is the write that puts the settings into effect.
+            if replica is not None and not replica.admits(call) and name != _ESTABLISH:
+                await self._hold(partial(replica.admits, call))
             if replica is not None and acl_precheck.is_needed(replica, token):
                 await self._confirm()
                 if (refused := acl_precheck.refusal(replica, call)) is not None:
@@ -138,19 +152,39 @@ class StateClient:
             before = index
             await self._wait(reply.found, left)
 
-    def access(self, token: str) -> Access | None:
+    async def access(self, token: str) -> Access | None:
         """Return the rights of a token by our own copy of the state; None without a copy.
 
         Raises:
-            ConsulError: The token is unknown.
+            ConsulError: The token is unknown, or the server's ACL settings are not in effect.
         """
         replica = self._node.replica_here
-        return None if replica is None else replica.access(token, time.time())
+        if replica is None:
+            return None
+        if not replica.enforces_acls():
+            await self._hold(replica.enforces_acls)
+        return replica.access(token, time.time())
 
     # --- internals
 
+    async def _hold(self, is_admitted: Callable[[], bool]) -> None:
+        """Wait until the server's ACL settings are in effect.
+
+        Raises:
+            ConsulError: They are not in effect within the hold timeout.
+        """
+        try:
+            async with asyncio.timeout(self._hold_timeout):
+                while not is_admitted():  # noqa: ASYNC110 - only after a change of the settings
+                    await asyncio.sleep(_HOLD_INTERVAL)
+        except TimeoutError:
+            has_leader = self._node.contact()[1]
+            raise ConsulError(500, NOT_IN_EFFECT if has_leader else NO_LEADER) from None
+
     async def _read_once(self, call: Call, reading: Reading) -> Reply:
         replica = self._node.replica_here
+        if replica is not None and not replica.admits(call):
+            await self._hold(partial(replica.admits, call))
         is_stale = reading.consistency == "stale"
         if is_stale and replica is not None and reading.max_stale is not None:
             is_stale = self._node.contact()[0] <= reading.max_stale * 1000

@@ -21,6 +21,7 @@ from shoal.consul.agent.configuration import read_command_line
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.journal import Formatter, set_level
 from shoal.consul.agent.keys import KEYS
+from shoal.consul.agent.log_file import log_to_file
 from shoal.consul.agent.node import VERSION
 from shoal.consul.agent.serving import ServingAgent
 from shoal.consul.agent.settings import Settings
@@ -43,6 +44,7 @@ def run(arguments: Sequence[str]) -> int:
         return 0
     try:
         settings = read_command_line(arguments)
+        log_to_file(settings)
         log = log_to_output(settings.log_level)
         # Most objects of an agent live long: collect garbage seldom, and never in the modules.
         gc.collect()
@@ -125,8 +127,9 @@ async def _live(
                     pass
             return 1
         try:
-            code = await _run(settings, arguments, log, signals)
-        except (ShoalError, OSError) as error:  # the disk may still be full
+            # Not the settings of the first start: a reload may have revoked a token since.
+            code = await _run(read_command_line(arguments), arguments, log, signals)
+        except (ConfigurationError, ShoalError, OSError) as error:  # the disk may still be full
             LOGGER.error("%s", error)  # noqa: TRY400
     notify("STOPPING=1")
     return code

@@ -28,6 +28,7 @@ from raft.sessions import decode_request
 from shoal.consul.errors import ConsulError, denied
 from shoal.consul.state import queries
 from shoal.consul.state.access import EVERYTHING, Access, Asked
+from shoal.consul.state.acl_gate import NOT_IN_EFFECT, AclGate
 from shoal.consul.state.calls import OPEN, READS, UNASKED, WRITES, Call, decode_call, name_of
 from shoal.consul.state.draft import Draft
 from shoal.consul.state.lookups import Lookups
@@ -36,7 +37,7 @@ from shoal.consul.state.rights import ACL, Rights
 from shoal.consul.state.tree import Record, path
 from shoal.node.state.replica import ANSWER_BYTES_MAX, Replica
 from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer, Done, Refused
+from shoal.node.wire.responses import Answer, Done, Refused, Retry
 
 #: The first byte of a call, which no command of `kvstore` has, as msgpack never begins with it.
 CALL: Final = b"\xc1"
@@ -66,12 +67,13 @@ class ConsulReplica(Replica):
 
     Attributes:
         consensus: Returns the state of the server's own Raft.
+        gate: The server's own ACL settings.
         lookups: Finds records by more than their keys.
     """
 
     tells_waiting = False
 
-    __slots__ = ("_keys_index", "_recovered_at", "_rights", "consensus", "lookups")
+    __slots__ = ("_keys_index", "_recovered_at", "_rights", "consensus", "gate", "lookups")
 
     def __init__(self) -> None:
         super().__init__()
@@ -79,6 +81,7 @@ class ConsulReplica(Replica):
         self.lookups = Lookups(self.store)
         self._keys_index = self._recovered_at = 0
         self._rights = Rights()
+        self.gate = AclGate()
         self.consensus: Callable[[], Record] = dict
 
     @property
@@ -119,6 +122,19 @@ class ConsulReplica(Replica):
         """
         return self._rights.of(self.store, secret, at)
 
+    def enforces_acls(self, *, writes: bool = False) -> bool:
+        """Return whether the server's own ACL settings are in effect for a read or a write."""
+        gate = self.gate
+        return not gate.enabled or gate.is_open(self._rights.settings(self.store), writes=writes)
+
+    def admits(self, call: Call) -> bool:
+        """Return whether this server may execute or propose a call now."""
+        return (
+            self.enforces_acls(writes=call.name in WRITES)
+            or call.name == "servers.consensus"  # `/v1/status/` needs no permission
+            or (call.token != "" and call.token == self.secret)
+        )
+
     def _access(self, call: Call) -> Access:
         return EVERYTHING if call.name in OPEN else self.access(call.token, call.at)
 
@@ -128,15 +144,28 @@ class ConsulReplica(Replica):
         """Refuse what is no call of an agent: only calls have a token, and are checked."""
         if kind in _CALLED:
             is_call = not data or data.startswith(CALL)
+            call = data
         elif kind == RequestKind.WRITE:
             try:
                 request = decode_request(data)
             except ValueError:
                 return None  # it is answered as malformed
             is_call = not isinstance(request, SessionCommand) or request.payload.startswith(CALL)
+            call = request.payload if isinstance(request, SessionCommand) else b""
         else:
+            call = b""
             is_call = kind != RequestKind.WATCH
-        return None if is_call else Refused("this is a Consul: use its HTTP interface")
+        if not is_call:
+            return Refused("this is a Consul: use its HTTP interface")
+        return None if not call or self._admits_encoded(call) else Retry(NOT_IN_EFFECT)
+
+    def _admits_encoded(self, data: bytes) -> bool:
+        if self.enforces_acls(writes=True):
+            return True
+        try:
+            return self.admits(decode_call(data[1:]))
+        except (TypeError, ValueError):
+            return False
 
     # --- reads
 
@@ -146,6 +175,8 @@ class ConsulReplica(Replica):
         Raises:
             ConsulError: The read is refused.
         """
+        if not self.admits(call):
+            raise ConsulError(500, NOT_IN_EFFECT)
         access = Asked(self._access(call))
         reader = Reader(self.store, access, call.at, self._keys_index, self.lookups)
         reader.consensus = self.consensus

@@ -74,12 +74,16 @@ class Rights:
         self._store: Store | None = None
         self._changed: Row | None = None
         self._known: dict[str, tuple[float, Access]] = {}
-        self._cover_records = False
+        self._settings: Record = {}
+
+    def settings(self, store: Store) -> Record:
+        """Return the stored ACL settings; empty before the first leader has written them."""
+        self._refresh(store)
+        return self._settings
 
     def cover_records(self, store: Store) -> bool:
         """Return whether each record needs a right of its own to be changed."""
-        self._refresh(store)
-        return self._cover_records
+        return bool(self.settings(store).get("CoverRecords"))
 
     def _refresh(self, store: Store) -> None:
         """Forget what is cached if it may have changed."""
@@ -88,8 +92,7 @@ class Rights:
         if not is_same or len(self._known) >= _CACHE_MAX:
             self._store, self._changed = store, changed
             self._known.clear()
-            settings = Reader(store, EVERYTHING, 0.0).record("settings", ACL) or {}
-            self._cover_records = settings.get("CoverRecords", False)
+            self._settings = Reader(store, EVERYTHING, 0.0).record("settings", ACL) or {}
 
     def of(self, store: Store, secret: str, at: float) -> Access:
         """Return the rights of a token, given its secret.

@@ -21,6 +21,7 @@ from shoal.consul.agent.node import ConsulNode
 from shoal.consul.agent.options import gossip_tags, keyring_file, read_port, seed, with_port
 from shoal.consul.agent.settings import Settings
 from shoal.errors import CannotJoin, Refused
+from shoal.net.addresses import format_address
 from shoal.node.client.client import StoreClient
 from shoal.node.cluster.server_tag import TAG, ServerInfo, Stage, known_servers, parse_server
 from shoal.node.wire.certificates import encrypting
@@ -53,7 +54,7 @@ class WanPool:
         seeds = settings.join_wan + settings.retry_join_wan
         self._member = KeyringMember(
             f"{settings.node_name}.{settings.datacenter}",
-            bind=f"{self._host}:{max(0, settings.serf_wan_port)}",
+            bind=format_address((self._host, max(0, settings.serf_wan_port))),
             advertise=settings.advertise_addr or None,
             join=[self._seed(address) for address in seeds],
             tags=self._tags,

@@ -75,9 +75,10 @@ class Relay:
         replica = self.node.replica_here
         assert replica is not None, "only servers have a relay"
         try:
-            return replica.access(token, time.time()).allows(resource, name, level)
+            access = replica.access(token, time.time())
         except ConsulError:
             return False
+        return replica.enforces_acls() and access.allows(resource, name, level)
 
     def _describe(self) -> bytes:
         """Return the datacenters and the servers of the pool, with their coordinates."""

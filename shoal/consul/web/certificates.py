@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import ssl
-from typing import Final
+from typing import Any, Final
 
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
@@ -16,6 +16,19 @@ _VERSIONS: Final = {
     "tls12": ssl.TLSVersion.TLSv1_2,
     "tls13": ssl.TLSVersion.TLSv1_3,
 }
+
+
+class ReplaceableContext(ssl.SSLContext):
+    """A listener's context that delegates each new connection to `current`.
+
+    Reloading into one context is not enough: OpenSSL cannot make a context forget a CA.
+    """
+
+    current: ssl.SSLContext
+
+    def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
+        """Start TLS for a connection (asyncio calls this)."""
+        return self.current.wrap_bio(*args, **options)
 
 
 def https_context(settings: Settings) -> ssl.SSLContext:
@@ -42,7 +55,7 @@ def https_context(settings: Settings) -> ssl.SSLContext:
 
 
 def load_files(context: ssl.SSLContext, settings: Settings) -> None:
-    """Load the certificates: also again, when the files were renewed, for later connections.
+    """Load the certificate, its key and the CAs.
 
     Raises:
         ConfigurationError: A file is missing, or is not a certificate or key.

@@ -30,7 +30,7 @@ from shoal.consul.errors import ConsulError
 from shoal.consul.rules.networks import Networks
 from shoal.consul.state import snapshots
 from shoal.consul.web.bodies import Bodies
-from shoal.consul.web.certificates import https_context, load_files
+from shoal.consul.web.certificates import ReplaceableContext, https_context
 from shoal.consul.web.connections import LimitedServer, SecureSite
 from shoal.consul.web.request import BadQuery, Request, check_namespace, parse_options, unescape
 from shoal.consul.web.response import (
@@ -102,7 +102,7 @@ class HttpServer:
         }
         self._bodies = Bodies()
         self._runner: web.ServerRunner | None = None
-        self._secure: ssl.SSLContext | None = None
+        self._secure: ReplaceableContext | None = None
 
     async def listen(self) -> tuple[Address, Address]:
         """Accept connections; return the addresses for HTTP and HTTPS.
@@ -125,7 +125,9 @@ class HttpServer:
         )
         self._runner = web.ServerRunner(server, shutdown_timeout=0.05)
         await self._runner.setup()
-        self._secure = https_context(settings) if settings.https_port >= 0 else None
+        if settings.https_port >= 0:
+            self._secure = ReplaceableContext(ssl.PROTOCOL_TLS_SERVER)
+            self.use_tls(https_context(settings))
         return (
             await self._serve(settings.http_addr, settings.http_port, None),
             await self._serve(settings.https_addr, settings.https_port, self._secure),
@@ -149,15 +151,10 @@ class HttpServer:
             port = addresses[0][1]  # the same everywhere, if it was a free one
         return addresses[0]
 
-    def renew(self) -> None:
-        """Read the certificates again, for later connections.
-
-        Raises:
-            ConfigurationError: They can't be used; then the earlier ones stay.
-        """
-        if self._secure is not None:
-            https_context(self._agent.settings)
-            load_files(self._secure, self._agent.settings)
+    def use_tls(self, context: ssl.SSLContext) -> None:
+        """Use another TLS context for new HTTPS connections."""
+        assert self._secure is not None
+        self._secure.current = context
 
     async def close(self) -> None:
         """End all connections."""

@@ -16,6 +16,7 @@ from typing import Any, cast
 from urllib.error import HTTPError, URLError
 from urllib.request import Request, urlopen
 
+import attrs
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -262,7 +263,7 @@ def test_members_of_other_networks_take_no_part_in_gossip() -> None:
 class Silent:
     """A connection to servers of which none answers."""
 
-    def access(self, _: str) -> None:
+    async def access(self, _: str) -> None:
         """Know nothing here."""
 
     async def read(self, *_: object) -> None:
@@ -293,3 +294,45 @@ def test_the_down_policy_holds_while_no_server_answers(
 
     assert asyncio.run(is_allowed("known")) is known
     assert asyncio.run(is_allowed("unknown")) is unknown
+
+
+@pytest.mark.slow
+def test_a_reload_applies_client_verification_and_forgets_a_removed_ca(
+    files: dict[str, Any], tmp_path: Path
+) -> None:
+    other = certify(tmp_path)
+
+    def client(own: dict[str, Any] | None) -> ssl.SSLContext:
+        context = ssl.create_default_context(cafile=files["cert_file"])
+        if own is not None:
+            context.load_cert_chain(own["cert_file"], own["key_file"])
+        return context
+
+    with server(https_port=0, **files) as consul:
+        assert speak(consul, client(None))
+        for trusted, rejected in ((files, None), (other, files)):
+            changes = {"verify_incoming_https": True, "ca_file": trusted["cert_file"]}
+            read = attrs.evolve(consul.agent.settings, **changes)
+            consul.agent._read_again = lambda read=read: read
+            assert status_of_reload(consul) == 200
+            assert speak(consul, client(trusted))
+            with pytest.raises(OSError):  # noqa: PT011 - an alert or a reset, by TLS version
+                speak(consul, client(rejected))
+
+
+def status_of_reload(consul: Server) -> int:
+    return status(consul, "/v1/agent/reload", "PUT")[0]
+
+
+@pytest.mark.slow
+def test_a_reload_names_the_settings_that_need_a_restart(caplog: pytest.LogCaptureFixture) -> None:
+    with server() as consul:
+        read = consul.agent.settings
+        consul.agent._read_again = lambda: read
+        assert status_of_reload(consul) == 200
+        assert "restart" not in caplog.text
+
+        read = attrs.evolve(read, acl_enabled=True, http_block_endpoints=("/v1/kv",))
+        assert status_of_reload(consul) == 200
+
+    assert "only after a restart: acl_enabled, http_block_endpoints" in caplog.text

@@ -16,6 +16,7 @@ import pytest
 
 from shoal.consul.agent.state_client import StateClient
 from shoal.consul.state import catalog
+from shoal.consul.state.replica import ConsulReplica
 from shoal.consul.testing import Server, server
 from shoal.consul.web.request import Reading
 from tests.shoal.ports import free_port
@@ -68,7 +69,9 @@ def test_a_read_ends_when_the_agent_ends_before_its_leader_answers() -> None:
     async def cancelled(_: bytes) -> bytes:
         raise asyncio.CancelledError
 
-    place: Any = SimpleNamespace(requests=SimpleNamespace(ask=cancelled), replica_here=object())
+    place: Any = SimpleNamespace(
+        requests=SimpleNamespace(ask=cancelled), replica_here=ConsulReplica()
+    )
     read = StateClient(place).read("", Reading(), catalog.nodes, {}, "")
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(asyncio.wait_for(read, 5))

@@ -1,0 +1,80 @@
+"""The agent's log file, named and rotated as Consul does.
+
+`log_file = "/var/log/agent.log"` writes `/var/log/agent-TIME.log`, where TIME is the file's
+creation time in nanoseconds. A path that ends with a separator is a directory for `consul.log`.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+import time
+from logging.handlers import BaseRotatingHandler
+from pathlib import Path
+
+from shoal.consul.agent.error_texts import ConfigurationError
+from shoal.consul.agent.journal import Formatter
+from shoal.consul.agent.settings import Settings
+
+
+class LogFile(BaseRotatingHandler):
+    """Writes the log to a file, and starts a new file when the current one is too old or too large.
+
+    Raises:
+        OSError: The first file cannot be created.
+    """
+
+    def __init__(self, settings: Settings) -> None:
+        path = Path(settings.log_file).absolute()
+        if settings.log_file.endswith(("/", os.sep)) or path.is_dir():
+            path /= "consul.log"
+        self._path = path.with_suffix(path.suffix or ".log")
+        self._settings = settings
+        self._opened = time.monotonic()
+        super().__init__(self._new_name(), "a", encoding="utf-8")
+        self.setFormatter(Formatter())
+        self._prune()
+
+    def shouldRollover(self, _: logging.LogRecord) -> bool:  # noqa: N802 - `logging` calls this
+        """Return whether the next line belongs in a new file."""
+        size, duration = self._settings.log_rotate_bytes, self._settings.log_rotate_duration
+        if self.stream is None:  # the last rotation failed
+            return True
+        return 0 < size <= self.stream.tell() or 0 < duration <= time.monotonic() - self._opened
+
+    def doRollover(self) -> None:  # noqa: N802 - `logging` calls this
+        """Start a new file, and delete the oldest ones."""
+        stream, self.stream = self.stream, None
+        if stream is not None:
+            stream.close()
+        self.baseFilename, self._opened = self._new_name(), time.monotonic()
+        self.stream = self._open()
+        self._prune()
+
+    def _new_name(self) -> str:
+        return str(self._path.with_stem(f"{self._path.stem}-{time.time_ns()}"))
+
+    def _prune(self) -> None:
+        """Delete the old files beyond `log_rotate_max_files`; other files are never touched."""
+        keep = self._settings.log_rotate_max_files
+        if keep == 0:
+            return
+        ours = re.compile(rf"{re.escape(self._path.stem)}-\d{{19}}{re.escape(self._path.suffix)}")
+        files = {file for file in self._path.parent.iterdir() if ours.fullmatch(file.name)}
+        for file in sorted(files - {Path(self.baseFilename)}, reverse=True)[max(0, keep) :]:
+            file.unlink(missing_ok=True)
+
+
+def log_to_file(settings: Settings) -> None:
+    """Also write the log to the configured file, if there is one.
+
+    Raises:
+        ConfigurationError: The file cannot be created.
+    """
+    if settings.log_file:
+        try:
+            logging.getLogger("shoal").addHandler(LogFile(settings))
+        except OSError as error:
+            reason = f"cannot write the log file {settings.log_file}: {error.strerror}"
+            raise ConfigurationError(f"Failed to setup logging: {reason}") from None
