@@ -22,7 +22,7 @@ from raft.wal.names import snapshot_names
 from shoal.errors import CannotStart, describe_os_error
 from shoal.node.cluster.bootstrap import BootstrapState
 from shoal.node.cluster.server_tag import name_in
-from shoal.node.server.bootstrap_file import BootstrapFile, read_bootstrap_state
+from shoal.node.server.bootstrap_file import BootstrapFile, id_suffix, read_bootstrap_state
 from shoal.node.server.skipping import last_configuration, request_skip
 from shoal.node.server.store_directory import (
     check_bootstrap_state,
@@ -123,11 +123,11 @@ def _read(files: Files, path: Path) -> tuple[LogSummary, Stored]:
 
 
 def _summarise(files: Files, path: Path) -> tuple[LogSummary, Stored]:
-    state, problem = read_bootstrap_state(files), ""
+    state, problem, log_id = read_bootstrap_state(files), "", b"no log"
     try:
         contents = read_log(files)
-        stored = contents.stored
-        check_bootstrap_state(state, contents.recovered.log_id or b"no log", stored)
+        stored, log_id = contents.stored, contents.recovered.log_id or log_id
+        check_bootstrap_state(state, log_id, stored)
     except WalDamaged as damage:
         stored, problem = _salvage(files, damage), f"in {path}, {damage.problem}"
     term, index = 0, 0
@@ -135,8 +135,9 @@ def _summarise(files: Files, path: Path) -> tuple[LogSummary, Stored]:
         term, index = stored.snapshot.term, stored.snapshot.index
     if stored.entries and stored.entries.last_index > index:
         term, index = stored.entries.last_term, stored.entries.last_index
-    state = state or BootstrapState("server.unknown")
     voters = last_configuration(stored).voters
+    own = (voter for voter in voters if voter.endswith(id_suffix(log_id)))
+    state = state or BootstrapState(next(own, "server.unknown"))
     return LogSummary(state.id, state.cluster, voters, term, index, problem), stored
 
 

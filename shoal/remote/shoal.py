@@ -6,6 +6,7 @@ import asyncio
 import os
 import socket
 from collections.abc import Callable
+from contextlib import suppress
 from random import Random, SystemRandom
 from types import TracebackType
 from typing import Self
@@ -19,6 +20,9 @@ from shoal.member.remote_member import decode_member
 from shoal.net.addresses import format_address
 from shoal.node.client.client import StoreClient
 from shoal.node.cluster.server_tag import ServerInfo, known_servers
+from shoal.node.revisions import above_lost_numbers
+from shoal.node.wire.responses import Done
+from shoal.node.wire.skip import SKIP, encode_skip
 from shoal.node.wire.tls import TlsStream
 
 #: Seconds after which a call fails.
@@ -75,6 +79,25 @@ class RemoteStore(KeyValueAPI):
         assert self._refreshing is not None
         self._refreshing.cancel()
         await self._client.close()
+
+    async def skip_lost_revisions(self) -> list[str]:
+        """Make the store continue above all revisions of any cluster that it replaces.
+
+        Returns:
+            The names of the servers that prevent this, because they are unreachable or run an
+            earlier release. Nothing has changed unless the list is empty.
+        """
+        await self._client.read(SKIP)  # waits for a leader
+        with suppress(Unreachable):  # servers may have joined while there was none
+            self._update(await list_remote_members(self._address, key=self._key))
+        servers = {id_: it for id_, it in self._servers.items() if it.status is not Status.LEFT}
+        for id_ in tuple(servers):
+            with suppress(ConnectionError):
+                if await self._client.read_from(id_, SKIP) == Done(SKIP):
+                    del servers[id_]
+        if not servers:
+            await self._client.write(encode_skip(above_lost_numbers(0)))
+        return sorted(each.name for each in servers.values())
 
     async def _find(self) -> tuple[Node, ...]:
         """Ask the member at our address; try for a while, as a script may have just started it."""

@@ -1,6 +1,7 @@
 """`shoal kv export` and `shoal kv import`: keys as JSON, in the form of `consul kv export`.
 
 A key that expires has one more field: `ttl`, in seconds, which starts again with the import.
+An import advances the store's revision, so that fencing tokens are above the exported cluster's.
 Sessions are not exported, and neither are the keys that they own. The import advances the counters
 of `Create(sequence="counter")` past the numbers in the imported names.
 """
@@ -89,6 +90,15 @@ def _put(row: Mapping[str, object]) -> Put:
 
 async def import_(store: RemoteStore, options: argparse.Namespace) -> int:
     """Write the keys of the file; other keys are not changed."""
+    with report_if_slow("waiting for the store"):
+        blocking = await store.skip_lost_revisions()
+    if blocking:
+        print(
+            f"warning: {', '.join(blocking)} cannot be reached or must be upgraded, so revisions"
+            " and fencing tokens may be lower than in the exported cluster. To advance them, import"
+            " again once all servers are available",
+            file=sys.stderr,
+        )
     puts, count, progress = iter(options.puts), 0, Progress("importing")
     while some := list(islice(puts, AT_ONCE)):
         for put, result in zip(some, await asyncio.gather(*map(store.execute, some)), strict=True):

@@ -79,7 +79,12 @@ def _store(reader: BoltReader) -> Store:
     store = importer.finish(None)
     meta = dict(reader.bucket(b"meta"))
     compacted = int.from_bytes(meta.get(b"finishedCompactRev", b"")[:8], "big")
-    if 1 < compacted <= newest:
+    # The last revision has left no key if it was a compacted deletion, or was bumped.
+    stamps = (stamp for stamp, _ in reader.bucket(b"key"))
+    last = max((int.from_bytes(stamp[:8], "big") for stamp in stamps), default=0)
+    if (last := max(last, compacted)) > max(newest, 1):
+        store.skip_to(last, compact=False)
+    if compacted > 1:
         store.apply(Compact(compacted - 1))
     return store
 

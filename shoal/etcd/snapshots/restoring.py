@@ -8,21 +8,27 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
+from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
 from kvstore.commands import Noop
 from kvstore.dialects.etcd.messages import EtcdError
+from kvstore.errors import DecodeError, ImportRefused
 from shoal.errors import CannotStart
 from shoal.etcd.services.backend import Backend, encoded
 from shoal.etcd.snapshots.loading import read_database
-from shoal.etcd.state.importing import export_state, parts
+from shoal.etcd.state.importing import export_state, import_state, parts
 from shoal.etcd.web.calls import Caller
-from shoal.node.server.skipping import MARGIN, above_lost_numbers
+from shoal.node.revisions import MARGIN, above_lost_numbers
 from shoal.serf.files import replace
 
 #: The file.
 NAME: Final = "restore"
+
+#: Precedes the checksum at the end of the file. Earlier releases wrote neither.
+_TRAILER: Final = b"\nsha256:"
 
 #: Seconds between two looks whether the leader has restored the state.
 PAUSE: Final = 0.05
@@ -66,9 +72,28 @@ def prepare(snapshot: Path, directory: Path, *, bump_revision: int = 0) -> str:
     if bump_revision:
         store.skip_to(state.etcd.revision + bump_revision)
     directory.mkdir(parents=True, exist_ok=True)
-    replace(directory / NAME, export_state(state))
+    exported = export_state(state)
+    replace(directory / NAME, exported + _TRAILER + sha256(exported).digest())
     keys = state.etcd.store.count("")
     return f"{keys} keys at revision {state.etcd.revision}"
+
+
+def read_prepared(directory: Path) -> bytes:
+    """Return the state that `prepare` has written.
+
+    Raises:
+        CannotStart: The file is damaged.
+    """
+    file = directory / NAME
+    data = file.read_bytes()
+    end = len(data) - len(_TRAILER) - sha256().digest_size
+    if not data.startswith(_TRAILER, end):
+        with suppress(DecodeError, ImportRefused):
+            import_state(data)
+            return data
+    elif data.endswith(sha256(data[:end]).digest()):
+        return data[:end]
+    raise CannotStart(f"{file} is damaged: run `shoal etcd restore` again, into an empty directory")
 
 
 async def restore(backend: Backend, directory: Path, report: Callable[[str], None]) -> None:
@@ -76,12 +101,13 @@ async def restore(backend: Backend, directory: Path, report: Callable[[str], Non
     file = directory / NAME
     if not file.exists():
         return
+    exported = await asyncio.to_thread(read_prepared, directory)
     await backend.catch_up()
     if _is_new(backend):
         report("restores a snapshot")
     while _is_new(backend):
         if backend.node.leads:
-            await _import(backend, await asyncio.to_thread(file.read_bytes))
+            await _import(backend, exported)
         else:
             await asyncio.sleep(PAUSE)
     file.unlink()

@@ -29,6 +29,14 @@ def export_state(state: State) -> bytes:
         return b"".join((len(head).to_bytes(_LENGTH, "big"), head, *pieces))
 
 
+def import_state(exported: bytes) -> tuple[bytes, Store]:
+    """Return the arguments of `State.restore`, given the result of `export_state`."""
+    behind = _LENGTH + int.from_bytes(exported[:_LENGTH], "big")
+    reader = SnapshotReader(Store.importer)
+    reader.feed(exported[behind:])
+    return exported[_LENGTH:behind], reader.finish()
+
+
 def parts(exported: bytes) -> Iterator[Any]:
     """Yield the requests that give a new cluster a state."""
     for start in range(0, len(exported), PART_SIZE):
@@ -45,12 +53,9 @@ def _import(state: State, message: Any, now: int) -> Outcome:
     if len(state.incoming) == message.size:
         exported = bytes(state.incoming)
         state.incoming.clear()
-        behind = _LENGTH + int.from_bytes(exported[:_LENGTH], "big")
-        reader = SnapshotReader(Store.importer)
-        reader.feed(exported[behind:])
-        store = reader.finish()
+        head, store = import_state(exported)
         store.apply(Rebase(), now=now)  # so that leases last as long as they had left
-        state.restore(exported[_LENGTH:behind], store)
+        state.restore(head, store)
     return state.etcd.revision, None
 
 

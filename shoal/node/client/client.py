@@ -211,6 +211,14 @@ class StoreClient:
             )
         return answer
 
+    async def read_from(self, server: str, request: bytes) -> Answer:
+        """Send one server a stale read, once.
+
+        Raises:
+            ConnectionError: The server did not respond.
+        """
+        return await self._attempt(server, RequestKind.STALE, request)
+
     def check_size(self, request: bytes) -> None:
         """Refuse what servers could not replicate, before anything is sent."""
         if len(request) > self._size_max:

@@ -23,7 +23,7 @@ from typing import Final
 from attrs import evolve
 
 from raft import Stored
-from raft.wal import Files, WalDamaged
+from raft.wal import Files, WalDamaged, read_log
 from raft.wal.names import WATERMARK, segment_numbers, snapshot_names
 from shoal.errors import CannotStart
 from shoal.node.cluster.bootstrap import BootstrapState
@@ -127,8 +127,11 @@ def _number(damaged: Path) -> int:
 def _open(path: Path, name: str) -> tuple[LogDirectory, BootstrapFile]:
     with closing(Directory(path)) as files:
         state = read_bootstrap_state(files)
-        if not _has_log(files):  # checked first, because opening would create a log
+        # Opening the log writes to it, so the usual kinds of mismatch are checked before that.
+        if not _has_log(files):
             check_bootstrap_state(state, b"no log", Stored())
+        elif state is None or not state.cluster:
+            check_bootstrap_state(state, b"", read_log(files).stored)
     log = LogDirectory(path)
     try:
         check_bootstrap_state(state, log.log_id, log.stored)

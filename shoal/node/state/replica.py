@@ -17,7 +17,7 @@ from typing import Final, TypeAlias, assert_never
 from zlib import crc32
 
 from kvstore.codec.codec import encode_command, encode_result, read_command
-from kvstore.commands import Command
+from kvstore.commands import Command, Noop
 from kvstore.config import TIME_MAX
 from kvstore.errors import DecodeError
 from kvstore.results import AnswerTooLarge, Result
@@ -38,6 +38,7 @@ from raft.statemachine.state import INTERNAL, VERSION, SessionState, entry_time,
 from raft.statemachine.state import request_entry as request_entry  # noqa: PLC0414
 from shoal.errors import ShoalError
 from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused
+from shoal.node.wire.skip import SKIP, decode_skip
 
 #: The most bytes of an answer, unless `answer_max` allows more. As answers are kept, one command
 #: could fill the table of sessions otherwise.
@@ -118,6 +119,8 @@ class Replica(SessionState):
 
     def query(self, data: bytes) -> Answer:
         """Answer a read from the present state."""
+        if data.startswith(SKIP):
+            return Done(SKIP)
         command, _, actor = read_command(data)
         # The store refuses commands that change it.
         largest = answer_max(self.store, data)
@@ -177,6 +180,10 @@ class Replica(SessionState):
 
     def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
         """Execute a command at the time of its proposer; return the encoded answer."""
+        index = max(index, self.store.applied_index + 1)  # the store is ahead after a skip
+        if data.startswith(SKIP):
+            self.store.apply(Noop(), index=max(index, decode_skip(data)))
+            return SKIP
         command, own_time, actor = read_command(data)
         now = own_time if milliseconds is None else milliseconds
         if now is not None and now > TIME_MAX:

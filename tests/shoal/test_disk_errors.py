@@ -1,0 +1,147 @@
+"""What servers do when a write fails, a log is used after `close`, or a small file is damaged."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+from contextlib import suppress
+
+import pytest
+
+import shoal
+from raft import Entries, HardState, Persist
+from shoal.consul.agent.error_texts import ConfigurationError
+from shoal.consul.agent.identity import node_id
+from shoal.disk import Directory, LogDirectory
+from shoal.etcd import serving as etcd_serving
+from shoal.etcd import settings as etcd_settings
+from shoal.zookeeper import serving as zookeeper_serving
+from shoal.zookeeper import settings as zookeeper_settings
+from tests.shoal.test_node import node, play
+
+
+def fail_writes(monkeypatch, code):
+    def append(*_):
+        raise OSError(code, os.strerror(code))
+
+    monkeypatch.setattr(Directory, "append", append)
+
+
+def etcd(path):
+    urls = ("listen-client-urls", "advertise-client-urls")
+    urls += ("listen-peer-urls", "initial-advertise-peer-urls")
+    given = {"data-dir": str(path), **dict.fromkeys(urls, "http://127.0.0.1:0")}
+    return etcd_serving.Server(etcd_settings.make_settings(given, profile="local"))
+
+
+def zookeeper(path):
+    given = {"dataDir": str(path), "clientPortAddress": "127.0.0.1", "clientPort": "0"}
+    return zookeeper_serving.Server(zookeeper_settings.make_settings(given), profile="local")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("make", [etcd, zookeeper])
+def test_a_server_stops_serving_after_an_io_error(tmp_path, monkeypatch, make):
+    async def story():
+        async with asyncio.timeout(30), make(tmp_path) as server:
+            await server.ready()
+            fail_writes(monkeypatch, errno.EIO)
+            with suppress(shoal.ShoalError):
+                await server.node.put("key", b"")
+            with pytest.raises(shoal.NotRunning, match="Input/output error"):
+                await server.serve_forever()
+
+    asyncio.run(story())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("make", [etcd, zookeeper])
+def test_a_server_waits_while_its_disk_is_full_but_not_if_it_is_broken(tmp_path, monkeypatch, make):
+    monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.02)
+
+    async def story():
+        async with asyncio.timeout(30), make(tmp_path) as server:
+            await server.ready()
+            fail_writes(monkeypatch, errno.ENOSPC)
+            with suppress(shoal.ShoalError):
+                await server.node.put("key", b"")
+            await asyncio.sleep(0.2)
+            assert not server.over.is_set()
+            fail_writes(monkeypatch, errno.EROFS)
+            with pytest.raises(shoal.NotRunning, match="Read-only"):
+                await server.serve_forever()
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("iterations", range(4))
+def test_closing_immediately_after_a_full_disk_does_not_raise_cancelled(tmp_path, iterations):
+    async def story():
+        core = node("n1", tmp_path).core
+        await core.start()
+        core._disk_failed(OSError(errno.ENOSPC, "full"))
+        for _ in range(iterations):
+            await asyncio.sleep(0)
+        await core.close()
+
+    play(story)
+    LogDirectory(tmp_path / "n1" / "store").close()  # the lock was released
+
+
+@pytest.mark.slow
+def test_a_server_that_was_closed_while_its_disk_was_full_stays_closed(tmp_path, monkeypatch):
+    monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.02)
+
+    async def story():
+        core = node("n1", tmp_path).core
+        await core.start()
+        fail_writes(monkeypatch, errno.ENOSPC)
+        with suppress(shoal.ShoalError):
+            await core.put("key", b"")
+        await asyncio.sleep(0.2)  # several restarts fail
+        await core.close()
+
+    play(story)  # fails if the restarting task is left
+
+
+def test_a_closed_log_does_not_write_into_the_directory_of_its_next_owner(tmp_path):
+    def vote(log, term):
+        log.write([Persist(1, HardState(term, "n1"), Entries(1, (), ()))])
+
+    old = LogDirectory(tmp_path)
+    vote(old, 1)
+    old.close()
+    new = LogDirectory(tmp_path)
+    vote(new, 5)
+
+    with pytest.raises(ValueError, match="closed"):
+        vote(old, 2)
+    for operation in (old.files.sync, old.files.delete, old.files.read):
+        with pytest.raises(ValueError, match="closed"):
+            operation("00000002.wal")
+    with pytest.raises(ValueError, match="closed"):
+        old.files.append("00000002.wal", b"x")
+
+    old.close()
+    new.close()
+    again = LogDirectory(tmp_path)
+    again.close()
+    assert again.stored.hard_state.term == 5
+
+
+@pytest.mark.parametrize("content", [b"", bytes(36), b"0a1b2c3d-", b"\xff\xfe\xfd"])
+def test_a_damaged_node_id_is_reported_and_kept(tmp_path, content):
+    (tmp_path / "node-id").write_bytes(content)
+
+    with pytest.raises(ConfigurationError, match=r"node-id does not contain .* backup"):
+        node_id(tmp_path)
+
+    assert (tmp_path / "node-id").read_bytes() == content
+
+
+def test_a_node_id_may_be_saved_by_an_editor(tmp_path):
+    made = node_id(tmp_path)
+    (tmp_path / "node-id").write_text(f"{made.upper()}\r\n", encoding="utf-8-sig")
+
+    assert node_id(tmp_path) == made
