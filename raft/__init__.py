@@ -85,7 +85,9 @@ if TYPE_CHECKING:
         DemoteVoter,
         PromoteLearner,
         RemoveMember,
+        SetClusterId,
         Transition,
+        UpdateMember,
     )
     from raft.membership.configuration import Configuration
     from raft.messages import Message, Refusal
@@ -181,6 +183,7 @@ __all__ = [
     "Role",
     "RoleChanged",
     "SendMessage",
+    "SetClusterId",
     "Snapshot",
     "SnapshotInstalled",
     "Stats",
@@ -192,6 +195,7 @@ __all__ = [
     "TransferRefused",
     "Transition",
     "UnknownSequence",
+    "UpdateMember",
 ]
 
 # Names are loaded when they are first used: who needs one module doesn't wait for all.
@@ -229,7 +233,9 @@ _HOMES = {
         "DemoteVoter",
         "PromoteLearner",
         "RemoveMember",
+        "SetClusterId",
         "Transition",
+        "UpdateMember",
     ),
     "membership.configuration": ("Configuration",),
     "messages": (

@@ -4,9 +4,10 @@ Owns the mapping between `raft.messages` and bytes. Optional: the machine works 
 and another codec may carry them. Knows nothing of sockets or frames: one call, one message.
 
 A message is `[version, kind, to, source, term, fields...]`, fields in the order of its
-constructor; entries are the columns of `raft.packing`. What a receiver does not know:
+constructor; entries are the columns of `raft.packing`. The cluster ID and the supplement of
+`raft.packing` follow, if there are any. What a receiver does not know:
 - a version or a kind: the message is refused. A change that nobody may overlook needs a new one;
-- elements behind the fields: they are ignored. A later release may append a field that earlier ones
+- further elements: they are ignored. A later release may append an element that earlier ones
   can do without; its default stands for it in their messages;
 - a value of an enumeration: the message is refused.
 
@@ -25,7 +26,7 @@ from typing import Any, Final, TypeAlias
 
 import msgpack
 
-from raft.entries import INDEX_MAX, Entries
+from raft.entries import INDEX_MAX, NO_ENTRIES, Entries
 from raft.errors import Drop, RaftError
 from raft.membership.changes import ID_BYTES_MAX
 from raft.membership.configuration import Configuration
@@ -52,9 +53,11 @@ from raft.messages import (
 )
 from raft.packing import (
     ENTRIES_COLUMNS,
+    apply_supplement,
     describe_number,
     pack_entries,
     pack_strings,
+    pack_supplement,
     unpack_entries,
     unpack_strings,
 )
@@ -155,10 +158,12 @@ _PRIORITY = _Field(_priority)
 _FLAG = _Field(_flag)
 _ID = _Field(_id)
 _CHUNK = _Field(_bytes)
-_ENTRIES = _Field(unpack_entries, ENTRIES_COLUMNS, pack_entries)
+_ENTRIES = _Field(unpack_entries, ENTRIES_COLUMNS, lambda value: pack_entries(value, portable=True))
 _PAYLOADS = _Field(lambda columns: unpack_strings(*columns), 2, pack_strings)
 _CONFIGURATION = _Field(
-    lambda value: Configuration.decode(_bytes(value)), 1, lambda value: (value.encode(),)
+    lambda value: Configuration.decode(_bytes(value)),
+    1,
+    lambda value: (value.encode(portable=True),),
 )
 _REFUSAL = _Field(_member_of(_REFUSALS), 1, lambda value: (_REFUSALS.index(value),))
 _DROP = _Field(_member_of(_DROPS), 1, lambda value: (_DROPS.index(value),))
@@ -226,6 +231,13 @@ def encode(message: Message) -> bytes:
     elements = [VERSION, layout.kind, *layout.get(message)]
     for at, pack in layout.packs:
         elements[at : at + 1] = pack(elements[at])
+    supplement: tuple[bytes, ...] = ()
+    if type(message) is AppendEntries and message.entries.marks:
+        supplement = pack_supplement(message.entries, None)
+    elif type(message) is InstallSnapshot:
+        supplement = pack_supplement(NO_ENTRIES, message.configuration)
+    if message.cluster_id or supplement:
+        elements += (message.cluster_id, *supplement)
     return _packed(elements)
 
 
@@ -257,15 +269,30 @@ def decode(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Message:
         if len(elements) < layout.size_min:
             raise DecodeError("malformed", f"{len(elements)} elements are too few")
         unpacks = unpacks[: len(elements) - layout.size]
+    trailer = elements[layout.size :]
     for begin, end in layout.wide:
         elements[begin:end] = [elements[begin:end]]
     try:
         values = []
         for at, unpack in unpacks:
             values.append(unpack(elements[at]))
+        message = make(*values)
+        if trailer and type(trailer[0]) is str:
+            message.cluster_id = trailer[0]
+            if len(trailer) > 1:
+                _complete_configurations(message, trailer[1:])
     except ValueError as error:
         raise DecodeError("field", str(error)) from None
-    return make(*values)
+    return message
+
+
+def _complete_configurations(message: Message, supplement: Sequence[Any]) -> None:
+    """Replace the portable configurations of a message with the full ones."""
+    if type(message) is AppendEntries:
+        message.entries, _ = apply_supplement(supplement, message.entries, None)
+    elif type(message) is InstallSnapshot:
+        _, full = apply_supplement(supplement, NO_ENTRIES, message.configuration)
+        message.configuration = full or message.configuration
 
 
 def _unpack(data: bytes, size_max: int) -> list[Any]:

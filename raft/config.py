@@ -73,6 +73,8 @@ class Config:
             candidate's log is longer. A hint for liveness only (as in raft-rs).
         priority_transfer: Whether a leader transfers leadership to the voter with the highest
             priority above its own, once that voter has kept up for three election timeouts.
+        reuse_ids: Whether the ID of a removed server may be added again. That is safe only if the
+            server returns with its disk intact. Use the same value on all servers.
         disk_timeout: A leader steps down if its disk finishes no write for this long while the
             followers commit entries without it; 0 stands for four times `election_timeout`.
         append_size_max: Maximum size of a message with entries or with a snapshot chunk, as
@@ -145,6 +147,7 @@ class Config:
     snapshot_size_max: int = field(default=1 << 32, validator=_count(0, 1 << 48))
     quiescence: bool = field(default=False, validator=_flag)
     priority_transfer: bool = field(default=True, validator=_flag)
+    reuse_ids: bool = field(default=False, validator=_flag)
     disk_timeout: float = field(default=0.0, validator=_number(0, 1e9))
 
     def __attrs_post_init__(self) -> None:

@@ -13,6 +13,9 @@ Every message has `to` and `source`, ids of servers, and `term`: the sender's te
 - `Propose`, `ReadIndex` and `TransferLeadership`, which are requests of clients passed on by a
   follower and carry 0: no term makes them stale.
 
+Every message also has `cluster_id`: the sender's cluster, or "" if it is unknown. It is not listed
+in `fields` and is ignored by comparisons. A custom codec should carry it and set the attribute.
+
 Names are the paper's, shorter where they stand in a message of their own: `prev_index` is its
 prevLogIndex, `commit` its leaderCommit, `last_index` of a request for a vote its lastLogIndex,
 `index` and `index_term` of a snapshot its lastIncludedIndex and lastIncludedTerm. An answer says
@@ -58,6 +61,7 @@ class _Message:
     to: str
     source: str
     term: int
+    cluster_id: str = attrs.field(default="", kw_only=True, eq=False, repr=False)
 
 
 class AppendEntries(Value):
@@ -71,7 +75,7 @@ class AppendEntries(Value):
     """
 
     __match_args__ = ("to", "source", "term", "prev_index", "prev_term", "entries", "commit")
-    __slots__ = __match_args__
+    __slots__ = (*__match_args__, "cluster_id")
 
     def __init__(
         self,
@@ -82,6 +86,7 @@ class AppendEntries(Value):
         prev_term: int,
         entries: Entries = NO_ENTRIES,
         commit: int = 0,
+        cluster_id: str = "",
     ) -> None:
         self.to = to
         self.source = source
@@ -90,6 +95,7 @@ class AppendEntries(Value):
         self.prev_term = prev_term
         self.entries = entries
         self.commit = commit
+        self.cluster_id = cluster_id
 
 
 class AppendEntriesResponse(Value):
@@ -116,7 +122,7 @@ class AppendEntriesResponse(Value):
         "hint_term",
         "regressed",
     )
-    __slots__ = __match_args__
+    __slots__ = (*__match_args__, "cluster_id")
 
     def __init__(
         self,
@@ -128,6 +134,7 @@ class AppendEntriesResponse(Value):
         hint_index: int = 0,
         hint_term: int = 0,
         regressed: bool = False,
+        cluster_id: str = "",
     ) -> None:
         self.to = to
         self.source = source
@@ -137,6 +144,7 @@ class AppendEntriesResponse(Value):
         self.hint_index = hint_index
         self.hint_term = hint_term
         self.regressed = regressed
+        self.cluster_id = cluster_id
 
 
 class Heartbeat(Value):
@@ -153,7 +161,7 @@ class Heartbeat(Value):
     """
 
     __match_args__ = ("to", "source", "term", "commit", "match", "round", "quiesce")
-    __slots__ = __match_args__
+    __slots__ = (*__match_args__, "cluster_id")
 
     def __init__(
         self,
@@ -164,6 +172,7 @@ class Heartbeat(Value):
         match: int = 0,
         round: int = 0,  # noqa: A002  # the word for it
         quiesce: bool = False,
+        cluster_id: str = "",
     ) -> None:
         self.to = to
         self.source = source
@@ -172,6 +181,7 @@ class Heartbeat(Value):
         self.match = match
         self.round = round
         self.quiesce = quiesce
+        self.cluster_id = cluster_id
 
 
 @attrs.define

@@ -28,6 +28,7 @@ Columns: TypeAlias = tuple[int, bytes, bytes, bytes, bytes, bytes, bytes, bytes]
 """First index; runs as index and term in turn; lengths and blob of payloads; indexes of empty
 entries; of configurations the indexes, lengths and blob."""
 
+_SUPPLEMENT = b"cfg"
 _NO_MARKS = (b"", b"", b"", b"")
 _ONE_LENGTH = struct.Struct("<I").pack
 _ONE_RUN = struct.Struct("<QQ")
@@ -85,26 +86,66 @@ def unpack_strings(lengths: bytes, blob: bytes) -> tuple[bytes, ...]:
     return struct.Struct("%ds" * count % sizes).unpack(blob)
 
 
-def pack_entries(entries: Entries) -> Columns:
-    """Return entries as columns; the only work for each entry is to copy its bytes."""
+def pack_entries(entries: Entries, *, portable: bool = False) -> Columns:
+    """Return entries as columns; `portable` is passed to `Configuration.encode`."""
     runs = entries.runs
     if len(runs) == 1:
         packed_runs = _ONE_RUN.pack(*runs[0])
     else:
         packed_runs = pack_numbers([number for run in runs for number in run])
-    marks = _pack_marks(entries.marks) if entries.marks else _NO_MARKS
+    marks = _pack_marks(entries.marks, portable=portable) if entries.marks else _NO_MARKS
     return (entries.first_index, packed_runs, *pack_strings(entries.payloads), *marks)
 
 
-def _pack_marks(marks: Sequence[Mark]) -> tuple[bytes, bytes, bytes, bytes]:
+def _pack_marks(marks: Sequence[Mark], *, portable: bool) -> tuple[bytes, bytes, bytes, bytes]:
     """Return the indexes of empty entries, and of configurations indexes, lengths and blob."""
     empty = [index for index, configuration in marks if configuration is None]
-    others = [(index, value.encode()) for index, value in marks if value is not None]
+    others = [
+        (index, value.encode(portable=portable)) for index, value in marks if value is not None
+    ]
     return (
         pack_numbers(empty),
         pack_numbers([index for index, _ in others]),
         *pack_strings([encoded for _, encoded in others]),
     )
+
+
+def pack_supplement(entries: Entries, snapshot: Configuration | None) -> tuple[bytes, ...]:
+    """Return the elements that hold what portable configurations omit; none if nothing is omitted.
+
+    The elements follow all others in a message or a record, where a reader that does not know them
+    ignores them. They contain the full encoding of each configuration in `entries`, and then of a
+    snapshot's configuration.
+    """
+    configurations = _configurations(entries, snapshot)
+    if not any(each.cluster_id or each.removed for each in configurations):
+        return ()
+    return (_SUPPLEMENT, *pack_strings([each.encode() for each in configurations]))
+
+
+def apply_supplement(
+    elements: Sequence[Any], entries: Entries, snapshot: Configuration | None
+) -> tuple[Entries, Configuration | None]:
+    """Return `entries` and `snapshot` with full configurations, if `elements` start with them.
+
+    Raises:
+        ValueError: The supplement is malformed, or belongs to different configurations.
+    """
+    if len(elements) < 3 or elements[0] != _SUPPLEMENT:
+        return entries, snapshot
+    encoded = unpack_strings(elements[1], elements[2])
+    full = [Configuration.decode(each) for each in encoded]
+    if full != _configurations(entries, snapshot):
+        raise ValueError("a supplement for different configurations")
+    rest = iter(full)
+    marks = tuple((index, value and next(rest)) for index, value in entries.marks)
+    completed = Entries(entries.first_index, entries.runs, entries.payloads, marks, entries.size)
+    return completed, next(rest, None)
+
+
+def _configurations(entries: Entries, snapshot: Configuration | None) -> list[Configuration]:
+    found = [*(value for _, value in entries.marks), snapshot]
+    return [value for value in found if value is not None]
 
 
 def unpack_entries(columns: Sequence[Any]) -> Entries:

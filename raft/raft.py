@@ -7,7 +7,10 @@ itself is in `raft.server`.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from hashlib import sha256
 from random import Random
+
+from attrs import evolve
 
 from raft.arguments import (
     check_change,
@@ -25,7 +28,7 @@ from raft.errors import AlreadyBootstrapped, CampaignRefused, CompactionRefused,
 from raft.membership.changes import Change, SingleChange, check_id
 from raft.membership.configuration import Configuration
 from raft.messages import Message, TransferLeadership
-from raft.outputs import Cause, Output, Role
+from raft.outputs import Cause, Output, Role, SendMessage
 from raft.server.server import Server
 from raft.stats import Stats
 from raft.status import Status, peer_statuses
@@ -94,6 +97,11 @@ class Raft:
     def id(self) -> str:
         """Our name in the cluster."""
         return self._core.id
+
+    @property
+    def cluster_id(self) -> str:
+        """The ID of this server's cluster; "" before it has joined one, or if that has no ID."""
+        return self._core.cluster_id
 
     @property
     def config(self) -> Config:
@@ -229,10 +237,9 @@ class Raft:
         queue = self._queue
         while queue:
             item = queue.popleft()
-            if not isinstance(item, tuple):
-                return item
-            make, argument = item
-            output = make(argument)
+            output = item[0](item[1]) if isinstance(item, tuple) else item
+            if type(output) is SendMessage:
+                output.message.cluster_id = self._core.cluster_id
             if output is not None:
                 return output
         return None
@@ -394,10 +401,14 @@ class Raft:
     # --- inputs from the application: the cluster --------------------------------------------
 
     def bootstrap(self, configuration: Configuration, now: float) -> None:
-        """Found a cluster: the configuration becomes the first entry of the log.
+        """Bootstrap a new cluster: the configuration becomes the first entry of the log.
 
-        Do this on one of its voters, or on several with the very same configuration. The others
-        learn it from the leader. Never do it on a server that is to join a cluster.
+        Call this on one voter, or on several with the same configuration. The others learn the
+        configuration from the leader. Never call it on a server that is to join a cluster.
+
+        Without a `cluster_id`, a single server generates a random ID, and several servers derive
+        the ID from the configuration. Clusters with equal server IDs and addresses therefore need
+        an explicit `cluster_id` to be told apart.
 
         Raises:
             AlreadyBootstrapped: The server has a log or has been in a term.
@@ -414,6 +425,10 @@ class Raft:
             )
         self._core.clock(now)
         self._server.elections.become_follower(1, None, Cause.FORCED)
+        if not configuration.cluster_id:
+            nonce = b"%d" % core.nonce if configuration.members == (core.id,) else b""
+            digest = sha256(configuration.encode() + nonce).hexdigest()
+            configuration = evolve(configuration, cluster_id=digest[:16])
         self._adopt(configuration)
 
     def change(
@@ -516,16 +531,18 @@ class Raft:
         Only for a cluster of which a quorum is lost for good. Committed entries that this server
         lacks are lost; entries that only this server has are committed by this. Do it on the one
         server with the longest log of the latest term; all others must never come back with
-        their data.
+        their data. The cluster keeps its ID, the remaining members keep their addresses and
+        metadata, and all other members count as removed.
 
         Raises:
-            ValueError: The configuration doesn't let this server lead.
+            ValueError: The configuration does not let this server lead, or has another cluster ID.
             CampaignRefused: There is no later term to lead in.
         """
         core = self._core
         check_configuration(configuration)
         if not configuration.is_electable(core.id):
             raise ValueError(f"{core.id} must be a voter that may lead")
+        configuration = self._forced(configuration)
         if core.term + 2 > TERM_MAX:  # one term for the configuration, one to be elected in
             raise CampaignRefused("the last term is reached: there is no later one to lead in")
         self._core.clock(now)
@@ -535,11 +552,29 @@ class Raft:
         self._adopt(configuration)
         return LogId(core.term, core.log.last_index)
 
+    def _forced(self, configuration: Configuration) -> Configuration:
+        """Return a forced configuration, completed from the last configuration in the log."""
+        core = self._core
+        if core.cluster_id and configuration.cluster_id not in ("", core.cluster_id):
+            raise ValueError(f"the cluster ID is {core.cluster_id!r} and cannot change")
+        _, last = core.configuration_at(core.log.last_index)
+        members = configuration.members
+        addresses = {id_: last.addresses.get(id_, "") for id_ in members}
+        metadata = {id_: last.metadata.get(id_, b"") for id_ in members}
+        completed = evolve(
+            configuration,
+            addresses={**addresses, **configuration.addresses},
+            metadata={**metadata, **configuration.metadata},
+            cluster_id=core.cluster_id or configuration.cluster_id,
+        )
+        return completed if core.config.reuse_ids else completed.retiring(last)
+
     def _adopt(self, configuration: Configuration) -> None:
         """Append a configuration, and count our whole log as committed."""
         core = self._core
         core.log.append_mark(core.term, configuration)
         core.commit = core.log.last_index
+        core.cluster_id = configuration.cluster_id
         self._server.durability.changed()
 
     def reload(self, config: Config, now: float) -> None:

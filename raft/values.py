@@ -31,7 +31,10 @@ class Value:
 
     def __reduce__(self) -> tuple[type[Value], tuple[Any, ...]]:
         # Copying and pickling call the constructor: a compiled object can't be made without it.
-        return type(self), tuple([getattr(self, name) for name in self.fields])
+        arguments = [getattr(self, name) for name in self.fields]
+        if cluster_id := getattr(self, "cluster_id", ""):
+            arguments.append(cluster_id)
+        return type(self), tuple(arguments)
 
     def __eq__(self, other: object) -> bool:
         if type(other) is not type(self):

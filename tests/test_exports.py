@@ -200,6 +200,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "Role",
         "RoleChanged",
         "SendMessage",
+        "SetClusterId",
         "Snapshot",
         "SnapshotInstalled",
         "Stats",
@@ -211,6 +212,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "TransferRefused",
         "Transition",
         "UnknownSequence",
+        "UpdateMember",
     ),
     "raft.statemachine": (
         "Application",

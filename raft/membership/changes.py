@@ -18,6 +18,7 @@ import attrs
 from attrs import field
 
 from raft.errors import RaftError
+from raft.membership.details import check_address, check_cluster_id, check_metadata
 
 ID_BYTES_MAX = 255
 """Longest id of a server, as UTF-8."""
@@ -52,17 +53,36 @@ class _OfOneServer:
 
 
 @attrs.frozen
-class AddVoter(_OfOneServer):
+class _WithDetails(_OfOneServer):
+    """A single change that can also set the server's address and metadata.
+
+    Attributes:
+        address: The new address; None keeps the current address, and "" deletes it.
+        metadata: The new metadata; None keeps the current metadata, and b"" deletes it.
+    """
+
+    address: str | None = field(default=None, kw_only=True, repr=False)
+    metadata: bytes | None = field(default=None, kw_only=True, repr=False)
+
+    def __attrs_post_init__(self) -> None:
+        if self.address is not None:
+            check_address(self.address)
+        if self.metadata is not None:
+            check_metadata(self.metadata)
+
+
+@attrs.frozen
+class AddVoter(_WithDetails):
     """Let a server vote; a learner is promoted, a voter stays one."""
 
 
 @attrs.frozen
-class AddLearner(_OfOneServer):
+class AddLearner(_WithDetails):
     """Let a server receive the log without a vote; a voter is demoted, a learner stays one."""
 
 
 @attrs.frozen
-class AddWitness(_OfOneServer):
+class AddWitness(_WithDetails):
     """Let a server vote without keeping payloads; it can never lead, nor change its kind.
 
     That holds after its removal too, as its log lacks the commands: a server in its place needs an
@@ -72,7 +92,10 @@ class AddWitness(_OfOneServer):
 
 @attrs.frozen
 class RemoveMember(_OfOneServer):
-    """Remove a server, a voter or a learner; for a server that is not a member it does nothing."""
+    """Remove a voter or a learner; removing a server that is not a member does nothing.
+
+    The ID cannot be added again, unless `Config.reuse_ids` is set.
+    """
 
 
 @attrs.frozen
@@ -85,9 +108,23 @@ class DemoteVoter(_OfOneServer):
     """As `AddLearner`, but refused unless the server is a voter."""
 
 
-SingleChange: TypeAlias = (
+@attrs.frozen
+class UpdateMember(_WithDetails):
+    """Set the `address` or the `metadata` of a member; its vote does not change."""
+
+
+@attrs.frozen
+class SetClusterId:
+    """Give an ID to a cluster that was bootstrapped without one; an ID never changes."""
+
+    id: str = field(converter=check_cluster_id, validator=attrs.validators.min_len(1))
+
+
+VoteChange: TypeAlias = (
     AddVoter | AddLearner | AddWitness | RemoveMember | PromoteLearner | DemoteVoter
 )
+Update: TypeAlias = UpdateMember | SetClusterId
+SingleChange: TypeAlias = VoteChange | Update
 
 
 class Transition(Enum):
@@ -114,25 +151,44 @@ def _check_changes(changes: Iterable[SingleChange]) -> tuple[SingleChange, ...]:
     return checked
 
 
-@attrs.frozen
+@attrs.frozen(init=False)
 class Change:
     """A change of the membership, to be proposed as one entry of the log.
 
     Attributes:
-        changes: The single changes, in order; without any, `Transition.AUTO` leaves a joint
-            configuration.
+        changes: The single changes that affect membership or votes, in order. Without any changes
+            or updates, `Transition.AUTO` leaves a joint configuration.
+        updates: The `UpdateMember` and `SetClusterId` changes, which are made last. The
+            constructor also accepts them among `changes`.
         transition: Whether to go through a joint configuration.
-        context: Bytes for the application, such as addresses; at most `CONTEXT_BYTES_MAX`.
+        context: Bytes for the application, not kept by snapshots; at most `CONTEXT_BYTES_MAX`.
 
     >>> Change([AddVoter("n4"), RemoveMember("n1")]).enters_joint
     True
     """
 
-    changes: tuple[SingleChange, ...] = field(default=(), converter=_check_changes)
+    changes: tuple[VoteChange, ...]
     transition: Transition = field(
         default=Transition.AUTO, validator=attrs.validators.instance_of(Transition)
     )
     context: bytes = field(default=b"", validator=attrs.validators.instance_of(bytes))
+    updates: tuple[Update, ...] = field(default=(), kw_only=True)
+
+    def __init__(
+        self,
+        changes: Iterable[SingleChange] = (),
+        transition: Transition = Transition.AUTO,
+        context: bytes = b"",
+        *,
+        updates: Iterable[Update] = (),
+    ) -> None:
+        checked = _check_changes((*changes, *updates))
+        self.__attrs_init__(  # type: ignore[attr-defined]
+            tuple(change for change in checked if not isinstance(change, Update)),
+            transition,
+            context,
+            updates=tuple(change for change in checked if isinstance(change, Update)),
+        )
 
     def __attrs_post_init__(self) -> None:
         if len(self.context) > CONTEXT_BYTES_MAX:
@@ -146,7 +202,7 @@ class Change:
     @property
     def leaves_joint(self) -> bool:
         """Whether this is the change that ends a joint configuration, whatever its context."""
-        return not self.changes and self.transition is Transition.AUTO
+        return not (self.changes or self.updates) and self.transition is Transition.AUTO
 
     @property
     def enters_joint(self) -> bool:
@@ -167,6 +223,9 @@ class ChangeRefusal(Enum):
     NOT_A_VOTER = "only a voter can be demoted"
     WITNESS_FIXED = "a witness can't be turned into another member, nor another member into one"
     WITNESS_QUORUM = "witnesses alone would be a quorum"
+    NOT_A_MEMBER = "only a member can be updated"
+    REMOVED_ID = "the ID belongs to a removed server: use a new ID, or set Config.reuse_ids"
+    CLUSTER_ID_FIXED = "the cluster already has a different ID"
 
 
 class ChangeRefused(RaftError):

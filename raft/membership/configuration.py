@@ -18,7 +18,7 @@ Source: Raft dissertation chapter 4; etcd-io/raft confchange/confchange.go.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, assert_never
 
@@ -38,18 +38,35 @@ from raft.membership.changes import (
     DemoteVoter,
     PromoteLearner,
     RemoveMember,
+    SetClusterId,
     SingleChange,
     Transition,
+    UpdateMember,
     check_id,
+)
+from raft.membership.details import (
+    ADDRESS_BYTES_MAX,
+    METADATA_BYTES_MAX,
+    ByServer,
+    check_address,
+    check_cluster_id,
+    check_metadata,
 )
 from raft.membership.quorum import majority
 
-ENCODING_VERSION = 1
-"""First element of every encoded configuration. Any change of the encoding raises it: a server that
-overlooked a part of a configuration would count other quorums than the others. So a later release
-may write the new version only once all servers know it."""
+ENCODING_VERSION = 2
+"""The latest version of the encoding. Version 2 adds the fields in `_DETAILS`.
 
-_ENCODED_BYTES_MAX = 5 * MEMBERS_MAX * (ID_BYTES_MAX + 3) + 64
+Every change of the encoding needs a new version, because a server that overlooked a part of a
+configuration could count different quorums than the other servers."""
+
+# Shared by all configurations without addresses or metadata.
+_NONE: Mapping[str, Any] = ByServer[str]({})
+_VOTE_FIELDS = 6
+_DETAILS = ("addresses", "metadata", "cluster_id", "removed")
+_ID_SIZE = ID_BYTES_MAX + 3
+_DETAILS_SIZE = 2 * _ID_SIZE + ADDRESS_BYTES_MAX + METADATA_BYTES_MAX + 6
+_ENCODED_BYTES_MAX = MEMBERS_MAX * (6 * _ID_SIZE + 3 * _DETAILS_SIZE) + 256
 
 
 def _sorted_ids(servers: Iterable[str]) -> tuple[str, ...]:
@@ -66,6 +83,38 @@ def _sorted_ids(servers: Iterable[str]) -> tuple[str, ...]:
         twice = next(id_ for id_, following in pairwise(ids) if id_ == following)
         raise ValueError(f"the id {twice!r} is listed twice")
     return ids
+
+
+def _removed_ids(servers: Iterable[str]) -> tuple[str, ...]:
+    """Return valid IDs in their original order."""
+    ids = servers if isinstance(servers, str) else tuple(servers)
+    _sorted_ids(ids)
+    return tuple(ids)
+
+
+def _addresses(values: Mapping[str, str]) -> Mapping[str, str]:
+    """Return valid addresses as an immutable mapping."""
+    return ByServer({check_id(id_): check_address(value) for id_, value in _items(values)}) or _NONE
+
+
+def _metadata(values: Mapping[str, bytes]) -> Mapping[str, bytes]:
+    """Return valid metadata as an immutable mapping."""
+    return (
+        ByServer({check_id(id_): check_metadata(value) for id_, value in _items(values)}) or _NONE
+    )
+
+
+def _items(values: Mapping[str, Any]) -> Iterable[tuple[str, Any]]:
+    if not isinstance(values, Mapping):
+        raise TypeError(
+            f"addresses and metadata must be mappings by server ID, not {type(values).__name__}"
+        )
+    return values.items()
+
+
+def _only(values: Mapping[str, Any], servers: Collection[str]) -> dict[str, Any]:
+    """Return the values of some servers."""
+    return {server: value for server, value in values.items() if server in servers}
 
 
 def _witnesses_decide(witnesses: Iterable[str], *halves: Collection[str]) -> bool:
@@ -85,8 +134,13 @@ class Configuration:
             is left.
         witnesses: Voters, new and outgoing, that keep no payloads.
         auto_leave: Whether the leader leaves the joint configuration by itself.
+        addresses: The address of each member that has one, in any format that the driver chooses.
+        metadata: Application-defined bytes for each member that has any.
+        cluster_id: The cluster's ID, or "" if it has none. `Raft.bootstrap` generates a missing ID.
+        removed: The IDs of the last 1,024 removed servers, oldest first. The leader maintains it.
 
-    All ids are kept in order, so that equal configurations are equal values.
+    Member IDs are sorted, so that equal configurations are equal values. Comparison ignores
+    `cluster_id` and `removed`.
 
     Raises:
         ValueError: An id is not valid, or listed twice, or the parts contradict each other.
@@ -101,6 +155,10 @@ class Configuration:
     learners_next: tuple[str, ...] = field(default=(), converter=_sorted_ids)
     witnesses: tuple[str, ...] = field(default=(), converter=_sorted_ids)
     auto_leave: bool = field(default=False, validator=attrs.validators.instance_of(bool))
+    addresses: Mapping[str, str] = field(factory=dict, converter=_addresses, kw_only=True)
+    metadata: Mapping[str, bytes] = field(factory=dict, converter=_metadata, kw_only=True)
+    cluster_id: str = field(default="", converter=check_cluster_id, kw_only=True, eq=False)
+    removed: tuple[str, ...] = field(default=(), converter=_removed_ids, kw_only=True, eq=False)
 
     def __attrs_post_init__(self) -> None:
         voters, outgoing = set(self.voters), set(self.voters_outgoing)
@@ -120,6 +178,14 @@ class Configuration:
             raise ValueError("auto_leave needs a joint configuration")
         if _witnesses_decide(self.witnesses, self.voters, self.voters_outgoing):
             raise ValueError(ChangeRefusal.WITNESS_QUORUM.value)
+        self._check_details()
+
+    def _check_details(self) -> None:
+        members = set(self.members)
+        if unknown := sorted({*self.addresses, *self.metadata} - members):
+            raise ValueError(f"{unknown[0]!r} has an address or metadata but is not a member")
+        if not members.isdisjoint(self.removed):
+            raise ValueError("a removed server cannot be a member")
 
     # --- queries
 
@@ -172,10 +238,27 @@ class Configuration:
         """
         if change.leaves_joint:
             return self.leave_joint()
+        singles = (*change.changes, *change.updates)
         if change.enters_joint:
             auto_leave = change.transition is not Transition.EXPLICIT
-            return self.enter_joint(change.changes, auto_leave=auto_leave)
-        return self.simple(change.changes)
+            return self.enter_joint(singles, auto_leave=auto_leave)
+        return self.simple(singles)
+
+    def successor(self, change: Change, *, reuse_ids: bool = False) -> Configuration:
+        """Return the configuration that a leader proposes: `apply`, with `removed` updated.
+
+        Raises:
+            ChangeRefused: The configuration does not allow the change.
+        """
+        if reuse_ids:
+            return attrs.evolve(self, removed=()).apply(change)
+        return self.apply(change).retiring(self)
+
+    def retiring(self, previous: Configuration) -> Configuration:
+        """Return this configuration, with all former members of `previous` listed as removed."""
+        members = set(self.members)
+        gone = [id_ for id_ in (*previous.removed, *previous.members) if id_ not in members]
+        return attrs.evolve(self, removed=gone[-MEMBERS_MAX:])
 
     def simple(self, changes: Iterable[SingleChange]) -> Configuration:
         """Return the configuration after changes that touch at most one voter.
@@ -220,17 +303,38 @@ class Configuration:
         """
         if not self.is_joint:
             raise ChangeRefused(ChangeRefusal.NOT_JOINT)
+        members = {*self.voters, *self.learners, *self.learners_next}
         return Configuration(
             voters=self.voters,
             learners=(*self.learners, *self.learners_next),
             witnesses=set(self.witnesses).intersection(self.voters),
+            addresses=_only(self.addresses, members),
+            metadata=_only(self.metadata, members),
+            cluster_id=self.cluster_id,
+            removed=self.removed,
         )
 
     # --- encoding
 
-    def encode(self) -> bytes:
-        """Return the configuration as bytes; equal configurations are equal bytes."""
-        return bytes(msgpack.packb((ENCODING_VERSION, *attrs.astuple(self))))
+    def encode(self, *, portable: bool = False) -> bytes:
+        """Return the configuration as bytes, in the lowest version that can represent it.
+
+        Args:
+            portable: Omit `cluster_id` and `removed`, so that a server that knows only version 1
+                can decode a configuration without addresses and metadata.
+        """
+        votes = (
+            self.voters,
+            self.voters_outgoing,
+            self.learners,
+            self.learners_next,
+            self.witnesses,
+            self.auto_leave,
+        )
+        identity = ("", ()) if portable else (self.cluster_id, self.removed)
+        details = (dict(self.addresses), dict(self.metadata), *identity)
+        elements = (ENCODING_VERSION, *votes, *details) if any(details) else (1, *votes)
+        return bytes(msgpack.packb(elements))
 
     @classmethod
     def decode(cls, data: bytes) -> Configuration:
@@ -241,7 +345,8 @@ class Configuration:
         """
         elements = _unpack_elements(data)
         try:
-            configuration = cls(*elements)
+            details = dict(zip(_DETAILS, elements[_VOTE_FIELDS:], strict=False))
+            configuration = cls(*elements[:_VOTE_FIELDS], **details)
         except (ValueError, TypeError):
             raise ValueError("not an encoded configuration: no such members") from None
         if configuration.encode() != data:
@@ -263,15 +368,17 @@ def _unpack_elements(data: bytes) -> Sequence[Any]:
         claims = msgpack.Unpacker(read_size=1, max_buffer_size=_ENCODED_BYTES_MAX)
         claims.feed(data)
         claims.skip()
-        elements = msgpack.unpackb(data, use_list=False, max_array_len=MEMBERS_MAX, max_map_len=0)
+        elements = msgpack.unpackb(
+            data, use_list=False, max_array_len=MEMBERS_MAX, max_map_len=3 * MEMBERS_MAX
+        )
     except (ValueError, TypeError, msgpack.OutOfData):
         raise ValueError("not an encoded configuration: not one value of msgpack") from None
     if type(elements) is not tuple or not elements:
         raise ValueError("not an encoded configuration: not an array")
-    if elements[0] != ENCODING_VERSION:
+    if elements[0] not in (1, ENCODING_VERSION):
         version = elements[0] if type(elements[0]) is int else type(elements[0]).__name__
         raise ValueError(
-            f"not an encoded configuration of version {ENCODING_VERSION}, but of {version}"
+            f"not an encoded configuration of version 1 or {ENCODING_VERSION}, but of {version}"
         )
     return elements[1:]
 
@@ -279,7 +386,16 @@ def _unpack_elements(data: bytes) -> Sequence[Any]:
 class _Draft:
     """A configuration in the making: sets of servers, to which single changes are applied."""
 
-    __slots__ = ("learners", "learners_next", "voters", "voters_outgoing", "witnesses")
+    __slots__ = (
+        "addresses",
+        "cluster_id",
+        "learners",
+        "learners_next",
+        "metadata",
+        "voters",
+        "voters_outgoing",
+        "witnesses",
+    )
 
     def __init__(self, configuration: Configuration) -> None:
         self.voters = set(configuration.voters)
@@ -287,6 +403,9 @@ class _Draft:
         self.learners = set(configuration.learners)
         self.learners_next = set(configuration.learners_next)
         self.witnesses = set(configuration.witnesses)
+        self.addresses = dict(configuration.addresses)
+        self.metadata = dict(configuration.metadata)
+        self.cluster_id = configuration.cluster_id
 
     def make(self, changes: Iterable[SingleChange]) -> None:
         """Make changes in order.
@@ -295,23 +414,32 @@ class _Draft:
             ChangeRefused: A change is not allowed, or no voter is left after all of them.
         """
         for change in changes:
-            match change:
-                case AddVoter(server):
-                    self._add_voter(server)
-                case AddLearner(server):
-                    self._add_learner(server)
-                case AddWitness(server):
-                    self._add_witness(server)
-                case RemoveMember(server):
-                    self._remove(server)
-                case PromoteLearner(server):
-                    self._promote(server)
-                case DemoteVoter(server):
-                    self._demote(server)
-                case _:
-                    assert_never(change)
+            self._make_one(change)
+            if isinstance(change, (AddVoter, AddLearner, AddWitness, UpdateMember)):
+                self._update(change)
         if not self.voters:
             raise ChangeRefused(ChangeRefusal.ALL_REMOVED)
+
+    def _make_one(self, change: SingleChange) -> None:
+        match change:
+            case AddVoter(server):
+                self._add_voter(server)
+            case AddLearner(server):
+                self._add_learner(server)
+            case AddWitness(server):
+                self._add_witness(server)
+            case RemoveMember(server):
+                self._remove(server)
+            case PromoteLearner(server):
+                self._promote(server)
+            case DemoteVoter(server):
+                self._demote(server)
+            case UpdateMember(server):
+                self._check_member(server)
+            case SetClusterId(cluster_id):
+                self._set_cluster_id(cluster_id)
+            case _:
+                assert_never(change)
 
     def finish(self, before: Configuration, *, auto_leave: bool = False) -> Configuration:
         """Return the result as a value.
@@ -328,6 +456,9 @@ class _Draft:
             raise ChangeRefused(ChangeRefusal.WITNESS_FIXED)
         if _witnesses_decide(self.witnesses, self.voters, self.voters_outgoing):
             raise ChangeRefused(ChangeRefusal.WITNESS_QUORUM)
+        members = voters | self.learners
+        if not members.isdisjoint(before.removed):
+            raise ChangeRefused(ChangeRefusal.REMOVED_ID)
         return Configuration(
             self.voters,
             self.voters_outgoing,
@@ -335,7 +466,27 @@ class _Draft:
             self.learners_next,
             self.witnesses,
             auto_leave,
+            addresses=_only(self.addresses, members),
+            metadata=_only(self.metadata, members),
+            cluster_id=self.cluster_id,
+            removed=before.removed,
         )
+
+    def _update(self, change: AddVoter | AddLearner | AddWitness | UpdateMember) -> None:
+        """Set the address and the metadata that a change specifies."""
+        if change.address is not None:
+            self.addresses[change.id] = change.address
+        if change.metadata is not None:
+            self.metadata[change.id] = change.metadata
+
+    def _check_member(self, server: str) -> None:
+        if server not in self.voters | self.voters_outgoing | self.learners:
+            raise ChangeRefused(ChangeRefusal.NOT_A_MEMBER)
+
+    def _set_cluster_id(self, cluster_id: str) -> None:
+        if self.cluster_id not in ("", cluster_id):
+            raise ChangeRefused(ChangeRefusal.CLUSTER_ID_FIXED)
+        self.cluster_id = cluster_id
 
     def _add_voter(self, server: str) -> None:
         """Give a server a vote, in the new configuration if joint."""

@@ -117,6 +117,7 @@ class Applying:
         previous = core.configuration
         core.configuration = configuration
         core.configuration_index = index
+        core.cluster_id = configuration.cluster_id or core.cluster_id
         core.emit(ConfigurationChanged(configuration, previous, index, context))
         self._switched(previous)
 

@@ -43,6 +43,8 @@ class Core:
         applied: Index up to which the log was handed out (lastApplied); at most `commit`.
         configuration: That of `applied`; it decides who votes and who is sent entries.
         configuration_index: Index of the entry with that configuration.
+        cluster_id: The ID of this server's cluster, or "" while it is unknown.
+        nonce: A random number that is drawn once per start.
         role: Follower, pre-candidate, candidate or leader.
         leader: The leader of `term`, or None if it is not known.
         leader_heard_at: When that leader was last heard, seconds.
@@ -68,6 +70,8 @@ class Core:
         self.applied = 0
         self.configuration = Configuration()
         self.configuration_index = 0
+        self.cluster_id = ""
+        self.nonce = 0
         self.role = Role.FOLLOWER
         self.leader: str | None = None
         self.leader_heard_at = now
@@ -87,7 +91,7 @@ class Core:
         self.rng = Random(f"{rng.getrandbits(64):x} {self.id}")
         # Responses to requests from before a restart may still arrive: start at a random number,
         # which makes it unlikely that such a request had the same one.
-        self._number = self.rng.getrandbits(48)
+        self._number = self.nonce = self.rng.getrandbits(48)
 
     def clock(self, now: Time) -> None:
         """Set the time, which never goes back.

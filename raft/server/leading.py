@@ -11,6 +11,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
+from attrs import evolve
+
 from raft.arguments import Time
 from raft.config import Config
 from raft.entries import LogId
@@ -150,7 +152,8 @@ class Leader:
             raise ChangePending(self._pending_change_index)
         if expected_index is not None and expected_index != core.configuration_index:
             raise ConfigurationMismatch(expected_index, core.configuration_index)
-        configuration = core.configuration.apply(change)
+        current = evolve(core.configuration, cluster_id=core.cluster_id)
+        configuration = current.successor(change, reuse_ids=core.config.reuse_ids)
         core.clock(now)
         index = core.log.append_mark(core.term, configuration, change.context)
         self._pending_change_index = index

@@ -15,7 +15,7 @@ from raft.membership.configuration import Configuration
 #: A smaller limit leaves too little room for a header, and counts payloads only.
 ENCODED_LIMIT_MIN = 512
 # All fields of a message except the two server IDs, the entries, the chunk and configurations.
-_HEADER_SIZE = 192
+_HEADER_SIZE = 208
 _LENGTH_SIZE = 4
 _MARK_SIZE = 8
 _RUN_SIZE = 16

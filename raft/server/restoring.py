@@ -39,8 +39,20 @@ def restore(core: Core, stored: Stored) -> LogRegression | None:
     core.applied = min(max(stored.applied, covered), last)
     core.commit = min(max(state.commit, core.applied), last)
     core.configuration_index, core.configuration = core.configuration_at(core.applied)
+    core.cluster_id = _committed_cluster_id(core)
     expected = max(state.commit, stored.applied)
     return LogRegression(last, expected) if expected > last else None
+
+
+def _committed_cluster_id(core: Core) -> str:
+    """Return the cluster ID of any committed configuration, or "" if none has an ID.
+
+    A configuration that passed through a server without support for cluster IDs lacks the ID.
+    """
+    found = [value for _, value in core.log.marks(core.log.first_index, core.commit)]
+    found.append(None if core.snapshot is None else core.snapshot.configuration)
+    ids = [value.cluster_id for value in found if value is not None and value.cluster_id]
+    return ids[0] if ids else ""
 
 
 def _check_hard_state(state: HardState) -> None:

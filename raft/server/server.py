@@ -177,12 +177,42 @@ class Server:
         if message.to != core.id or message.source == core.id:
             core.reject(message, "not for us" if message.to != core.id else "from ourselves")
             return
+        if message.cluster_id != core.cluster_id and self._is_foreign(message):
+            core.reject(message, "another cluster")
+            return
+        if message.term > core.term and self._is_removed(message.source):
+            self._turn_away(message)
+            return
         if core.down:
             self.reachable(message.source)
         if core.quiescent and self.is_reason_to_wake(message):
             self.wake()
         if message.term == core.term > 0 or self.admit(message):
             handler(self, message)
+
+    def _is_foreign(self, message: Message) -> bool:
+        """Return whether a message with a different cluster ID comes from another cluster.
+
+        A message without an ID is accepted, because its sender may not know the ID yet, or may not
+        support IDs. A server with an empty log joins the cluster of the first leader that it hears.
+        """
+        core = self.core
+        if core.cluster_id:
+            return bool(message.cluster_id)
+        if core.log.last_index == 0 and type(message) in _FROM_LEADERS:
+            core.cluster_id = message.cluster_id
+        return False
+
+    def _is_removed(self, server: str) -> bool:
+        """Return whether a server was removed and can never be a member again."""
+        return server in self.core.configuration.removed and not self.core.config.reuse_ids
+
+    def _turn_away(self, message: Message) -> None:
+        """Keep a removed server from raising the term; a candidate learns that it was removed."""
+        if isinstance(message, (RequestVote, RequestPreVote)):
+            self.elections.answer(message, Refusal.NOT_A_MEMBER)
+        else:
+            self.core.reject(message, "removed server")
 
     # --- terms -------------------------------------------------------------------------------
 

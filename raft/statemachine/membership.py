@@ -189,7 +189,7 @@ class Membership:
         """Return why the current configuration forbids a step, or an empty string."""
         configuration = self._raft.configuration
         try:
-            configuration.apply(Change([step]))
+            configuration.successor(Change([step]), reuse_ids=self._raft.config.reuse_ids)
         except ChangeRefused as refused:
             return "" if configuration.is_joint else str(refused)
         return ""

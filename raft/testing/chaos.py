@@ -108,6 +108,8 @@ class Chaos:
         mix = Mix.draw(rng, theme)
         if use is not None:  # Clients read at any server but a witness, which has no state.
             mix = evolve(mix, witness=False)
+        # Most runs add removed servers again, which makes more changes possible.
+        mix = evolve(mix, config=evolve(mix.config, reuse_ids=seed % 4 != 3))
         self.mix = mix
         self.told: deque[str] = deque(maxlen=TOLD)
         self.cluster = Cluster(

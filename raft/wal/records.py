@@ -29,11 +29,17 @@ from struct import Struct
 from zlib import crc32
 
 import msgpack
-from attrs import frozen
+from attrs import evolve, frozen
 
 from raft.entries import INDEX_MAX, NO_ENTRIES, Entries
 from raft.membership.configuration import Configuration
-from raft.packing import ENTRIES_COLUMNS, pack_entries, unpack_entries
+from raft.packing import (
+    ENTRIES_COLUMNS,
+    apply_supplement,
+    pack_entries,
+    pack_supplement,
+    unpack_entries,
+)
 from raft.stored import HardState, Snapshot, SnapshotData
 
 FORMAT_VERSION = 1
@@ -227,11 +233,14 @@ def encode_body(body: Body) -> bytes:
     """Return the body of a record as bytes."""
     state, marker = body.hard_state, body.snapshot
     packed = None
+    supplement: tuple[bytes, ...] = ()
+    if marker is not None or body.entries.marks:
+        supplement = pack_supplement(body.entries, None if marker is None else marker.configuration)
     if marker is not None:
         packed = (
             marker.index,
             marker.term,
-            marker.configuration.encode(),
+            marker.configuration.encode(portable=True),
             marker.configuration_index,
             marker.size,
             marker.checksum,
@@ -245,7 +254,8 @@ def encode_body(body: Body) -> bytes:
                 state.regressed,
                 packed,
                 body.truncate_from,
-                *pack_entries(body.entries),
+                *pack_entries(body.entries, portable=True),
+                *supplement,
             )
         )
     )
@@ -274,7 +284,14 @@ def decode_body(data: bytes) -> Body:
         if term == 0 and voted_for is not None:
             raise ValueError("a vote in term 0")
         state = HardState(term, voted_for, commit, regressed)
-        return Body(state, marker, truncate_from, unpack_entries(columns[:ENTRIES_COLUMNS]))
+        entries, full = apply_supplement(
+            columns[ENTRIES_COLUMNS:],
+            unpack_entries(columns[:ENTRIES_COLUMNS]),
+            None if marker is None else marker.configuration,
+        )
+        if marker is not None and full is not None:
+            marker = evolve(marker, configuration=full)
+        return Body(state, marker, truncate_from, entries)
     except TypeError as error:
         raise ValueError(f"not the body of a record: {error}") from None
 

@@ -175,7 +175,7 @@ def _check_recoverable(directory: Path, summary: LogSummary, *, accept_data_loss
 
 def _make_only_voter(log: LogDirectory, server: str, stored: Stored) -> None:
     request_skip(log)
-    raft = Raft(server, Config(), rng=SystemRandom(), now=0.0, stored=stored)
+    raft = Raft(server, Config(reuse_ids=True), rng=SystemRandom(), now=0.0, stored=stored)
     raft.unsafe_force_configuration(Configuration(voters=[server]), 0.0)
     while (output := raft.poll()) is not None:
         if isinstance(output, Persist):

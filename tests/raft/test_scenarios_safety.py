@@ -321,7 +321,9 @@ def test_two_candidates_of_one_term_do_not_both_win() -> None:
 def test_two_halves_of_a_changed_cluster_never_decide_apart() -> None:
     """Ongaro's 2015 erratum: two changes that different leaders made on the same configuration."""
     four = ("a", "b", "c", "d")
-    servers = Servers(*FIVE, configuration=voters(*four), config=PLAIN)
+    # With reusable IDs, only the comparison of logs keeps the removed server from winning.
+    config = Config(pre_vote=False, check_quorum=False, reuse_ids=True)
+    servers = Servers(*FIVE, configuration=voters(*four), config=config)
     servers.elect("a")
     # a adds e, which nobody hears of; b is elected and removes d.
     servers.network.clear()

@@ -16,7 +16,7 @@ from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 import memberlist
 import raft
@@ -148,7 +148,8 @@ class NodeMachine(SerfAgent):
         if keeping is not None:
             self.store = ReplicatedStore(
                 keeping.memory.id,
-                keeping.config,
+                # A server ID names one disk, so a server that left can safely be added again.
+                evolve(keeping.config, reuse_ids=True),
                 rng=Random(rng.getrandbits(64)),
                 now=now,
                 stored=keeping.stored,
@@ -366,7 +367,7 @@ class NodeMachine(SerfAgent):
         self._outputs.append(ClusterEntered(memory.cluster, founders))
         if founders:
             with suppress(AlreadyBootstrapped):  # it has voted, and the leader will send the log
-                store.bootstrap(Configuration(voters=founders), now)
+                store.bootstrap(Configuration(voters=founders, cluster_id=memory.cluster), now)
 
     def _care(self) -> None:
         """Do what needs both Raft and membership: found a cluster, elect, change the voters."""

@@ -525,8 +525,10 @@ def test_what_is_no_encoded_configuration_is_refused(elements: object) -> None:
 
 
 def test_an_encoding_of_a_later_version_is_refused_by_name() -> None:
-    with pytest.raises(ValueError, match="not an encoded configuration of version 1, but of 2"):
-        Configuration.decode(msgpack.packb([2, "whatever"]))
+    with pytest.raises(
+        ValueError, match="not an encoded configuration of version 1 or 2, but of 3"
+    ):
+        Configuration.decode(msgpack.packb([3, "whatever"]))
 
 
 @pytest.mark.parametrize("size", [0, 1, 5, 8])
@@ -550,7 +552,7 @@ def test_a_long_form_of_the_same_configuration_is_refused() -> None:
 
 def test_more_bytes_than_any_configuration_has_are_not_even_read() -> None:
     with pytest.raises(ValueError, match="not an encoded configuration: more than"):
-        Configuration.decode(bytes(10_000_000))
+        Configuration.decode(bytes(20_000_000))
 
 
 @given(st.binary(max_size=64))

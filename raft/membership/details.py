@@ -1,0 +1,73 @@
+"""What a configuration records in addition to votes: the cluster ID, addresses and metadata.
+
+Owns the limits of these values and the immutable mapping that holds them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final, TypeVar
+
+CLUSTER_ID_BYTES_MAX: Final = 64
+"""Maximum size of a cluster ID, as UTF-8."""
+
+ADDRESS_BYTES_MAX: Final = 1024
+"""Maximum size of a server's address, as UTF-8."""
+
+METADATA_BYTES_MAX: Final = 4096
+"""Maximum size of a server's metadata."""
+
+_Value = TypeVar("_Value", str, bytes)
+
+
+def _check_text(value: str, name: str, size_max: int) -> str:
+    if not isinstance(value, str):
+        raise TypeError(f"{name} must be a str, not {type(value).__name__}")
+    if len(value.encode()) > size_max:
+        raise ValueError(f"{name} must have at most {size_max} bytes, not {len(value.encode())}")
+    return value
+
+
+def check_cluster_id(cluster_id: str) -> str:
+    """Return a valid cluster ID; the empty string stands for none."""
+    return _check_text(cluster_id, "a cluster ID", CLUSTER_ID_BYTES_MAX)
+
+
+def check_address(address: str) -> str:
+    """Return a valid address; its format is the driver's choice."""
+    return _check_text(address, "an address", ADDRESS_BYTES_MAX)
+
+
+def check_metadata(metadata: bytes) -> bytes:
+    """Return valid metadata; its format is the application's choice."""
+    if not isinstance(metadata, bytes):
+        raise TypeError(f"metadata must be bytes, not {type(metadata).__name__}")
+    if len(metadata) > METADATA_BYTES_MAX:
+        raise ValueError(
+            f"metadata must have at most {METADATA_BYTES_MAX} bytes, not {len(metadata)}"
+        )
+    return metadata
+
+
+class ByServer(Mapping[str, _Value]):
+    """An immutable, hashable mapping from server IDs to non-empty values, sorted by ID."""
+
+    def __init__(self, values: Mapping[str, _Value]) -> None:
+        self._values: dict[str, _Value] = {
+            server: value for server, value in sorted(values.items()) if value
+        }
+
+    def __getitem__(self, server: str) -> _Value:
+        return self._values[server]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._values)
+
+    def __len__(self) -> int:
+        return len(self._values)
+
+    def __hash__(self) -> int:
+        return tuple(self._values).__hash__()
+
+    def __repr__(self) -> str:
+        return repr(self._values)
