@@ -10,8 +10,9 @@ The contract, which every machine of Shoal obeys, counted as in the README:
    timer once.
 4. `now` is seconds on any monotonic clock of the caller's; an older one counts as the newest seen.
 5. The same arguments, seed and inputs give the same outputs, byte for byte.
-6. Effects (`SendDatagram`, `OpenStream`, `SendStream`, `CloseStream`) are for the driver and may
-   fail; everything else is an event for the application.
+6. Effects (`SendDatagram`, `OpenStream`, `SendStream`, `CloseStream`; or only `SendMessage` for a
+   member without an address) are for the driver and may fail; everything
+   else is an event for the application.
 7. A peer's bytes never raise: they are used, or dropped with an event and a counter.
 8. A caller's mistake raises before anything changed.
 9. Every queue has a named limit in `Config`.
@@ -87,6 +88,7 @@ if TYPE_CHECKING:
         ProbeRecord,
         SeedOutcome,
         SendDatagram,
+        SendMessage,
         SendStream,
         StreamRejected,
         SuspicionConfirmed,
@@ -142,6 +144,7 @@ __all__ = [
     "QueueFull",
     "SeedOutcome",
     "SendDatagram",
+    "SendMessage",
     "SendStream",
     "Stats",
     "StreamRejected",
@@ -211,6 +214,7 @@ _HOMES = {
         "ProbeRecord",
         "SeedOutcome",
         "SendDatagram",
+        "SendMessage",
         "SendStream",
         "StreamRejected",
         "SuspicionConfirmed",

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from memberlist.config import META_SIZE_MAX, Config
 from memberlist.members import MemberTable
-from memberlist.node import Node
+from memberlist.node import Node, is_valid_name
 
 
 class Admission:
@@ -65,6 +65,8 @@ class Admission:
         return None if self._accept(node) else "not-accepted"
 
     def _refusal_of_address(self, node: Node) -> str | None:
+        if not self._table.own.ip:  # Members are addressed by name.
+            return "bad-address" if node.ip or not is_valid_name(node.name) else None
         if not 0 < node.address[1] < 65536:
             return "bad-address"
         if self._networks is not None:

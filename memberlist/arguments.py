@@ -6,17 +6,17 @@ Knows nothing of the machine. A check that returns a value returns it in the for
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from random import Random
 from typing import Any, Final
 
-from memberlist.config import META_SIZE_MAX
+from memberlist.config import META_SIZE_MAX, Config
 from memberlist.node import (
     INCARNATION_MAX,
     NAME_SIZE_MAX,
     Address,
     Node,
-    is_ip,
+    is_resolved,
     pack_ip,
     unpack_ip,
 )
@@ -61,16 +61,24 @@ def check_seed(seed: Address) -> Address:
     raise ValueError(f"not an address (host, port), as `parse_address` reads from text: {seed!r}")
 
 
-def check_seeds(seeds: Sequence[Address]) -> list[Address]:
+def check_peer(peer: str | Address) -> Address:
+    """Return the address of a member on a message transport, given its name or that address."""
+    match peer:
+        case str(name) | [str(name), 0]:
+            return check_name(name), 0
+    raise ValueError(f"a member without an address reaches its peers by name, not at {peer!r}")
+
+
+def check_seeds(seeds: Sequence[Any], check: Callable[[Any], Address]) -> list[Address]:
     """Return the addresses of a join; there must be at least one."""
     if isinstance(seeds, str) or not isinstance(seeds, Iterable):
-        raise TypeError(f"seeds must be a list of addresses (host, port), not {seeds!r}")
+        raise TypeError(f"seeds must be a list of addresses (host, port) or names, not {seeds!r}")
     seeds = list(seeds)
     if len(seeds) == 2 and isinstance(seeds[0], str) and isinstance(seeds[1], int):
         raise TypeError(f"seeds must be a list of addresses, not one: pass [{tuple(seeds)!r}]")
     if not seeds:
         raise ValueError("seeds is empty: a join needs one address at least")
-    return [check_seed(seed) for seed in seeds]
+    return [check(seed) for seed in seeds]
 
 
 def check_names(names: Sequence[str], seeds: Sequence[Address]) -> list[str]:
@@ -80,9 +88,9 @@ def check_names(names: Sequence[str], seeds: Sequence[Address]) -> list[str]:
     names = [check_name(name) for name in names]
     if names and len(names) != len(seeds):
         raise ValueError(f"{len(names)} names for {len(seeds)} seeds: pass one for each, or none")
-    for host, _ in seeds if names else ():
-        if not is_ip(host):
-            raise ValueError(f"a member can be asked for at an IP only, not at {host!r}")
+    for seed in seeds if names else ():
+        if not is_resolved(seed):
+            raise ValueError(f"a member can be asked for at an IP only, not at {seed[0]!r}")
     return names
 
 
@@ -141,7 +149,7 @@ def check_known(node: Node) -> Node:
         raise TypeError(f"a known member is a Node, not {type(node).__name__}")
     if node.checked:
         return node
-    host, port = check_seed(node.address)
+    host, port = check_seed(node.address) if node.ip else check_peer(node.address)
     meta, versions, incarnation = node.meta, node.versions, node.incarnation
     if not isinstance(node.name, str) or not isinstance(incarnation, int):
         raise TypeError(f"a known member has a name and a whole incarnation: {node!r}")
@@ -152,11 +160,20 @@ def check_known(node: Node) -> Node:
         raise ValueError(f"a known member's metadata of {len(meta)} bytes: {node!r}")
     if len(check_bytes(versions, "versions")) not in (0, 6):
         raise ValueError(f"a known member's versions must be six bytes, or empty: {node!r}")
-    canonical = unpack_ip(node.ip)
+    canonical = unpack_ip(node.ip) if node.ip else host
     if canonical != host:
         node = Node(node.name, (canonical, port), meta, versions, incarnation, node.state)
     node.checked = True
     return node
+
+
+def check_transport(own: Node, config: Config, known: Sequence[Node]) -> None:
+    """Reject arguments that belong to the other kind of transport."""
+    if not own.ip and config.allowed_networks is not None:
+        raise ValueError("allowed_networks needs IP addresses: use accept= to filter names")
+    # `Roster` ensures that all known members are on the same kind of transport.
+    if known and bool(known[0].ip) != bool(own.ip):
+        raise ValueError(f"{known[0]!r} and {own!r} are on different kinds of transport")
 
 
 def check_time(now: float) -> float:

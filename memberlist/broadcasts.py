@@ -1,4 +1,4 @@
-"""The queue of messages that still have to be sent: SWIM's infection-style dissemination buffer.
+"""The queues of messages that still have to be sent: SWIM's infection-style dissemination buffer.
 
 Owns the order in which broadcasts are sent, supersession by key and the transmit limit. Knows
 nothing of packets, members or time. `take` costs O(messages returned), whatever the length of the
@@ -11,6 +11,10 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_right, insort
+from collections import OrderedDict
+
+#: Broadcasts that do not fit a packet and that `OrderedQueue.take` skips before it stops searching.
+SKIPPED_MAX = 8
 
 
 def retransmit_limit(mult: int, n: int) -> int:
@@ -244,3 +248,96 @@ class BroadcastQueue:
                     if broadcast.queued:
                         new.push_all(size, [broadcast])
         self._stale = 0
+
+
+class OrderedQueue:
+    """The application's broadcasts: least-sent first, and among these the oldest first.
+
+    Deviation: memberlist sends the newest first. That suits membership updates, but the first
+    messages of a burst then arrive last, when receivers such as Serf reject them as too old.
+
+    >>> queue = OrderedQueue()
+    >>> _ = queue.add(b"a", number=1), queue.add(b"bb", number=2), queue.add(b"c", number=3)
+    >>> queue.take(room=7, parts=8, limit=2)
+    ([b'a', b'bb'], [])
+    """
+
+    __slots__ = ("_keyed", "_tiers", "count")
+
+    def __init__(self) -> None:
+        # Indexed by the number of transmissions; each tier is keyed by broadcast number.
+        self._tiers: list[OrderedDict[int, Broadcast]] = [OrderedDict()]
+        self._keyed: dict[str, int] = {}
+        self.count = 0
+
+    def add(self, message: bytes, *, number: int, key: str | None = None) -> Broadcast | None:
+        """Queue a message under a new number, and return the broadcast that it supersedes."""
+        superseded = None
+        if key is not None:
+            if key in self._keyed:
+                superseded = self.remove(self._keyed[key])
+            self._keyed[key] = number
+        self._tiers[0][number] = Broadcast(message, key, number)
+        self.count += 1
+        return superseded
+
+    def holds(self, key: str) -> bool:
+        """Return whether a broadcast with this key is queued."""
+        return key in self._keyed
+
+    def remove(self, number: int) -> Broadcast | None:
+        """Remove a broadcast and return it; return None if it is not queued."""
+        for tier in self._tiers:
+            if (broadcast := tier.pop(number, None)) is not None:
+                self._finish(broadcast)
+                return broadcast
+        return None
+
+    def take(
+        self, *, room: int, parts: int, limit: int, times: int = 1
+    ) -> tuple[list[bytes], list[Broadcast]]:
+        """Return the messages for one packet, and the finished broadcasts; see `BroadcastQueue`."""
+        taken: list[Broadcast] = []
+        for tier in self._tiers:
+            skipped = 0
+            for broadcast in tier.values():
+                if len(taken) >= parts or skipped == SKIPPED_MAX:
+                    break
+                if (size := len(broadcast.message) + 2) <= room:
+                    room -= size
+                    taken.append(broadcast)
+                else:
+                    skipped += 1
+        finished = []
+        for broadcast in taken:
+            del self._tiers[broadcast.transmits][broadcast.number]
+            broadcast.transmits += times
+            if broadcast.transmits >= limit:
+                self._finish(broadcast)
+                finished.append(broadcast)
+                continue
+            while len(self._tiers) <= broadcast.transmits:
+                self._tiers.append(OrderedDict())
+            self._tiers[broadcast.transmits][broadcast.number] = broadcast
+        return [broadcast.message for broadcast in taken], finished
+
+    def clear(self) -> list[Broadcast]:
+        """Remove all broadcasts and return them, the least-sent first."""
+        dropped = [broadcast for tier in self._tiers for broadcast in tier.values()]
+        for broadcast in dropped:
+            self._finish(broadcast)
+        self._tiers = [OrderedDict()]
+        return dropped
+
+    def check_invariants(self) -> None:
+        """Assert what must always hold; for tests."""
+        queued = [broadcast for tier in self._tiers for broadcast in tier.values()]
+        assert len(queued) == self.count
+        assert self._keyed == {b.key: b.number for b in queued if b.key is not None}
+        assert all(b.transmits == n for n, tier in enumerate(self._tiers) for b in tier.values())
+
+    def _finish(self, broadcast: Broadcast) -> None:
+        broadcast.queued = False
+        self.count -= 1
+        if broadcast.key is not None:
+            del self._keyed[broadcast.key]

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import ipaddress
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from attrs import Attribute, evolve, field, frozen
@@ -104,6 +104,8 @@ class Config:
         stream_timeout: Limit of every stream, from its opening to its end; only a stream ping
             ends earlier, with its probe.
         datagram_size: The largest packet that we send, all headers counted.
+        message_size: For a member without an address: the maximum size of a `SendMessage`. It must
+            hold `datagram_size`, the member's name and 3 bytes; larger data is split.
         protocol_version: The version spoken, 1 to 5. 1 encrypts with padding (v0).
         app_versions: The application's protocol: minimum, maximum, current; 0 to 255 each.
         label: Cluster label, 0 to 255 bytes; packets and streams with another one are refused.
@@ -124,6 +126,9 @@ class Config:
         streams_max: Inbound streams at once; memberlist's limit of push/pulls is 128.
         outbound_streams_max: Streams that we opened; while there are so many, joins and reliable
             messages are refused.
+        requests_remembered_max: For a member without an address: joins, state exchanges and
+            reliable messages that are remembered, each for twice `stream_timeout`, to detect
+            duplicates. Further requests are dropped until there is room.
         pending_pings_max: Pings that wait for an ack at once: those of the application, those
             done for others, and those that ask an old address about a name.
         parts_max: Parts of one received packet, nested ones counted.
@@ -160,6 +165,7 @@ class Config:
     remembered_time: float = field(default=86400.0, validator=_seconds(0))
     stream_timeout: float = field(default=10.0, validator=_seconds())
     datagram_size: int = field(default=1400, validator=_count(512, 65507))
+    message_size: int = field(default=65536, validator=_count(512, 1 << 30))
     protocol_version: int = field(
         default=2, validator=_count(PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX)
     )
@@ -177,6 +183,7 @@ class Config:
     user_broadcast_share: float = field(default=0.5, validator=_number(0.0, 1.0))
     streams_max: int = field(default=128, validator=_count(1, 1 << 16))
     outbound_streams_max: int = field(default=1024, validator=_count(1, 1 << 16))
+    requests_remembered_max: int = field(default=65536, validator=_count(1, 1 << 24))
     pending_pings_max: int = field(default=1024, validator=_count(1, 1 << 20))
     parts_max: int = field(default=1024, validator=_count(1, 1 << 16))
     nesting_max: int = field(default=4, validator=_count(1, 16))
@@ -228,6 +235,8 @@ class Config:
         networks = () if self.allowed_networks is None else self.allowed_networks
         if isinstance(networks, str | bytes) or not isinstance(networks, Iterable):
             raise TypeError(f"allowed_networks must be a tuple of networks, not {networks!r}")
+        if isinstance(networks, Iterator):  # Validation would exhaust it, and no member could join.
+            raise TypeError("allowed_networks must be a tuple of networks, not an iterator")
         for network in networks:
             ipaddress.ip_network(network)
         # Refuse only what can never work: the machine, which knows its name, checks the rest.

@@ -20,7 +20,7 @@ from memberlist.dissemination import Dissemination
 from memberlist.errors import DecodeError, QueueFull
 from memberlist.members import MemberTable
 from memberlist.membership import Membership
-from memberlist.node import ALIVE, NAME_SIZE_MAX, Address, Node
+from memberlist.node import ALIVE, NAME_SIZE_MAX, Address, Node, is_ip
 from memberlist.outputs import (
     DatagramsBlocked,
     PingCompleted,
@@ -348,6 +348,7 @@ class FailureDetector:
         probe.timer = core.timers.arm(probe.deadline, self._give_up, probe)
         if (
             config.stream_pings
+            and probe.node.ip  # A message transport has no second path to try.
             and supports_stream_ping(probe.node.versions)
             and self._may_stream_ping(probe.node)
         ):
@@ -429,8 +430,11 @@ class FailureDetector:
         if len(self._waiting) >= core.config.pending_pings_max:
             core.reject(source, "too-many-pings", request.node)
             return
-        core.stats.indirect_pings += 1
         host, port = request.target
+        if self._own_address[1] and not is_ip(host):
+            core.reject(source, "bad-address", f"an indirect ping of {request.node!r} has no IP")
+            return
+        core.stats.indirect_pings += 1
         target = (host, port or self._own_address[1])
         relay = _Relay(self._next_sequence(), request.source or source, request.sequence)
         self._waiting[relay.sequence] = (self._relay_answered, relay)

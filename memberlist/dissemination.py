@@ -11,13 +11,14 @@ from __future__ import annotations
 from bisect import insort
 from collections.abc import Iterable
 
-from memberlist.broadcasts import Broadcast, BroadcastQueue, retransmit_limit
+from memberlist.broadcasts import Broadcast, BroadcastQueue, OrderedQueue, retransmit_limit
 from memberlist.core import Core
 from memberlist.errors import PayloadTooLarge, QueueFull
 from memberlist.members import MemberTable
 from memberlist.node import ALIVE, DEAD, SUSPECT, Address, Node
-from memberlist.outputs import BroadcastFinished, BroadcastOutcome, SendDatagram
+from memberlist.outputs import BroadcastFinished, BroadcastOutcome
 from memberlist.timers import Timer
+from memberlist.transports import Messages, Sockets
 from memberlist.versions import supports_crc
 from memberlist.wire.codec import encode_alive, encode_dead, encode_suspect, encode_user
 from memberlist.wire.packet import (
@@ -35,17 +36,21 @@ PROBE_SIZE = 128
 class Dissemination:
     """Queues of news, and the packets that carry them."""
 
-    def __init__(self, core: Core, table: MemberTable, packets: PacketCodec) -> None:
+    def __init__(
+        self, core: Core, table: MemberTable, packets: PacketCodec, transport: Sockets | Messages
+    ) -> None:
         """Wire the queues.
 
         Args:
             core: Clock, timers and outputs.
             table: The members that gossip can go to.
             packets: Encodes the packets.
+            transport: Sends the packets.
         """
         self._core = core
         self._table = table
         self._seal = packets.seal
+        self._datagram = transport.datagram
         # Bytes of a packet that are free for messages, all headers counted.
         self.room = core.config.datagram_size - packets.overhead
         # Largest message that fits a compound.
@@ -54,7 +59,7 @@ class Dissemination:
         self._name_size_max = self.message_size_max - PROBE_SIZE - len(core.name.encode())
         self._membership = BroadcastQueue()
         # The application's queues by priority; invariant: `_priorities` is descending.
-        self._user: dict[int, BroadcastQueue] = {}
+        self._user: dict[int, OrderedQueue] = {}
         self._priorities: list[int] = []
         self._user_count = 0
         self._next_number = 1
@@ -86,7 +91,7 @@ class Dissemination:
         stats = self._core.stats
         stats.packets_sent += 1
         stats.bytes_sent += len(data)
-        self._core.outputs.append(SendDatagram(to, data))
+        self._datagram(to, data)
 
     # --- news --------------------------------------------------------------------------------
 
@@ -138,7 +143,7 @@ class Dissemination:
         """Queue a broadcast of the application that was checked, and return its number."""
         queue = self._user.get(priority)
         if queue is None:
-            queue = self._user[priority] = BroadcastQueue()
+            queue = self._user[priority] = OrderedQueue()
             insort(self._priorities, priority, key=lambda value: -value)
         number = self._next_number
         self._next_number += 1
@@ -150,6 +155,14 @@ class Dissemination:
             self._report(superseded, BroadcastOutcome.SUPERSEDED)
         self.wake()
         return number
+
+    def cancel(self, number: int) -> bool:
+        """Drop a broadcast of the application; return whether it was still queued."""
+        for queue in self._user.values():
+            if (broadcast := queue.remove(number)) is not None:
+                self._report_dropped(broadcast)
+                return True
+        return False
 
     @property
     def membership_count(self) -> int:
@@ -287,9 +300,12 @@ class Dissemination:
         self._membership.clear()
         for priority in self._priorities:
             for dropped in self._user[priority].clear():
-                self._user_count -= 1
-                self._core.stats.broadcasts_dropped += 1
-                self._report(dropped, BroadcastOutcome.DROPPED)
+                self._report_dropped(dropped)
+
+    def _report_dropped(self, broadcast: Broadcast) -> None:
+        self._user_count -= 1
+        self._core.stats.broadcasts_dropped += 1
+        self._report(broadcast, BroadcastOutcome.DROPPED)
 
     def _report(self, broadcast: Broadcast, outcome: BroadcastOutcome) -> None:
         self._core.emit(BroadcastFinished(broadcast.number, outcome, broadcast.transmits))

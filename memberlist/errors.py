@@ -8,7 +8,11 @@ from __future__ import annotations
 
 
 class MemberlistError(Exception):
-    """Base of every refusal of this package."""
+    """Base class of this package's exceptions."""
+
+    def __reduce__(self) -> tuple[object, ...]:
+        # Subclasses build their message from other arguments, so unpickling must skip `__init__`.
+        return _restore, (type(self), self.args), self.__dict__
 
 
 class DecodeError(MemberlistError):
@@ -64,3 +68,7 @@ class KeyringError(MemberlistError):
 
 class NotRunning(MemberlistError):
     """The machine has left, or is leaving: only `rejoin` brings it back."""
+
+
+def _restore(kind: type[Exception], args: tuple[object, ...]) -> Exception:
+    return kind.__new__(kind, *args)

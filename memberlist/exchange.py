@@ -23,17 +23,15 @@ from memberlist.members import MemberTable
 from memberlist.membership import Membership
 from memberlist.node import Address, Node
 from memberlist.outputs import (
-    CloseStream,
     JoinFinished,
     MessageDelivered,
     MessageFailed,
     MessageReceived,
-    OpenStream,
     SeedOutcome,
-    SendStream,
     StreamRejected,
 )
 from memberlist.timers import Timer
+from memberlist.transports import Messages, Sockets
 from memberlist.wire.codec import encode_ack, encode_error, encode_ping
 from memberlist.wire.messages import Ack, ErrorReply, Ping, PushPull, StreamMessage, UserMessage
 from memberlist.wire.security import Keyring
@@ -139,6 +137,7 @@ class Exchanges:
         table: MemberTable,
         membership: Membership,
         *,
+        transport: Sockets | Messages,
         keyring: Keyring | None,
         entropy: Callable[[int], bytes],
         user_state: Callable[[bool], bytes],
@@ -154,6 +153,7 @@ class Exchanges:
             core: Clock, timers and outputs.
             table: The members.
             membership: Decides what is believed of peers' states.
+            transport: Carries the streams.
             keyring: Shared with the application, which may change its keys at any time.
             entropy: Returns random bytes for nonces.
             user_state: Returns the application's part of a push/pull; True is passed for a join.
@@ -167,6 +167,7 @@ class Exchanges:
         self._core = core
         self._table = table
         self._membership = membership
+        self._transport = transport
         self._keyring = keyring
         self._entropy = entropy
         self._user_state = user_state
@@ -176,6 +177,7 @@ class Exchanges:
         self._contacted = contacted
         self._announce = announce
         config = core.config
+        self._timeout = config.stream_timeout
         self._limits = StreamLimits(
             frame_size=config.frame_size_max,
             decompressed_size=config.stream_decompressed_max,
@@ -280,12 +282,15 @@ class Exchanges:
         """Send a user message on a stream and return its number."""
         stream = self._open(node.address, USER)
         stream.name, stream.payload = node.name, payload
+        self._connect(stream)
         return stream.number
 
     def stream_ping(self, probe: Probe) -> None:
         """Ping a member on a stream, while the probe's deadline lasts."""
-        stream = self._open(probe.node.address, PING, probe.deadline - self._core.now)
+        timeout = max(probe.deadline - self._core.now, 0.001)
+        stream = self._open(probe.node.address, PING, timeout)
         stream.probe = probe
+        self._connect(stream, timeout)
 
     def push_pull_next(self) -> None:
         """Exchange states with the next member that answers a probe.
@@ -296,17 +301,20 @@ class Exchanges:
         self._next_answer(self._push_pull)
 
     def _push_pull(self, node: Node) -> None:
-        self._open(node.address, PUSH_PULL)
+        self._connect(self._open(node.address, PUSH_PULL))
 
     # --- opening and closing -----------------------------------------------------------------
 
     def _open(self, to: Address, purpose: _Purpose, timeout: float | None = None) -> _Stream:
-        timeout = self._core.config.stream_timeout if timeout is None else max(timeout, 0.001)
-        stream = self._new(self._next_opened, to, purpose, timeout)
+        """Create an outbound stream; fill in its details, then pass it to `_connect`."""
+        stream = self._new(self._next_opened, to, purpose, timeout or self._timeout)
         self._next_opened += 2
         self._core.stats.streams_opened += 1
-        self._core.emit(OpenStream(stream.number, to, timeout))
         return stream
+
+    def _connect(self, stream: _Stream, timeout: float | None = None) -> None:
+        if self._transport.open(stream.number, stream.peer, timeout or self._timeout):
+            self.opened(stream.number)
 
     def _new(self, number: int, peer: Address, purpose: _Purpose, timeout: float) -> _Stream:
         config = self._core.config
@@ -335,12 +343,12 @@ class Exchanges:
             entropy=self._entropy,
             reply=stream.purpose is SERVE,
         )
-        self._core.emit(SendStream(stream.number, data, eof))
+        self._transport.send(stream.number, data, eof=eof)
 
     def _close(self, stream: _Stream) -> None:
         """Close a stream; what the driver still reports of it is ignored."""
         self._forget(stream)
-        self._core.emit(CloseStream(stream.number))
+        self._transport.close(stream.number)
 
     def _forget(self, stream: _Stream) -> None:
         self._buffered -= stream.decoder.pending
@@ -528,6 +536,7 @@ class Exchanges:
     def _contact_seed(self, join: _Join, place: int) -> None:
         stream = self._open(join.seeds[place], PUSH_PULL)
         stream.join, stream.seed = join, place
+        self._connect(stream)
 
     def _joined(self, stream: _Stream, reason: str) -> None:
         """Note a seed's outcome, if the stream belongs to a join."""

@@ -24,7 +24,7 @@ from attrs import define
 
 from memberlist.core import Core
 from memberlist.members import MemberTable
-from memberlist.node import DEAD, SUSPECT, Address, canonical, is_ip
+from memberlist.node import DEAD, SUSPECT, Address, canonical, is_resolved
 from memberlist.timers import Timer
 
 #: Seeds that are kept for this; more are forgotten, oldest first.
@@ -212,7 +212,7 @@ class Healer:
         if alone:
             return True
         seed, config = self._seeds[key], self._core.config
-        if seed.reached and is_ip(key[0]):
+        if seed.reached and is_resolved(key):
             return False
         since = seed.failing_since
         if since is not None and self._core.now - since > config.remembered_time:

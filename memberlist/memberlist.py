@@ -19,6 +19,7 @@ from memberlist.arguments import (
     check_bytes,
     check_name,
     check_names,
+    check_peer,
     check_random,
     check_seed,
     check_seeds,
@@ -26,6 +27,7 @@ from memberlist.arguments import (
     check_text,
     check_time,
     check_timeout,
+    check_transport,
     check_type,
 )
 from memberlist.config import Config
@@ -39,16 +41,18 @@ from memberlist.healing import Healer
 from memberlist.inbox import Inbox
 from memberlist.members import MemberTable
 from memberlist.membership import Membership
-from memberlist.node import INCARNATION_MAX, SUSPECT, Address, Node, is_ip
+from memberlist.node import INCARNATION_MAX, SUSPECT, Address, Node, is_resolved
 from memberlist.outputs import MemberlistLeft, Output
 from memberlist.rosters import NOBODY, Roster
 from memberlist.stats import Stats
 from memberlist.timers import Timer
+from memberlist.transports import Messages, Sockets
 from memberlist.wire.codec import encode_alive, encode_user
 from memberlist.wire.packet import PacketCodec, PacketLimits
 from memberlist.wire.security import Keyring
 
 _ACK_SIZE = 32  # bytes of an ack beside its payload, at most
+_NO_ADDRESS = "this member has no address: pass what arrives to `receive_message`"
 
 
 def _accept_all(_: object) -> bool:
@@ -59,6 +63,27 @@ def _no_state(_: bool) -> bytes:
     return b""
 
 
+def _packet_codec(
+    config: Config, keyring: Keyring | None, entropy: Callable[[int], bytes]
+) -> PacketCodec:
+    return PacketCodec(
+        label=config.label,
+        label_check_skipped=config.label_check_skipped,
+        keyring=keyring,
+        verify_incoming=config.verify_incoming,
+        verify_outgoing=config.verify_outgoing,
+        encryption_version=config.encryption_version,
+        compression=config.compression,
+        compression_size_min=config.compression_size_min,
+        entropy=entropy,
+        limits=PacketLimits(
+            parts=config.parts_max,
+            depth=config.nesting_max,
+            decompressed_size=config.packet_decompressed_max,
+        ),
+    )
+
+
 class Memberlist:
     """One member: feed it what arrives, send what it puts out, wake it when it asks.
 
@@ -67,7 +92,9 @@ class Memberlist:
 
     Args:
         name: Unique in the cluster, 1 to 512 bytes of UTF-8; Serf wants at most 128.
-        address: The IP and port at which others reach this member by UDP and TCP.
+        address: The IP and port at which others reach this member by UDP and TCP. None for a
+            transport that delivers messages to named peers: the only effect is then `SendMessage`,
+            the only network input is `receive_message`, and every address is `(name, 0)`.
         config: A preset or a change of one.
         rng: The only source of randomness in the protocol: `Random()` where a service runs, a
             seeded one in tests. One number is drawn; with the name it seeds this member's own
@@ -94,7 +121,7 @@ class Memberlist:
     def __init__(
         self,
         name: str,
-        address: Address,
+        address: Address | None,
         config: Config,
         *,
         rng: Random,
@@ -117,31 +144,23 @@ class Memberlist:
         if not 0 <= incarnation <= INCARNATION_MAX:
             raise ValueError(f"incarnation must be within [0, {INCARNATION_MAX}]")
         newest = min(incarnation + 1, INCARNATION_MAX)
-        own = Node(check_name(name), check_address(address), meta, config.versions, newest)
+        check_name(name)
+        by_name = address is None or address == (name, 0)
+        own_address = (name, 0) if address is None or by_name else check_address(address)
+        own = Node(name, own_address, meta, config.versions, newest)
         check_random(rng)
         stream = Random(0)  # Seeded below, once nothing can be refused any more.
         self._core = Core(name, config, stream, check_time(now))
         self._advance = self._core.advance
         roster = known if isinstance(known, Roster) else Roster(known)
+        check_transport(own, config, roster)
         self._table = MemberTable(own, roster, stream)
-        packets = PacketCodec(
-            label=config.label,
-            label_check_skipped=config.label_check_skipped,
-            keyring=keyring,
-            verify_incoming=config.verify_incoming,
-            verify_outgoing=config.verify_outgoing,
-            encryption_version=config.encryption_version,
-            compression=config.compression,
-            compression_size_min=config.compression_size_min,
-            entropy=entropy,
-            limits=PacketLimits(
-                parts=config.parts_max,
-                depth=config.nesting_max,
-                decompressed_size=config.packet_decompressed_max,
-            ),
-        )
+        self._messages = Messages(self._core) if by_name else None
+        self._transport = self._messages or Sockets(self._core)
+        self._check_peer: Callable[[Any], Address] = check_peer if by_name else check_seed
+        packets = _packet_codec(config, keyring, entropy)
         self._open = packets.open
-        self._news = Dissemination(self._core, self._table, packets)
+        self._news = Dissemination(self._core, self._table, packets, self._transport)
         self._check_meta(meta)
         stream.seed(f"{rng.getrandbits(64):x} {name}")
         self._wire(packets, keyring, entropy, user_state, accept, accept_merge, stream_ping)
@@ -178,6 +197,7 @@ class Memberlist:
             core,
             table,
             self._membership,
+            transport=self._transport,
             keyring=keyring,
             entropy=entropy,
             user_state=user_state,
@@ -280,6 +300,8 @@ class Memberlist:
         self._membership.check_invariants()
         self._detector.check_invariants()
         self._exchanges.check_invariants()
+        if self._messages is not None:
+            self._messages.check_invariants()
         assert not self._over or self.next_timeout() is None
 
     # --- outputs and time --------------------------------------------------------------------
@@ -314,8 +336,10 @@ class Memberlist:
 
         Raises:
             TypeError: `data` is not `bytes`, or `source` not an address.
-            ValueError: `now` is not finite.
+            ValueError: `now` is not finite, or this member has no address.
         """
+        if self._messages is not None:
+            raise ValueError(_NO_ADDRESS)
         if type(data) is not bytes:
             raise TypeError(f"data must be bytes, not {type(data).__name__}")
         if type(source) is not tuple:
@@ -323,8 +347,25 @@ class Memberlist:
         core = self._core
         if type(now) is not float or not now <= core.now:
             self._advance(now)
-        if self._over:
-            return
+        if not self._over:
+            self._receive_packet(data, source)
+
+    def receive_message(self, data: bytes, now: float) -> None:
+        """Process the `data` of another member's `SendMessage`; malformed data never raises.
+
+        Raises:
+            TypeError: `data` is not `bytes`.
+            ValueError: This member has an address, and so uses UDP and TCP.
+        """
+        if self._messages is None:
+            raise ValueError("this member uses UDP and TCP: pass address=None to use messages")
+        check_bytes(data, "data")
+        self._advance(now)
+        if not self._over:
+            self._messages.receive(data, self._receive_packet, self._exchanges)
+
+    def _receive_packet(self, data: bytes, source: Address) -> None:
+        core = self._core
         core.stats.packets_received += 1
         core.stats.bytes_received += len(data)
         try:
@@ -343,6 +384,8 @@ class Memberlist:
         Returns:
             Its number, which is odd; -1 if we have left: close the connection.
         """
+        if self._messages is not None:
+            raise ValueError(_NO_ADDRESS)
         check_source(source)
         self._advance(now)
         if self._over:
@@ -374,7 +417,7 @@ class Memberlist:
 
     def join(
         self,
-        seeds: Sequence[Address],
+        seeds: Sequence[Address] | Sequence[str],
         now: float,
         *,
         names: Sequence[str] = (),
@@ -385,7 +428,8 @@ class Memberlist:
         Outputs: streams, the events of what is learned, at last `JoinFinished`.
 
         Args:
-            seeds: Addresses; a host may be a name that the driver resolves.
+            seeds: Addresses; a host may be a name that the driver resolves. For a member without
+                an address: the names of members.
             now: The present time.
             names: The members at the seeds, one for each, if they are known, as from a snapshot.
                 Each is asked for by name, and if it doesn't answer nothing more is sent: another
@@ -400,7 +444,7 @@ class Memberlist:
             NotRunning: After `leave`.
         """
         self._require_running()
-        seeds = check_seeds(seeds)
+        seeds = check_seeds(seeds, self._check_peer)
         names = check_names(names, seeds)
         self._exchanges.require_room()
         self._advance(now)
@@ -485,8 +529,8 @@ class Memberlist:
         """
         self._require_running()
         check_name(name)
-        address = check_seed(address)
-        if not is_ip(address[0]):
+        address = self._check_peer(address)
+        if not is_resolved(address):
             raise ValueError(f"{address[0]!r} is not an IP: resolve it first, or give it to `join`")
         self._advance(now)
         self._healer.look_for(name, address)
@@ -516,6 +560,8 @@ class Memberlist:
             ValueError, TypeError: Others can't reach us at `address`, or it is not an address.
             PayloadTooLarge: Our metadata would not fit a packet beside the longer address.
         """
+        if self._messages is not None:
+            raise ValueError("this member is addressed by name, and cannot announce an address")
         address = check_address(address)
         self._check_meta(self.node.meta, address)
         self._advance(now)
@@ -565,6 +611,15 @@ class Memberlist:
         self._advance(now)
         return self._news.broadcast(payload, key, priority)
 
+    def cancel_broadcast(self, number: int, now: float) -> bool:
+        """Stop gossiping a broadcast; return whether it was still queued.
+
+        Outputs: `BroadcastFinished` with the outcome `DROPPED`, if it was still queued.
+        """
+        check_type(number, int, "number")
+        self._advance(now)
+        return self._news.cancel(number)
+
     def message(
         self, to: str | Address, payload: bytes, now: float, *, reliable: bool = False
     ) -> int:
@@ -599,7 +654,7 @@ class Memberlist:
             node = self._reachable(to)
             to = node.address
         else:
-            to = check_seed(to)
+            to = self._check_peer(to)
         if not reliable:
             self._advance(now)
             self._news.send_plain(to, encode_user(payload), node)
@@ -654,7 +709,7 @@ class Memberlist:
 
     def _announce_to(self, to: Address) -> None:
         # Datagrams go to IPs only, and a seed's host name can be resolved by the driver alone.
-        if is_ip(to[0]):
+        if is_resolved(to):
             self._news.send_plain(to, self._membership.own_message())
 
     def _leave_timed_out(self, _: object) -> None:

@@ -243,6 +243,9 @@ class Membership:
         Meanwhile the claimant may raise its incarnation to refute others. Its newest record
         counts then, as it would ignore an accusation of an older one.
         """
+        if bool(claim.other.ip) != bool(self._table.own.ip):  # The other kind of transport.
+            self._refuse(claim.other, "bad-address")
+            return
         name, now = claim.other.name, self._core.now
         asking = self._asking.get(name)
         if asking is not None:

@@ -15,7 +15,8 @@ from typing import TypeAlias
 
 from memberlist.errors import DecodeError
 
-#: An endpoint: the IP as text (canonical form) and the port, as `socket` gives them.
+#: An endpoint: the IP as text (canonical form) and the port, as `socket` gives them. A member on a
+#: message transport has no endpoint, and its address is `(name, 0)`.
 Address: TypeAlias = tuple[str, int]
 
 #: Incarnations and sequence numbers are u32 on the wire.
@@ -52,7 +53,7 @@ class Node:
         versions: Six bytes: protocol min, max, current; application min, max, current.
         incarnation: 0 to `INCARNATION_MAX`; only the member itself raises it.
         state: A `NodeState`.
-        ip: The IP of `address` in 4 or 16 bytes, as on the wire.
+        ip: The IP of `address` in 4 or 16 bytes, as on the wire; empty for `(name, 0)`.
     """
 
     __match_args__ = ("name", "address", "meta", "versions", "incarnation", "state")
@@ -85,7 +86,7 @@ class Node:
         self.versions = versions
         self.incarnation = incarnation
         self.state = state
-        self.ip = pack_ip(address[0]) if ip is None else ip
+        self.ip = pack_host(name, address) if ip is None else ip
         # Encodings as an alive message and as a push/pull entry, made by the codec when first
         # needed. They are functions of the fields above, so sharing them is not sharing state.
         self.wire: bytes | None = None
@@ -140,6 +141,33 @@ def pack_ip(host: str) -> bytes:
     return packed[12:] if packed.startswith(_MAPPED_PREFIX) and len(packed) == 16 else packed
 
 
+def pack_host(name: str, address: Address) -> bytes:
+    """Return the wire form of a member's host: its IP, or nothing if it is addressed by name."""
+    return b"" if address[1] == 0 and address[0] == name else pack_ip(address[0])
+
+
+def unpack_address(name: str, packed: bytes, port: int) -> Address:
+    """Return a member's address from its wire form; without an IP and a port it is `(name, 0)`.
+
+    Raises:
+        DecodeError: `packed` is not an IP.
+    """
+    return (unpack_ip(packed), port) if packed or port else (name, 0)
+
+
+def is_valid_name(name: str) -> bool:
+    """Return whether a name is 1 to `NAME_SIZE_MAX` bytes of valid UTF-8."""
+    try:
+        return 0 < len(name.encode()) <= NAME_SIZE_MAX
+    except UnicodeEncodeError:
+        return False
+
+
+def is_resolved(address: Address) -> bool:
+    """Return whether packets can be sent to an address: an IP and a port, or a member's name."""
+    return address[1] == 0 or is_ip(address[0])
+
+
 def is_ip(host: str) -> bool:
     """Return whether a host is an IP address, not a name.
 
@@ -179,6 +207,8 @@ def canonical(address: Address) -> Address:
     (('10.0.0.1', 7946), ('db.example', 7946))
     """
     host, port = address
+    if port == 0:
+        return address
     return (unpack_ip(pack_ip(host)) if is_ip(host) else host.lower()), port
 
 

@@ -60,6 +60,25 @@ class CloseStream:
     stream: int
 
 
+class SendMessage(SendDatagram):
+    """Deliver `data` to the member called `name`, whose driver passes it to `receive_message`.
+
+    This is the only effect of a member that has no address. Like a datagram, a message may be lost,
+    duplicated, delayed or reordered, but must not be changed, split or concatenated.
+
+    Attributes:
+        data: At most `Config.message_size` bytes; they include the sender's name.
+    """
+
+    __slots__ = ()
+    __match_args__ = ("name", "data")
+
+    @property
+    def name(self) -> str:
+        """The receiver's name; `to` is its address, `(name, 0)`."""
+        return self.to[0]
+
+
 # --- evidence --------------------------------------------------------------------------------
 
 
@@ -113,7 +132,7 @@ class BroadcastOutcome(Enum):
     """How a user broadcast ended.
 
     `SENT` as often as the retransmit limit asks, `SUPERSEDED` by a newer one of its key, or
-    `DROPPED` because it still waited when we had left.
+    `DROPPED` because it was cancelled, or was still queued when this member left.
     """
 
     SENT = "sent"
@@ -135,6 +154,10 @@ class SeedOutcome:
     seed: Address
     joined: bool
     reason: str = ""
+
+    def __bool__(self) -> bool:
+        """Return whether the exchange succeeded."""
+        return self.joined
 
 
 # --- events: members -------------------------------------------------------------------------

@@ -109,6 +109,8 @@ class Roster(tuple[Node, ...]):  # noqa: SLOT001 - a tuple can have none beside 
         checked = map(check_known, known)
         roster = super().__new__(cls, [node for node in checked if node.state is ALIVE])
         by_name = {node.name: node for node in roster}
+        if len({bool(node.ip) for node in roster}) > 1:
+            raise ValueError("known members must all have IP addresses, or all have none")
         roster.directory = Directory(by_name)
         roster.kinds = Counter((node.versions, True) for node in by_name.values())
         return roster

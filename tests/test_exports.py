@@ -60,6 +60,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "QueueFull",
         "SeedOutcome",
         "SendDatagram",
+        "SendMessage",
         "SendStream",
         "Stats",
         "StreamRejected",

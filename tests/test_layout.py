@@ -90,7 +90,13 @@ IMPURE_CALLS = frozenset(
 
 FILE_LINES_MAX = 700
 #: Longer files that have only one job.
-LONG_FILES = frozenset({"kvstore.store"})  # the public class and its docstrings
+LONG_FILES = frozenset(
+    {  # each is a public class and its docstrings
+        "kvstore.store",
+        "memberlist.memberlist",
+        "serfevents.serfevents",
+    }
+)
 FUNCTION_LINES_MAX = 60
 
 ROOT_CONTENTS = frozenset(

@@ -1,8 +1,8 @@
 """Members on a simulated network: addresses, streams, crashes, restarts and measurements.
 
 Any machine that obeys the contract can be run, composites too: `SendDatagram`, `OpenStream`,
-`SendStream` and `CloseStream` are carried out; all other outputs are events. Knows neither how
-links fail (network.py) nor the invariants (invariants.py).
+`SendStream`, `CloseStream` and `SendMessage` are carried out; all other outputs are events.
+Knows neither how links fail (network.py) nor the invariants (invariants.py).
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from memberlist.outputs import (
     MemberSuspected,
     OpenStream,
     SendDatagram,
+    SendMessage,
     SendStream,
 )
 from memberlist.rosters import Roster
@@ -40,7 +41,7 @@ class Birth:
 
     Attributes:
         name: The member's name in the protocol.
-        address: Where it receives.
+        address: Where it receives; `(name, 0)` in a cluster whose members are addressed by name.
         config: The cluster's configuration.
         rng: Its own random generator.
         now: The present time.
@@ -121,6 +122,7 @@ class Cluster(Network):
         check_every: int = 1,
         view: Callable[[Any], Any] = lambda machine: machine,
         on_event: Callable[[str, Any], None] | None = None,
+        by_name: bool = False,
     ) -> None:
         """Prepare an empty cluster.
 
@@ -137,6 +139,8 @@ class Cluster(Network):
             view: Returns the `Memberlist` in a composite.
             on_event: Called with a name and an event, after it was recorded. It may call the
                 cluster, but not end that member.
+            by_name: Whether members have no addresses, and exchange only `SendMessage`. Messages
+                are lost, duplicated and delayed like packets.
         """
         super().__init__(seed, latency=latency, buffer=buffer)
         self.config = config or Config.lan()
@@ -153,6 +157,7 @@ class Cluster(Network):
         )
         self.watched = check
         self._make = make
+        self._by_name = by_name
         self._traced = trace
         self._crc = 0
         self.connections = Connections(self, chunk=chunk)
@@ -292,9 +297,10 @@ class Cluster(Network):
             incarnation: The incarnation of its last life, if remembered.
             known: Members that it believes alive.
         """
+        address = self._place(name, (called or name, 0) if self._by_name else address)
         birth = Birth(
             name=called or name,
-            address=self._place(name, address),
+            address=address,
             config=self.config,
             rng=Random(self.rng.getrandbits(64)),
             now=self.now,
@@ -369,7 +375,7 @@ class Cluster(Network):
 
     # --- outputs
 
-    def route(self, name: str, output: Any) -> None:
+    def route(self, name: str, output: Any) -> None:  # noqa: C901 - one case for each effect
         """Carry out an effect; record and count an event, and pass it to `on_event`."""
         if type(output) is SendDatagram:
             data = output.data
@@ -380,6 +386,12 @@ class Cluster(Network):
             to = self._names.get(output.to)
             if to is not None:
                 self.send(name, to, "receive_datagram", (data, self._addresses[name]))
+        elif type(output) is SendMessage:
+            self.messages += 1
+            self.bytes += len(output.data)
+            self._crc = zlib.crc32(output.data, self._crc)
+            if (to := self._names.get(output.to)) is not None:
+                self.send(name, to, "receive_message", (output.data,))
         elif type(output) is OpenStream:
             to = self._names.get(output.to, "")
             # A port of the opener's system, not the one where it listens.
@@ -443,6 +455,8 @@ class Cluster(Network):
         """Return a member's address, after assigning one if it has none or `address` is given."""
         if address is None:
             address = self._addresses.get(name)
+        if address is None and self._by_name:
+            address = (name, 0)
         if address is None:
             number = len(self._addresses) + 1
             address = (f"10.{number >> 16}.{number >> 8 & 255}.{number & 255}", 7946)

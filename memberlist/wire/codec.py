@@ -33,7 +33,9 @@ from memberlist.node import (
     Address,
     Node,
     NodeState,
+    pack_host,
     pack_ip,
+    unpack_address,
     unpack_ip,
 )
 from memberlist.wire.dialect import (
@@ -213,9 +215,10 @@ def _any_member(fields: Fields, name_key: bytes, state: NodeState) -> Node:
     versions = take_raw(fields, b"Vsn")
     if 0 < len(versions) < VERSIONS_SIZE:
         raise DecodeError("bad-versions", f"{len(versions)} bytes instead of six")
+    text = name.decode("utf-8", "surrogateescape")
     return Node(
-        name.decode("utf-8", "surrogateescape"),
-        (unpack_ip(take_raw(fields, b"Addr")), take_uint(fields, b"Port", U16_MAX)),
+        text,
+        unpack_address(text, take_raw(fields, b"Addr"), take_uint(fields, b"Port", U16_MAX)),
         take_raw(fields, b"Meta"),
         versions[:VERSIONS_SIZE],
         take_uint(fields, b"Incarnation", U32_MAX),
@@ -450,6 +453,8 @@ def _ping_head(node: str, sources: int) -> bytes:
 @lru_cache(maxsize=MEMO_SIZE)
 def source_fields(source: Address | None, source_name: str) -> SourceFields:
     """Return how a ping says who sent it."""
+    if source == (source_name, 0):  # The message that carries the ping names the sender.
+        source = None
     fields = []
     if source is not None:
         fields.append(b"\xaaSourceAddr" + encode_raw(pack_ip(source[0])))
@@ -530,7 +535,6 @@ def _source(fields: Fields) -> Address | None:
 def encode_indirect_ping(message: IndirectPing) -> bytes:
     """Return an indirect ping; without a source its fields are left out."""
     count, source = source_fields(message.source, message.source_name)
-    host, port = message.target
     return b"".join(
         (
             b"\x01",
@@ -539,12 +543,12 @@ def encode_indirect_ping(message: IndirectPing) -> bytes:
             b"\xa4Node",
             encode_text(message.node),
             b"\xa4Port",
-            encode_uint(port),
+            encode_uint(message.target[1]),
             b"\xa5SeqNo",
             encode_uint(message.sequence),
             source,
             b"\xa6Target",
-            encode_raw(pack_ip(host)),
+            encode_raw(pack_host(message.node, message.target)),
         )
     )
 
@@ -556,10 +560,11 @@ def decode_indirect_ping(data: bytes) -> IndirectPing:
         DecodeError: `malformed`, `too-large`, `bad-field` or `bad-address`.
     """
     fields = decode_fields(data[1:])
+    sequence, node = take_uint(fields, b"SeqNo", U32_MAX), take_text(fields, b"Node")
     return IndirectPing(
-        take_uint(fields, b"SeqNo", U32_MAX),
-        take_text(fields, b"Node"),
-        (unpack_ip(take_raw(fields, b"Target")), take_uint(fields, b"Port", U16_MAX)),
+        sequence,
+        node,
+        unpack_address(node, take_raw(fields, b"Target"), take_uint(fields, b"Port", U16_MAX)),
         take_bool(fields, b"Nack"),
         _source(fields),
         take_text(fields, b"SourceNode"),

@@ -238,3 +238,8 @@ def test_either_the_helpers_have_time_or_it_is_refused(interval: float, timeout:
         assert 2 * timeout > interval
     else:
         assert config.probe_timeout <= config.probe_interval - config.probe_timeout
+
+
+def test_allowed_networks_cannot_be_an_iterator() -> None:
+    with pytest.raises(TypeError, match="not an iterator"):
+        Config(allowed_networks=iter(["10.0.0.0/8"]))

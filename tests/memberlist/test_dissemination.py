@@ -91,7 +91,7 @@ def test_all_members_of_a_round_are_told_the_same_which_was_told_least() -> None
     told = gossip_of(a, 1.0)
 
     assert sorted(output.to for output in told) == [address(name) for name in "bcd"]
-    assert [output.messages for output in told] == [(User(b"two"), User(b"one"))] * 3
+    assert [output.messages for output in told] == [(User(b"one"), User(b"two"))] * 3
 
 
 def test_a_member_with_no_news_is_silent_and_does_not_even_wake() -> None:
@@ -236,8 +236,8 @@ def test_a_packet_is_filled_but_for_what_would_not_fit() -> None:
     (first,) = hears(a, ping(7), now=1.0)
     (second,) = hears(a, ping(8), now=1.0)
 
-    assert [len(message.payload) for message in first.messages[1:]] == [304, 303, 302, 301]
-    assert [len(message.payload) for message in second.messages[1:]] == [300, 304, 303, 302]
+    assert [len(message.payload) for message in first.messages[1:]] == [300, 301, 302, 303]
+    assert [len(message.payload) for message in second.messages[1:]] == [304, 300, 301, 302]
 
 
 def test_a_message_that_fills_its_packet_goes_alone() -> None:
@@ -347,7 +347,7 @@ def test_a_newer_broadcast_of_the_same_key_supersedes() -> None:
     first = a.broadcast(b"old", 0.0, key="k")
     other = a.broadcast(b"other", 0.0, key="l")
     again = a.broadcast(b"elsewhere", 0.0, key="k", priority=5)
-    assert news(a, 0.0) == (User(b"elsewhere"), User(b"other"), User(b"old"))
+    assert news(a, 0.0) == (User(b"elsewhere"), User(b"old"), User(b"other"))
     second = a.broadcast(b"new", 0.0, key="k")
 
     assert drain(a) == [BroadcastFinished(first, SUPERSEDED, 1)]
@@ -684,3 +684,23 @@ def test_the_room_of_a_packet_is_used_to_the_last_byte(
 
     (packet,) = of(SendDatagram, drain(a))
     assert 1400 - 15 * (version == 1) <= len(packet.data) <= 1400
+
+
+def test_a_cancelled_broadcast_is_reported_and_not_sent() -> None:
+    a = machine("a", knows="b")
+    a.broadcast(b"kept", 0.0, priority=1)
+    number = a.broadcast(b"cancelled", 0.0, key="k")
+
+    assert (a.cancel_broadcast(number, 0.0), a.cancel_broadcast(number, 0.0)) == (True, False)
+
+    assert a.poll() == BroadcastFinished(number, BroadcastOutcome.DROPPED, 0)
+    assert news(a, 0.0) == (User(b"kept"),)
+    a.check_invariants()
+
+
+def test_a_small_broadcast_overtakes_only_a_few_that_do_not_fit() -> None:
+    a = machine("a", knows="b")
+    for size in (1000, 1000, 1, *[1000] * 8, 2):
+        a.broadcast(bytes(size), 0.0)
+
+    assert [len(message.payload) for message in news(a, 0.0)] == [1000, 1]

@@ -30,7 +30,8 @@ def test_every_output_is_an_effect_or_an_event_and_none_is_both() -> None:
         if each.__module__ == outputs.__name__ and name not in PARTS
     }
 
-    assert effects | events == set(get_args(Output)) == classes
+    assert effects | events == set(get_args(Output)) == classes - {outputs.SendMessage}
+    assert issubclass(outputs.SendMessage, outputs.SendDatagram)
     assert effects & events == set()
 
 
