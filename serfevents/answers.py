@@ -163,6 +163,7 @@ class Answers:
         query = decode_query(payload)
         if len(query.source) > NAME_SIZE_MAX:
             raise DecodeError("bad-name", f"a name of {len(query.source)} characters")
+        query.address = self._reachable(query.source, query.address)
         core = self._core
         if not core.witness(core.query_clock, query.ltime, source):
             return False
@@ -174,7 +175,7 @@ class Answers:
             core.reject(source, outcome, f"{query.name} of Lamport time {query.ltime}")
             return False
         if not query.flags & FLAG_NO_BROADCAST:
-            core.pass_on(_QUERY, payload)
+            core.pass_on(_QUERY, payload, ltime=query.ltime)
         self._process(query, source)
         return True
 
@@ -229,6 +230,20 @@ class Answers:
         if len(pending) == self._core.config.pending_queries_max:
             pending.popitem(last=False)
         pending[number] = _Pending(query, deadline)
+
+    def number_of(self, query: QueryReceived) -> int:
+        """Return the number of a query, after checking that this member received the query.
+
+        Raises:
+            UnknownQuery: The number belongs to a different query at this member.
+        """
+        pending = self._pending.get(query.query)
+        if pending is not None and (pending.query.ltime, pending.query.id) != (
+            query.ltime,
+            query.id,
+        ):
+            raise UnknownQuery(query.query, "received by another member")
+        return query.query
 
     def respond(self, number: int, payload: bytes) -> None:
         """Answer a query, once.
@@ -321,9 +336,10 @@ class Answers:
         limit = max(core.config.query_response_size_limit, RELAYED_SIZE_MAX)
         if len(message) > limit:
             raise DecodeError("too-large", f"{len(message)} bytes to pass on, limit {limit}")
-        if relay.address is None:
+        address = self._reachable(relay.name, relay.address)
+        if address is None:
             raise DecodeError("bad-address", "no address to pass an answer on to")
-        entry = self._find(relay.name, relay.address)
+        entry = self._find(relay.name, address)
         if entry is None:
             raise DecodeError("relay-unknown-destination", f"{relay.name!r} at {relay.address}")
         if entry.member.name == core.name:
@@ -337,6 +353,12 @@ class Answers:
     def _deliver(self, message: bytes, source: Source) -> bool:
         assert self.queries is not None
         return self.queries.receive(message, source)
+
+    def _reachable(self, name: str, address: Address | None) -> Address | None:
+        """Return the address that a message states, or the name if members have no addresses."""
+        if self._own().member.address[1]:
+            return address
+        return (name, 0) if name else None
 
     def _find(self, name: str, address: Address) -> Entry | None:
         """Return the member of a name at an address; without a name, any member there."""

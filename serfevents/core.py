@@ -6,9 +6,11 @@ nothing of their contents.
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from random import Random
 
+from serfevents.backlog import Backlog
 from serfevents.config import Config
 from serfevents.errors import QueueFull
 from serfevents.lamport import LamportClock
@@ -20,6 +22,10 @@ from serfevents.timers import Timer, Timers
 Source = str | Address | None
 
 _PLURAL = {Kind.INTENT: "intents", Kind.QUERY: "queries", Kind.EVENT: "user events"}
+
+#: Gossip rounds, per power of ten of members, after which a message has reached every member.
+#: Source: serf/config.go QueryTimeoutMult.
+SETTLE_ROUNDS = 16
 
 
 class Core:
@@ -39,6 +45,10 @@ class Core:
         leaving: Whether `leave` was called: a leave intent about us is then not refuted.
         member_count: How many members are known, for the depth of queues.
         waiting: The kind of each broadcast that is still to be reported, by number.
+        backlogs: The events and the queries that are in flight.
+        own_broadcasts: The waiting events and queries that originate at this member.
+        finished_queries: The waiting queries for which this member expects no response: its own
+            finished queries, and those that it forwards.
     """
 
     __slots__ = (
@@ -46,14 +56,17 @@ class Core:
         "_numbers",
         "_remember_timer",
         "_remembered",
+        "backlogs",
         "clock",
         "config",
         "event_clock",
+        "finished_queries",
         "leaving",
         "member_count",
         "name",
         "now",
         "outputs",
+        "own_broadcasts",
         "query_clock",
         "rng",
         "stats",
@@ -74,6 +87,12 @@ class Core:
         self.leaving = False
         self.member_count = 1
         self.waiting: dict[int, Kind] = {}
+        self.backlogs = {
+            Kind.EVENT: Backlog(config.event_buffer),
+            Kind.QUERY: Backlog(config.query_buffer),
+        }
+        self.own_broadcasts: dict[int, None] = {}
+        self.finished_queries: dict[int, None] = {}
         self._depths = dict.fromkeys(Kind, 0)
         self._numbers = 0
         # The first Lamport time is 1, so that 0 means never.
@@ -129,12 +148,50 @@ class Core:
         if self._depths[kind] >= (limit := self.depth_max):
             raise QueueFull(_PLURAL[kind], limit)
 
-    def pass_on(self, kind: Kind, payload: bytes, key: str | None = None) -> None:
-        """Broadcast another member's payload unchanged, if there is room."""
-        if self._depths[kind] < self.depth_max:
-            self.broadcast(kind, payload, key)
-        else:
+    def require_window(self, kind: Kind) -> None:
+        """Check that a new event or query would displace none that is in flight.
+
+        Raises:
+            QueueFull: The new message would make an undelivered message too old.
+        """
+        is_event = kind is Kind.EVENT
+        clock = self.event_clock if is_event else self.query_clock
+        if not self.backlogs[kind].has_room(clock.time, self.now):
+            window = self.config.event_buffer if is_event else self.config.query_buffer
+            raise QueueFull(f"{_PLURAL[kind]} in flight", window)
+
+    def rounds(self, count: int) -> float:
+        """Return the duration of `count` gossip rounds for each power of ten of members."""
+        return count * self.config.gossip_interval * math.ceil(math.log10(self.member_count + 1))
+
+    def still_gossiped(self, kind: Kind, ltime: int) -> None:
+        """Record that another member is still gossiping an event or a query."""
+        self.backlogs[kind].seen(ltime, self.now + self.rounds(SETTLE_ROUNDS))
+
+    def pass_on(self, kind: Kind, payload: bytes, key: str | None = None, ltime: int = 0) -> None:
+        """Forward another member's payload unchanged, if there is room.
+
+        Args:
+            kind: The kind of the message.
+            payload: The encoded message.
+            key: For an intent, the key by which a later intent supersedes this one.
+            ltime: For an event or a query, its Lamport time.
+        """
+        if self._depths[kind] >= self.depth_max:
             self.stats.reject("queue-full")
+            return
+        number = self.broadcast(kind, payload, key)
+        if kind is not Kind.INTENT:
+            self.backlogs[kind].add(number, ltime)
+        if kind is Kind.QUERY:
+            self.finished_queries[number] = None
+
+    def originate(self, kind: Kind, payload: bytes, ltime: int) -> int:
+        """Broadcast a new event or query of this member, and return the broadcast's number."""
+        number = self.broadcast(kind, payload)
+        self.backlogs[kind].add(number, ltime)
+        self.own_broadcasts[number] = None
+        return number
 
     def broadcast(self, kind: Kind, payload: bytes, key: str | None = None) -> int:
         """Broadcast a payload and return its number."""
@@ -147,11 +204,15 @@ class Core:
         return self._numbers
 
     def broadcast_finished(self, number: int) -> bool:
-        """Note that a broadcast no longer waits; return whether it did."""
+        """Record that a broadcast is no longer queued; return whether it was queued."""
         kind = self.waiting.pop(number, None)
         if kind is None:
             return False
         self._depths[kind] -= 1
+        if kind is not Kind.INTENT:
+            self.backlogs[kind].remove(number, self.now + self.rounds(SETTLE_ROUNDS))
+            self.own_broadcasts.pop(number, None)
+            self.finished_queries.pop(number, None)
         return True
 
     def check_invariants(self) -> None:
@@ -159,6 +220,10 @@ class Core:
         for kind in Kind:
             waiting = sum(each is kind for each in self.waiting.values())
             assert self._depths[kind] == waiting, (kind, waiting)
+        for kind, backlog in self.backlogs.items():
+            backlog.check_invariants()
+            assert len(backlog.queued) == self._depths[kind]
+        assert {*self.own_broadcasts, *self.finished_queries} <= self.waiting.keys()
 
     # --- Lamport clocks ----------------------------------------------------------------------
 

@@ -8,7 +8,11 @@ from __future__ import annotations
 
 
 class SerfEventsError(Exception):
-    """Base of every refusal of this package."""
+    """Base class of this package's exceptions."""
+
+    def __reduce__(self) -> tuple[object, ...]:
+        # Subclasses build their message from other arguments, so unpickling must skip `__init__`.
+        return _restore, (type(self), self.args), self.__dict__
 
 
 class DecodeError(SerfEventsError):
@@ -71,7 +75,7 @@ class UnknownQuery(SerfEventsError):
 
     Attributes:
         query: The number that was given.
-        reason: `unknown`, `answered` or `expired`.
+        reason: `unknown`, `answered`, `expired` or `received by another member`.
     """
 
     def __init__(self, query: int, reason: str) -> None:
@@ -100,3 +104,7 @@ class RotationRunning(SerfEventsError):
 
 class NotRunning(SerfEventsError):
     """The machine has left, is leaving, or was shut down."""
+
+
+def _restore(kind: type[Exception], args: tuple[object, ...]) -> Exception:
+    return kind.__new__(kind, *args)

@@ -62,6 +62,10 @@ class Member:
     status: Status
     versions: bytes
 
+    def __reduce__(self) -> tuple[object, ...]:
+        # The read-only view of the tags cannot be pickled.
+        return Member, (self.name, self.address, dict(self.tags), self.status, self.versions)
+
 
 def is_valid_name(name: str) -> bool:
     """Return whether a name has only letters, digits, dashes and dots, at most 128 of them.

@@ -10,6 +10,7 @@ Source: serf/query.go, serf/serf.go Query, handleQueryResponse.
 from __future__ import annotations
 
 import math
+import warnings
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
@@ -42,6 +43,16 @@ _UNEXPECTED_MAX: Final = 64
 _OVER_MAX: Final = 1024
 
 _QUERY: Final = Kind.QUERY
+
+
+class _NoFilter(tuple[str, ...]):
+    """An empty tuple that is distinguishable from the caller's empty tuples."""
+
+    __slots__ = ()
+
+
+#: The default of `nodes`, which selects every member like None.
+NO_FILTER: Final = _NoFilter()
 
 
 def default_query_timeout(members: int, gossip_interval: float, mult: int) -> float:
@@ -86,6 +97,7 @@ class _Open:
 
     __slots__ = (
         "acks",
+        "broadcast",
         "collector",
         "expected",
         "missing",
@@ -100,6 +112,8 @@ class _Open:
         self.number = number
         self.query = query
         self.collector = collector
+        # The number of the broadcast; 0 for a query that is sent directly.
+        self.broadcast = 0
         self.expected: dict[str, None] = {}
         self.acks: dict[str, None] = {}
         self.responses: dict[str, None] = {}
@@ -224,7 +238,7 @@ class Queries:
         opened.timer = core.timers.arm(core.now + query.timeout, self._expire, opened)
         message = encode_query(query)
         if broadcast:
-            core.broadcast(_QUERY, message)
+            opened.broadcast = core.originate(_QUERY, message, query.ltime)
         else:
             for name, address in concerned.items():
                 if name != core.name:
@@ -338,6 +352,8 @@ class Queries:
             return
         self._core.timers.cancel(opened.timer)
         self._over.append(key)
+        if opened.broadcast in self._core.waiting:
+            self._core.finished_queries[opened.broadcast] = None
         opened.collector.finished(
             QueryFinished(
                 opened.number,
@@ -379,16 +395,32 @@ class _Reporter(Collector):
         self._core.emit(outcome)
 
 
-def check_filter_arguments(nodes: Iterable[str], tags: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the names of a filter; refuse filters that are not texts.
+def check_filter_arguments(nodes: Iterable[str] | None, tags: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the names in a node filter, or an empty tuple if there is no node filter.
+
+    Warns:
+        FutureWarning: `nodes` or a tag expression is empty, and so selects every member.
 
     Raises:
-        TypeError: `tags` or `nodes` hold something else than texts, or `nodes` is a single text.
+        TypeError: `tags` or `nodes` contain anything but strings, or `nodes` is a single string.
     """
     check_tags(tags)
+    if empty := [tag for tag, expression in tags.items() if not expression]:
+        warnings.warn(
+            f"the empty expression for tag {empty[0]!r} matches every member: omit the tag to "
+            "query all members, or use '^$' to match an empty or missing tag",
+            FutureWarning,
+            stacklevel=3,
+        )
+    if nodes is None or nodes is NO_FILTER:
+        return ()
     if isinstance(nodes, str) or not isinstance(nodes, Iterable):
         raise TypeError(f"nodes must be a list of names, not {nodes!r}")
-    nodes = tuple(nodes)
-    for name in nodes:
-        check_text(name, "each of nodes")
-    return nodes
+    names = tuple(check_text(name, "each of nodes") for name in nodes)
+    if not names:
+        warnings.warn(
+            "an empty `nodes` queries every member: pass nodes=None to query all members",
+            FutureWarning,
+            stacklevel=3,
+        )
+    return names

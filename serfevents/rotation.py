@@ -1,9 +1,9 @@
 """Replacing all encryption keys by one, in stages that are verified on every member.
 
-Owns the order: install, verify, use, verify, remove, verify. A key is used only once every member
-is known to have it, and an old one removed only once no member encrypts with it, so that no member
-is ever locked out. If a stage fails the rotation stops and reports its progress: a record that
-resumes it later, here or on another member.
+The stages are: install, verify, use, verify, remove, verify. The new key is used only once every
+member has it, and an old key is removed only once no member encrypts with it. A failed member may
+come back, so the rotation stops while any member is listed as failed. A stopped rotation reports
+its progress, and any member can run it again.
 
 Source: the procedure of Serf's and Consul's manuals (install, use, remove), with the checks that
 they leave to the operator.
@@ -27,18 +27,23 @@ from serfevents.outputs import (
     RotationStopped,
     Stage,
 )
+from serfevents.roster import Roster
 
 #: Sizes of keys: AES-128, AES-192, AES-256.
 KEY_SIZES: Final = (16, 24, 32)
+
+#: Maximum number of failed members that are named in `RotationStopped.reason`.
+NAMES_SHOWN: Final = 5
 
 
 class KeyRotation:
     """Runs one rotation at a time."""
 
-    __slots__ = ("_core", "_manager", "_rotation")
+    __slots__ = ("_core", "_manager", "_roster", "_rotation")
 
-    def __init__(self, core: Core, manager: KeyManager) -> None:
+    def __init__(self, core: Core, roster: Roster, manager: KeyManager) -> None:
         self._core = core
+        self._roster = roster
         self._manager = manager
         self._rotation: Rotation | None = None
 
@@ -48,7 +53,7 @@ class KeyRotation:
         return self._rotation
 
     def begin(self, rotation: Rotation) -> None:
-        """Begin a rotation, or resume one.
+        """Run a rotation from its first stage: members may have joined since it was stopped.
 
         Raises:
             RotationRunning: Another one runs.
@@ -56,7 +61,7 @@ class KeyRotation:
         """
         if self._rotation is not None:
             raise RotationRunning("a rotation is under way")
-        self._rotation = rotation
+        self._rotation = rotation = Rotation(rotation.key)
         try:
             self._ask(rotation)
         except (QueueFull, PayloadTooLarge):
@@ -84,7 +89,7 @@ class KeyRotation:
         rotation = self._rotation
         if rotation is None:
             return
-        reason = result.error or _fault(rotation, result)
+        reason = result.error or _fault(rotation, result) or self._absentees(rotation, result)
         if reason:
             self._stop(rotation, reason, result)
             return
@@ -96,6 +101,20 @@ class KeyRotation:
             self._ask(rotation)
         except (QueueFull, PayloadTooLarge) as error:
             self._stop(rotation, str(error), None)
+
+    def _absentees(self, rotation: Rotation, result: KeysAnswered) -> str:
+        """Return why the next stage could lock out a member that did not respond, if it could."""
+        if rotation.stage not in (Stage.VERIFY_INSTALLED, Stage.VERIFY_USED):
+            return ""
+        if failed := sorted(self._roster.failed):
+            names = ", ".join(failed[:NAMES_SHOWN]) + ", ..." * (len(failed) > NAMES_SHOWN)
+            return (
+                f"failed members would be locked out: {names}; wait until they are back, or "
+                "remove them with force_leave"
+            )
+        if self._roster.active_count > result.responses:
+            return "a member joined during the rotation; run the rotation again"
+        return ""
 
     def _stop(self, rotation: Rotation, reason: str, result: KeysAnswered | None) -> None:
         self._rotation = None

@@ -9,6 +9,7 @@ a composite turns memberlist's events into inputs, and these outputs into its co
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import islice
 from random import Random
 from typing import Any, Final, TypeVar
 
@@ -31,6 +32,7 @@ from serfevents.arguments import (
 from serfevents.config import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Config
 from serfevents.conflict import NameConflicts
 from serfevents.core import Core
+from serfevents.departure import Departure
 from serfevents.errors import DecodeError, NotRunning, SerfEventsError, UnsupportedVersion
 from serfevents.filters import encode_filters
 from serfevents.keys import LIST_KEYS, KeyManager, Keys
@@ -39,21 +41,26 @@ from serfevents.membership import Membership
 from serfevents.outputs import (
     KeyChange,
     Kind,
-    LeaveMembership,
-    Left,
     Output,
+    QueryReceived,
     Rejoin,
     Rotation,
     UpdateMeta,
 )
-from serfevents.queries import INTERNAL_PREFIX, PING, QUERY_VERSION, Queries, check_filter_arguments
+from serfevents.queries import (
+    INTERNAL_PREFIX,
+    NO_FILTER,
+    PING,
+    QUERY_VERSION,
+    Queries,
+    check_filter_arguments,
+)
 from serfevents.recent import RecentPayloads
-from serfevents.records import Address, Alive, Leave, Recovered
+from serfevents.records import Address, Alive, Recovered
 from serfevents.roster import Roster, is_active
 from serfevents.rotation import KeyRotation, check_key, check_rotation
 from serfevents.stats import Stats
 from serfevents.tags import encode_tags
-from serfevents.timers import Timer
 from serfevents.user_events import UserEvents
 from serfevents.wire.messages import MessageType, PushPull, Query
 from serfevents.wire.states import decode_state, encode_state
@@ -65,6 +72,10 @@ MEMBERLIST_VERSIONS: Final = bytes((1, 5, 2))
 
 #: Longest that a query stays open, in seconds.
 QUERY_TIMEOUT_MAX: Final = 86400.0
+
+#: Events that a member without peers keeps queued for the first peer. The older events reach that
+#: peer only through a state exchange, so that they do not delay new events.
+EVENTS_KEPT_ALONE: Final = 32
 
 _GOSSIPED: Final = (
     MessageType.USER_EVENT.value,
@@ -82,7 +93,8 @@ class SerfEvents:
 
     Args:
         name: Unique in the cluster; at most 128 bytes.
-        address: The IP and port at which others reach this member: where answers go.
+        address: The IP and port at which others reach this member: where responses go. None if
+            members are addressed by name; every address is then `(name, 0)`.
         config: Its configuration.
         rng: The only source of randomness: `Random()` for a service, a seeded one for runs that
             are to be repeated. One draw of it and the name seed the member's own generator, so
@@ -103,7 +115,7 @@ class SerfEvents:
     def __init__(
         self,
         name: str,
-        address: Address,
+        address: Address | None,
         config: Config = Config(),  # noqa: B008 -- frozen
         *,
         rng: Random,
@@ -126,15 +138,14 @@ class SerfEvents:
             )
         elif len(check_bytes(versions, "versions")) != 6:
             raise ValueError(f"versions are six bytes, not {versions!r}")
-        self._address = check_address(address)
+        named = (name, 0)
+        self._address = named if address is None or address == named else check_address(address)
         self._core = Core(name, config, own_stream(rng, name), now, recovered)
         self._wire(keys, forget_after, recovered)
         self._recent = RecentPayloads(config.recent_payloads_max)
         self._over = self._shut_down = False
-        self._leave_broadcast = 0
-        self._leave_timer: Timer | None = None
-        self._departing = False
         self._ignore_old = False
+        self._joins = 0
         self._membership.joined(name, self._address, self._meta, versions)
         self._membership.start()
         self._offer_rejoin(recovered)
@@ -154,10 +165,11 @@ class SerfEvents:
         self._membership = Membership(
             core, roster, forget_after=forget_after, gone=self._queries.member_gone
         )
+        self._departure = Departure(core, roster, self._membership, self._finish)
         self._events = UserEvents(core, _after(recovered.event_clock))
         self._keys = Keys(core, self._answers, keys)
         self._manager = KeyManager(core, roster, self._queries)
-        self._rotation = KeyRotation(core, self._manager)
+        self._rotation = KeyRotation(core, roster, self._manager)
         self._conflicts = NameConflicts(core, roster, self._queries, self._answers, self._stop)
         self._answers.internal[PING.removeprefix(INTERNAL_PREFIX)] = _answer_nothing
         self._handlers: dict[int, Callable[[bytes, str | Address | None], bool]] = {
@@ -172,7 +184,12 @@ class SerfEvents:
     def _offer_rejoin(self, recovered: Recovered) -> None:
         """Ask to join the members of an earlier life, in random order."""
         core = self._core
-        others = [member for member in recovered.alive if member.name != core.name]
+        by_name = not self._address[1]
+        others = [
+            member
+            for member in recovered.alive
+            if member.name != core.name and by_name == (not member.address[1])
+        ]
         if others:
             core.rng.shuffle(others)
             addresses = tuple(member.address for member in others)
@@ -253,6 +270,28 @@ class SerfEvents:
     def rotation(self) -> Rotation | None:
         """The progress of the key rotation that runs, if any."""
         return self._rotation.running
+
+    @property
+    def unsent(self) -> int:
+        """The number of this member's own events and queries that are still being gossiped."""
+        return len(self._core.own_broadcasts)
+
+    @property
+    def obsolete_broadcasts(self) -> tuple[int, ...]:
+        """Numbers of queued broadcasts to cancel, and then to report by `broadcast_finished`.
+
+        These are messages that are too old for any member to accept and, while this member has no
+        peers, finished queries and all but the newest events.
+        """
+        core = self._core
+        events, queries = core.backlogs[Kind.EVENT], core.backlogs[Kind.QUERY]
+        numbers = events.expired | queries.expired
+        if self._roster.active_count <= 1:
+            numbers |= core.finished_queries
+            kept = min(EVENTS_KEPT_ALONE, core.depth_max - 1)
+            surplus = 0 if self._joins else max(len(events.queued) - kept, 0)
+            numbers |= dict.fromkeys(islice(events.queued, surplus))
+        return tuple(numbers)
 
     @property
     def is_leaving(self) -> bool:
@@ -365,11 +404,13 @@ class SerfEvents:
         """Report from memberlist that a member was declared dead."""
         if self._enter(now) and check_text(name, "name") != self._core.name:
             self._membership.failed(name)
+            self._departure.member_gone()
 
     def member_left(self, name: str, now: float) -> None:
         """Report from memberlist that a member left on purpose."""
         if self._enter(now) and check_text(name, "name") != self._core.name:
             self._membership.left(name)
+            self._departure.member_gone()
 
     def name_conflict(self, name: str, other: Address, now: float) -> None:
         """Report from memberlist that a known name was announced from another address."""
@@ -380,10 +421,10 @@ class SerfEvents:
 
     def broadcast_finished(self, number: int, now: float) -> None:
         """Report that a `Broadcast` was sent often enough, was superseded or dropped."""
-        # Counted even after the machine is over, as the queue's depth matters after a `rejoin`.
-        was_waiting = self._core.broadcast_finished(number)
-        if self._enter(now) and was_waiting and number == self._leave_broadcast:
-            self._depart(None)
+        is_running = self._enter(now)
+        # Counted even after the machine has stopped, as the queue's depth matters after `rejoin`.
+        if self._core.broadcast_finished(number) and is_running:
+            self._departure.broadcast_finished(number)
 
     def join_begun(self, now: float, *, ignore_old: bool = False) -> None:
         """Report that memberlist's `join` was called.
@@ -394,27 +435,21 @@ class SerfEvents:
         """
         if self._enter(now):
             self._ignore_old = ignore_old
+            self._joins += 1
 
     def join_ended(self, contacted: int, now: float) -> None:
         """Report how many seeds were reached; above 0 our join intent is broadcast."""
         if not self._enter(now):
             return
         self._ignore_old = False
+        self._joins = max(self._joins - 1, 0)
         if contacted > 0 and not self._core.leaving:
             self._membership.announce()
 
     def membership_left(self, now: float) -> None:
         """Report that memberlist's `leave` is complete, as `LeaveMembership` asked for."""
-        if not self._enter(now) or not self._departing:
-            return
-        self._departing = False
-        core = self._core
-        self._membership.left(core.name)
-        delay = core.config.leave_propagate_delay
-        if delay:
-            self._leave_timer = core.timers.arm(core.now + delay, self._complete_leave)
-        else:
-            self._complete_leave(None)
+        if self._enter(now):
+            self._departure.membership_left()
 
     def keyring_changed(self, number: int, now: float, *, error: str = "") -> None:
         """Report that a `ChangeKeyring` is done and stored, or by `error` why it failed."""
@@ -424,11 +459,25 @@ class SerfEvents:
     # --- inputs from the application ---------------------------------------------------------
 
     def fire(self, name: str, payload: bytes, now: float, *, coalesce: bool = True) -> int:
-        """Send a user event to all members, ourselves included, and return its Lamport time."""
+        """Send a user event to all members, including this one, and return its Lamport time.
+
+        Raises:
+            PayloadTooLarge: The event exceeds `config.user_event_size_limit`.
+            QueueFull: Too many events are in flight; try again after some gossip rounds.
+            NotRunning: This member has left, or its leave is too far advanced to send the event.
+        """
         self._require_running()
+        if not self._departure.accepts_events:
+            raise NotRunning("this member is leaving and cannot send new events")
         check_text(name, "name")
         check_bytes(payload, "payload")
-        return self._at(now, lambda: self._events.fire(name, payload, coalesce=coalesce))
+
+        def fire() -> int:
+            if self._roster.active_count > 1 or self._joins:
+                self._core.require_window(Kind.EVENT)
+            return self._events.fire(name, payload, coalesce=coalesce)
+
+        return self._at(now, fire)
 
     def query(
         self,
@@ -436,7 +485,7 @@ class SerfEvents:
         payload: bytes,
         now: float,
         *,
-        nodes: Iterable[str] = (),
+        nodes: Iterable[str] | None = NO_FILTER,
         tags: Mapping[str, str] = {},
         ack: bool = False,
         relay_factor: int = 0,
@@ -452,7 +501,8 @@ class SerfEvents:
                 members acknowledge but don't report to their application.
             payload: The application's bytes.
             now: The present time.
-            nodes: Names of the members to ask; empty means all.
+            nodes: Names of the members to query; None for all members. An empty collection also
+                selects all members, as in Serf, and causes a `FutureWarning`.
             tags: Only members whose tags match these expressions (RE2, unanchored), all of them.
             ack: Whether members should acknowledge the query.
             relay_factor: Further members, 0 to 255, through which each answer is sent too.
@@ -471,9 +521,11 @@ class SerfEvents:
         filters = encode_filters(nodes, tags)
         check_relay_factor(relay_factor)
         self._require_queries()
-        return self._at(
-            now,
-            lambda: self._queries.ask(
+
+        def ask() -> int:
+            if self._roster.active_count > 1:
+                self._core.require_window(Kind.QUERY)
+            return self._queries.ask(
                 name,
                 payload,
                 filters=filters,
@@ -481,14 +533,27 @@ class SerfEvents:
                 relay_factor=relay_factor,
                 timeout=timeout,
                 broadcast=broadcast,
-            ),
-        )
+            )
 
-    def respond(self, query: int, payload: bytes, now: float) -> None:
-        """Answer a query, once, by the number of its `QueryReceived`."""
+        return self._at(now, ask)
+
+    def respond(self, query: QueryReceived | int, payload: bytes, now: float) -> None:
+        """Respond to a query, once.
+
+        Args:
+            query: The `QueryReceived` event. Its number, `event.query`, is accepted too, but a
+                number from another member cannot be detected.
+            payload: The response.
+            now: The current time.
+
+        Raises:
+            UnknownQuery: The query has expired, has been answered, or is another member's.
+            PayloadTooLarge: The response exceeds `config.query_response_size_limit`.
+        """
         self._require_running()
         check_bytes(payload, "payload")
-        self._at(now, lambda: self._answers.respond(query, payload))
+        number = self._answers.number_of(query) if isinstance(query, QueryReceived) else query
+        self._at(now, lambda: self._answers.respond(number, payload))
 
     def set_tags(self, tags: Mapping[str, str], now: float) -> None:
         """Replace our own tags. Outputs: `UpdateMeta`, `MembersChanged`."""
@@ -501,21 +566,13 @@ class SerfEvents:
         self._core.emit(UpdateMeta(meta))
 
     def leave(self, now: float) -> None:
-        """Leave on purpose. Outputs: a `Broadcast`, `LeaveMembership`, at the end `Left`."""
+        """Leave gracefully, after sending the events and queries that were accepted.
+
+        Outputs: a `Broadcast`, then `LeaveMembership`, and finally `Left`.
+        """
         self._require_staying()
         self._advance(now)
-        core = self._core
-        core.leaving = True
-        core.remember_clocks()
-        core.remember(Leave())
-        number = self._membership.declare_leave(core.name, prune=False)
-        if self._roster.active_count == 1:
-            # No other member is there to notify.
-            self._depart(None)
-            return
-        self._leave_broadcast = number
-        at = core.now + core.config.broadcast_timeout
-        self._leave_timer = core.timers.arm(at, self._depart)
+        self._departure.begin()
 
     def rejoin(self, now: float) -> None:
         """Come back after a `leave`, in the same object; call memberlist's `rejoin` too."""
@@ -525,9 +582,7 @@ class SerfEvents:
         if not core.leaving:
             raise ValueError("this member has not left: `rejoin` comes after `leave`")
         self._advance(now)
-        core.timers.cancel(self._leave_timer)
-        self._leave_timer, self._leave_broadcast = None, 0
-        core.leaving = self._departing = False
+        self._departure.cancel()
         if self._over:
             self._over = False
             self._membership.start()
@@ -584,11 +639,13 @@ class SerfEvents:
     def rotate_keys(self, rotation: bytes | Rotation, now: float) -> None:
         """Replace all keys by one, in stages each of which is verified on every member.
 
-        Outputs: `RotationAdvanced` for each stage, `RotationStopped` if one failed.
+        Outputs: `RotationAdvanced` for each stage, `RotationStopped` if a stage failed or a member
+        is listed as failed.
 
         Args:
-            rotation: The new key, or a rotation that was stopped.
-            now: The present time.
+            rotation: The new key, or a stopped rotation. Members may have joined since that
+                rotation stopped, so all its stages are run again; repeating a stage is harmless.
+            now: The current time.
         """
         self._require_running()
         self._require_queries()
@@ -661,18 +718,6 @@ class SerfEvents:
         if self.config.protocol_version < QUERY_VERSION:
             raise UnsupportedVersion("a query", QUERY_VERSION)
 
-    def _depart(self, _: object) -> None:
-        """Leave the membership, as our intent was sent to the others, or its time is up."""
-        core = self._core
-        core.timers.cancel(self._leave_timer)
-        self._leave_timer, self._leave_broadcast = None, 0
-        self._departing = True
-        core.emit(LeaveMembership())
-
-    def _complete_leave(self, _: object) -> None:
-        self._finish()
-        self._core.emit(Left())
-
     def _stop(self) -> None:
         self._shut_down = True
         self._finish()
@@ -680,6 +725,7 @@ class SerfEvents:
     def _finish(self) -> None:
         """Stop all parts; outputs that wait can still be polled."""
         self._over = True
+        self._joins = 0
         self._rotation.stop()
         self._queries.stop()
         self._answers.stop()

@@ -33,13 +33,17 @@ FULL: Final = "event-buffer-full"
 
 
 class _Slot:
-    """The events of one Lamport time, by name and payload."""
+    """The events of one Lamport time, by name and payload.
 
-    __slots__ = ("events", "ltime")
+    `replayed` has the keys of the events that have arrived only through a state exchange.
+    """
+
+    __slots__ = ("events", "ltime", "replayed")
 
     def __init__(self, ltime: int) -> None:
         self.ltime = ltime
         self.events: dict[tuple[str, bytes], UserEvent] = {}
+        self.replayed: set[tuple[str, bytes]] = set()
 
 
 class EventBuffer:
@@ -91,6 +95,17 @@ class EventBuffer:
         slot.events[key] = event
         self.size += cost
         return NEW
+
+    def mark_replayed(self, event: UserEvent) -> None:
+        """Record that a buffered event arrived through a state exchange, and was not forwarded."""
+        self._slots[event.ltime % self._times].replayed.add((event.name, event.payload))
+
+    def take_replayed(self, event: UserEvent) -> bool:
+        """Return whether a buffered event is marked as replayed, and remove the mark."""
+        replayed, key = self._slots[event.ltime % self._times].replayed, (event.name, event.payload)
+        found = key in replayed
+        replayed.discard(key)
+        return found
 
     def _make_room(self, cost: int, ltime: int) -> bool:
         """Forget the oldest times before `ltime`, an eighth at once; return whether that helps."""
@@ -159,7 +174,7 @@ class UserEvents:
         core.clock_moved()
         self.buffer.add(event, core.event_clock.time)
         self._deliver(event)
-        core.broadcast(_EVENT, message)
+        core.originate(_EVENT, message, event.ltime)
         return event.ltime
 
     def receive(self, payload: bytes, source: Source) -> bool:
@@ -174,11 +189,16 @@ class UserEvents:
             return False
         outcome = self.buffer.add(event, core.event_clock.time)
         if outcome is NEW:
-            core.pass_on(_EVENT, payload)
+            core.pass_on(_EVENT, payload, ltime=event.ltime)
             self._deliver(event)
             return True
         if outcome is DUPLICATE:
             core.stats.duplicates += 1
+            core.still_gossiped(_EVENT, event.ltime)
+            # Deviation: Serf does not forward an event that a state exchange delivered first, so
+            # the gossip of a long burst loses the redundancy that it depends on.
+            if self.buffer.take_replayed(event):
+                core.pass_on(_EVENT, payload, ltime=event.ltime)
         else:
             core.reject(source, outcome, f"{event.name} of Lamport time {event.ltime}")
         return False
@@ -194,6 +214,7 @@ class UserEvents:
                 return
             outcome = self.buffer.add(event, core.event_clock.time)
             if outcome is NEW:
+                self.buffer.mark_replayed(event)
                 self._deliver(event)
             elif outcome is not DUPLICATE:
                 core.stats.reject(outcome)

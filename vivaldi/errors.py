@@ -22,7 +22,11 @@ class Rejection(Enum):
 
 
 class VivaldiError(Exception):
-    """Base of every refusal of this package."""
+    """Base class of this package's exceptions."""
+
+    def __reduce__(self) -> tuple[object, ...]:
+        # Subclasses build their message from other arguments, so unpickling must skip `__init__`.
+        return _restore, (type(self), self.args), self.__dict__
 
 
 class DecodeError(VivaldiError):
@@ -51,3 +55,7 @@ class InvalidRtt(SampleRejected, ValueError):
 
 class IncompatibleCoordinates(VivaldiError, ValueError):
     """Two coordinates of different spaces or dimensions: no distance exists between them."""
+
+
+def _restore(kind: type[Exception], args: tuple[object, ...]) -> Exception:
+    return kind.__new__(kind, *args)

@@ -49,8 +49,8 @@ class Peers:
         return peer in self._coordinates
 
     def get(self, peer: str) -> Coordinate | None:
-        """Return the coordinate of `peer`, None if it or the peer is unknown."""
-        return self._coordinates.get(peer)
+        """Return the coordinate of `peer`, or None if the peer or its coordinate is unknown."""
+        return self._coordinates.get(_check_name(peer))
 
     def put(self, peer: str, coordinate: Coordinate | None, *, datacenter: str = "") -> None:
         """Add a peer, or replace what is known of it; it keeps its place.
@@ -65,6 +65,7 @@ class Peers:
             InvalidCoordinate: `coordinate` is of another space or dimensions, not finite, or has
                 a negative height.
         """
+        _check_name(peer)
         if coordinate is not None:
             self._check(coordinate)
         self._coordinates[peer] = coordinate
@@ -83,7 +84,7 @@ class Peers:
 
     def remove(self, peer: str) -> None:
         """Remove a peer; an unknown one is ignored."""
-        self._coordinates.pop(peer, None)
+        self._coordinates.pop(_check_name(peer), None)
         self._datacenters.pop(peer, None)
 
     def rank(
@@ -105,10 +106,12 @@ class Peers:
         Complexity: O(n log n); 10,000 peers take a few milliseconds.
         """
         self._check_origin(origin)
+        if isinstance(peers, str):
+            raise TypeError(f"peers must be a list of names, not the single name {peers!r}")
         if peers is None:
             names, coordinates = list(self._coordinates), list(self._coordinates.values())
         else:
-            names = list(peers)
+            names = list(map(_check_name, peers))
             coordinates = [self._coordinates.get(name) for name in names]
         known = [coordinate for coordinate in coordinates if coordinate is not None]
         distances = _distances(origin, known)
@@ -167,6 +170,13 @@ class Peers:
         if own in medians:
             medians[own] = 0.0
         return sorted(medians.items(), key=lambda pair: (pair[1], pair[0]))
+
+
+def _check_name(peer: str) -> str:
+    """Reject a member object in place of its name, which would count as an unknown peer."""
+    if not isinstance(peer, str) and hasattr(peer, "name"):
+        raise TypeError(f"a peer is identified by its name, not by a {type(peer).__name__}")
+    return peer
 
 
 def _distances(origin: Coordinate, coordinates: list[Coordinate]) -> list[float]:

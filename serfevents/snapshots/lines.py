@@ -50,6 +50,8 @@ def encode_record(record: Record) -> bytes:
     b'alive: n1 [2001:db8::1]:7946\n'
     """
     match record:
+        case Alive(name, address) if address == (name, 0):
+            text = f"alive-by-name: {_checked_text(name)}"
         case Alive(name, address):
             text = f"alive: {_checked_text(name)} {_format_address(address)}"
         case NotAlive(name):
@@ -98,6 +100,14 @@ def _decode_alive(value: bytes) -> Record:
     return Alive(_decode_text(name), endpoint)
 
 
+def _decode_alive_by_name(value: bytes) -> Record:
+    """Decode a member that has no address. Serf has no such members, and skips the line."""
+    if not value:
+        raise DecodeError("address", "an empty name")
+    name = _decode_text(value)
+    return Alive(name, (name, 0))
+
+
 def _decode_not_alive(value: bytes) -> Record:
     return NotAlive(_decode_text(value))
 
@@ -121,6 +131,7 @@ def _decode_clock(make: Callable[[int], Record]) -> Callable[[bytes], Record]:
 
 _DECODERS: Final[dict[bytes, Callable[[bytes], Record]]] = {
     b"alive": _decode_alive,
+    b"alive-by-name": _decode_alive_by_name,
     b"not-alive": _decode_not_alive,
     b"clock": _decode_clock(Clock),
     b"event-clock": _decode_clock(EventClock),

@@ -249,6 +249,11 @@ def decode_key_response(payload: bytes) -> KeyResponse:
     )
 
 
+def _endpoint(address: Address | None, name: str) -> Address:
+    """Return the host and port to encode: none for a member that is addressed by name."""
+    return ("", 0) if address is None or address == (name, 0) else address
+
+
 def _address(packed: bytes, port: int) -> Address | None:
     """Return an endpoint, or None if the bytes or the port can't be one."""
     if len(packed) not in (4, 16) or not any(packed) or not 0 < port <= U16_MAX:
@@ -302,7 +307,7 @@ def encode_user_event(event: UserEvent) -> bytes:
 
 def encode_query(query: Query) -> bytes:
     """Return a query as bytes; its timeout must not be negative."""
-    host, port = query.address or ("", 0)
+    host, port = _endpoint(query.address, query.source)
     filters = encode_array(map(encode_raw, query.filters)) if query.filters else NIL
     return _QUERY + encode_map(
         [
@@ -341,7 +346,7 @@ def encode_query_response(response: QueryResponse) -> bytes:
 
 def encode_relay(relay: Relay) -> bytes:
     """Return as bytes a message for another member to pass on."""
-    host, port = relay.address or ("", 0)
+    host, port = _endpoint(relay.address, relay.name)
     to = [
         ("IP", encode_bytes(pack_ip(host) if host else b"")),
         ("Port", encode_uint(port)),
@@ -363,7 +368,7 @@ def encode_conflict_response(response: ConflictResponse | None) -> bytes:
     """Return as bytes our record of a disputed name; pass None if we don't know the name."""
     if response is None:
         return _CONFLICT_RESPONSE + NIL
-    host, port = response.address or ("", 0)
+    host, port = _endpoint(response.address, response.name)
     low, high, current, delegate_low, delegate_high, delegate_current = response.versions
     return _CONFLICT_RESPONSE + encode_map(
         [

@@ -236,7 +236,7 @@ reports = st.one_of(
     calls("keyring_changed", numbers, error=st.sampled_from(["", "no"])),
 )
 filters: dict[str, Any] = {
-    "nodes": st.sampled_from([(), ("a",), ("a", "b")]),
+    "nodes": st.sampled_from([None, ("a",), ("a", "b")]),
     "tags": st.sampled_from([{}, {"role": "^w"}]),
     "ack": st.booleans(),
     "relay_factor": st.integers(0, 2),

@@ -25,7 +25,7 @@ def test_the_first_time_of_every_clock_is_1_or_after_what_was_seen() -> None:
 def test_broadcasts_are_numbered_and_counted_by_kind_until_reported() -> None:
     a = core()
 
-    first = a.broadcast(Kind.EVENT, b"x")
+    first = a.originate(Kind.EVENT, b"x", 1)
     second = a.broadcast(Kind.INTENT, b"y", "key")
 
     assert first != second

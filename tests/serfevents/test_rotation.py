@@ -33,6 +33,7 @@ class Cluster:
     def __init__(self, names: str = "abc", *, keys: tuple[bytes, ...] = (OLD, OLDER)) -> None:
         self.rings = {name: list(keys) for name in names}
         self.broken: dict[str, KeyChange] = {}
+        self.skipped: KeyChange | None = None  # Reported as done, but not applied.
         self.members: dict[str, SerfEvents] = {}
         self.events: list[object] = []
         for name in names:
@@ -75,6 +76,8 @@ class Cluster:
         if self.broken.get(name) is change:
             return "broken"
         match change:
+            case self.skipped:
+                pass
             case KeyChange.INSTALL if key not in ring:
                 ring.append(key)
             case KeyChange.USE:
@@ -165,33 +168,84 @@ def test_a_key_is_not_used_before_everybody_shows_it() -> None:
 
 def test_an_old_key_is_not_removed_while_somebody_uses_it() -> None:
     cluster = Cluster()
-    for ring in cluster.rings.values():
-        ring.append(NEW)
-    resumed = Rotation(NEW, Stage.VERIFY_USED, (OLD, OLDER))
+    cluster.skipped = KeyChange.USE
 
-    cluster.members["a"].rotate_keys(resumed, 0.0)
+    cluster.members["a"].rotate_keys(NEW, 0.0)
     cluster.run()
 
-    (stopped,) = cluster.events
+    stopped = cluster.events[-1]
     assert isinstance(stopped, RotationStopped)
     assert stopped.reason == "0/3 members show the new key as primary"
 
 
 def test_a_key_that_came_back_is_noticed() -> None:
     cluster = Cluster(keys=(NEW, OLD))
+    cluster.skipped = KeyChange.REMOVE
 
-    cluster.members["a"].rotate_keys(Rotation(NEW, Stage.VERIFY_REMOVED), 0.0)
+    cluster.members["a"].rotate_keys(NEW, 0.0)
     cluster.run()
 
-    (stopped,) = cluster.events
+    stopped = cluster.events[-1]
     assert isinstance(stopped, RotationStopped)
     assert stopped.reason == "1 other keys are still there"
 
 
-def test_a_key_that_is_none_stops_it() -> None:
+def verifying() -> tuple[SerfEvents, Told]:
+    """Return a member that has installed `NEW` everywhere, and its query that verifies this."""
     a = machine("a", knows="b", options={"keys": lambda: (OLD, NEW)})
-    a.rotate_keys(Rotation(NEW, Stage.VERIFY_INSTALLED), 0.0)
+    a.rotate_keys(NEW, 0.0)
+    outputs = drain(a)
+    a.keyring_changed(only(outputs, ChangeKeyring)[0].number, 0.0)
+    done = encode_key_response(KeyResponse(result=True))
+    hears(a, answer(only(outputs, Told)[0].message, "b", done))
     (told,) = only(drain(a), Told)
+    return a, told
+
+
+def test_a_member_that_joins_during_the_verification_stops_the_rotation() -> None:
+    a, told = verifying()
+    joins(a, "c")
+
+    keys = KeyResponse(result=True, keys=(encode_key(OLD), encode_key(NEW)))
+    hears(a, answer(told.message, "b", encode_key_response(keys)))
+
+    (stopped,) = only(drain(a), RotationStopped)
+    assert "a member joined" in stopped.reason
+
+
+def test_a_failed_member_stops_the_rotation_until_it_is_removed() -> None:
+    cluster = Cluster("abc")
+    del cluster.members["c"]
+    for member in cluster.members.values():
+        member.member_failed("c", 0.0)
+
+    cluster.members["a"].rotate_keys(NEW, 0.0)
+    cluster.run()
+
+    stopped = cluster.events[-1]
+    assert isinstance(stopped, RotationStopped)
+    assert "locked out: c;" in stopped.reason
+    assert cluster.rings["a"][0] == cluster.rings["b"][0] == OLD
+    cluster.members["a"].force_leave("c", 0.0)
+    cluster.members["a"].rotate_keys(stopped.rotation, 0.0)
+    cluster.run()
+    assert cluster.rings["a"] == cluster.rings["b"] == [NEW]
+
+
+@pytest.mark.parametrize("stage", [stage for stage in Stage if stage is not Stage.DONE])
+def test_a_resumed_rotation_installs_the_key_on_members_that_joined_since(stage: Stage) -> None:
+    cluster = Cluster("abc")
+    for name in "ab":
+        cluster.rings[name].append(NEW)
+
+    cluster.members["a"].rotate_keys(Rotation(NEW, stage, (OLD,)), 0.0)
+    cluster.run()
+
+    assert cluster.rings == {name: [NEW] for name in "abc"}
+
+
+def test_a_key_that_is_none_stops_it() -> None:
+    a, told = verifying()
 
     odd = KeyResponse(result=True, keys=(encode_key(NEW), "?"))
     hears(a, answer(told.message, "b", encode_key_response(odd)))
@@ -245,10 +299,11 @@ def test_a_rotation_that_finds_no_room_at_first_is_refused() -> None:
 def test_a_rotation_that_finds_no_room_later_stops() -> None:
     a = machine("a", options={"keys": lambda: (NEW,)}, queue_depth_max=1)
 
-    a.rotate_keys(Rotation(NEW, Stage.VERIFY_INSTALLED), 0.0)
+    a.rotate_keys(NEW, 0.0)
+    a.keyring_changed(only(drain(a), ChangeKeyring)[0].number, 0.0)
 
     (stopped,) = only(drain(a), RotationStopped)
-    assert stopped.rotation == Rotation(NEW, Stage.USE)
+    assert stopped.rotation == Rotation(NEW, Stage.VERIFY_INSTALLED)
     assert stopped.result is None
     assert "queries" in stopped.reason
 

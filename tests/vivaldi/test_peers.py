@@ -2,6 +2,7 @@ from __future__ import annotations
 
 from math import inf
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -134,3 +135,13 @@ def test_no_ranking_from_another_space(origin: Coordinate) -> None:
             question(origin)
     with pytest.raises(IncompatibleCoordinates):
         peers.within(origin, 1.0)
+
+
+def test_a_peer_must_be_given_by_its_name() -> None:
+    peers, origin = Peers(dimensions=2), Coordinate((0.0, 0.0))
+    member = SimpleNamespace(name="web1")
+
+    with pytest.raises(TypeError, match="list of names"):
+        peers.rank(origin, "web1")
+    with pytest.raises(TypeError, match="by its name"):
+        peers.rank(origin, [member])

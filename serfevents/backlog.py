@@ -1,0 +1,87 @@
+"""Flow control for the events, or the queries, that are still spreading through the cluster.
+
+A member recognises duplicates only within a window of the newest Lamport times, and drops every
+older message. Each new message advances that window, so a large burst would push its own first
+messages out of the window before they arrive. `Backlog` records which Lamport times are in flight,
+so that the state machine can reject a new message that would displace one of them.
+
+Deviation: Serf accepts such a burst and loses part of it.
+"""
+
+from __future__ import annotations
+
+from attrs import define, field
+
+
+@define
+class _Slot:
+    """The messages of one Lamport time.
+
+    Attributes:
+        ltime: The Lamport time.
+        queued: Numbers of the broadcasts that this member has not finished sending.
+        settled_at: When other members are expected to have finished forwarding the messages.
+    """
+
+    ltime: int
+    queued: dict[int, None] = field(factory=dict)
+    settled_at: float = float("-inf")
+
+
+class Backlog:
+    """The broadcasts of one kind that are queued here or were recently gossiped.
+
+    Args:
+        window: How many Lamport times a member remembers.
+
+    Attributes:
+        queued: The Lamport time of each queued broadcast, by broadcast number, oldest first.
+        expired: Queued broadcasts that have left the window, and that no member would accept.
+    """
+
+    __slots__ = ("_slots", "_window", "expired", "queued")
+
+    def __init__(self, window: int) -> None:
+        self._window = window
+        self._slots: dict[int, _Slot] = {}
+        self.queued: dict[int, int] = {}
+        self.expired: dict[int, None] = {}
+
+    def add(self, number: int, ltime: int) -> None:
+        """Record a queued broadcast whose Lamport time is within the window."""
+        self._slot(ltime).queued[number] = None
+        self.queued[number] = ltime
+
+    def remove(self, number: int, settled_at: float) -> None:
+        """Record that a broadcast is no longer queued here."""
+        slot = self._slots[self.queued.pop(number) % self._window]
+        if number in self.expired:
+            del self.expired[number]
+        else:
+            del slot.queued[number]
+            slot.settled_at = settled_at
+
+    def seen(self, ltime: int, settled_at: float) -> None:
+        """Record that another member is still gossiping a message within the window."""
+        self._slot(ltime).settled_at = settled_at
+
+    def has_room(self, ltime: int, now: float) -> bool:
+        """Return whether a new message at `ltime` would displace no message that is in flight."""
+        slot = self._slots.get(ltime % self._window)
+        if slot is None or slot.ltime != ltime - self._window:
+            return True
+        return not slot.queued and slot.settled_at <= now
+
+    def _slot(self, ltime: int) -> _Slot:
+        index = ltime % self._window
+        slot = self._slots.get(index)
+        if slot is None or slot.ltime != ltime:
+            if slot is not None:
+                self.expired |= slot.queued
+            slot = self._slots[index] = _Slot(ltime)
+        return slot
+
+    def check_invariants(self) -> None:
+        """Assert what must always hold; for tests."""
+        current = [number for slot in self._slots.values() for number in slot.queued]
+        assert sorted([*current, *self.expired]) == sorted(self.queued)

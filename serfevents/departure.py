@@ -1,0 +1,130 @@
+"""The steps of a graceful leave.
+
+1. Gossip the leave intent, for at most `broadcast_timeout`.
+2. Finish sending the events and queries that this member has accepted.
+3. Leave the membership layer.
+4. Wait `leave_propagate_delay` for the news to spread.
+
+Source: serf/serf.go Leave. Deviation: Serf has no second step, and loses the events that it cannot
+send during the other steps.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum
+from typing import Final
+
+from serfevents.core import Core
+from serfevents.membership import Membership
+from serfevents.outputs import Kind, LeaveMembership, Left
+from serfevents.records import Leave
+from serfevents.roster import Roster
+from serfevents.timers import Timer
+
+#: Gossip rounds allowed for each queued message in the second step, per power of ten of members.
+#: This is twice what a message needs that fills a packet and has one receiver in each round.
+DRAIN_ROUNDS: Final = 8
+
+
+class _Step(Enum):
+    STAYING = "staying"
+    INTENT = "intent"
+    DRAIN = "drain"
+    MEMBERSHIP = "membership"
+    PROPAGATE = "propagate"
+
+
+class Departure:
+    """Runs one graceful leave at a time.
+
+    Args:
+        core: Clock, timers and outputs.
+        roster: The members.
+        membership: Declares the intent and the final status.
+        finish: Stops the state machine.
+    """
+
+    __slots__ = ("_awaited", "_core", "_finish", "_membership", "_roster", "_step", "_timer")
+
+    def __init__(
+        self, core: Core, roster: Roster, membership: Membership, finish: Callable[[], None]
+    ) -> None:
+        self._core = core
+        self._roster = roster
+        self._membership = membership
+        self._finish = finish
+        self._step = _Step.STAYING
+        self._timer: Timer | None = None
+        # The broadcasts that the current step waits for.
+        self._awaited: dict[int, None] = {}
+
+    @property
+    def accepts_events(self) -> bool:
+        """Whether a new event would still be sent before this member is gone."""
+        return self._step in (_Step.STAYING, _Step.INTENT)
+
+    def begin(self) -> None:
+        """Start to leave."""
+        core = self._core
+        core.leaving = True
+        core.remember_clocks()
+        core.remember(Leave())
+        number = self._membership.declare_leave(core.name, prune=False)
+        self._wait(_Step.INTENT, {number: None}, core.config.broadcast_timeout)
+        self.member_gone()
+
+    def cancel(self) -> None:
+        """Abandon the leave."""
+        self._enter(_Step.STAYING)
+        self._core.leaving = False
+
+    def member_gone(self) -> None:
+        """Stop waiting for broadcasts if no other member is left to receive them."""
+        if self._awaited and self._roster.active_count == 1:
+            self._leave_membership()
+
+    def broadcast_finished(self, number: int) -> None:
+        """Continue if this was the last broadcast that the current step waits for."""
+        if number in self._awaited:
+            del self._awaited[number]
+            if not self._awaited:
+                self._next_step(None)
+
+    def membership_left(self) -> None:
+        """Continue after the membership layer has left."""
+        if self._step is not _Step.MEMBERSHIP:
+            return
+        core = self._core
+        self._enter(_Step.PROPAGATE)
+        self._membership.left(core.name)
+        if delay := core.config.leave_propagate_delay:
+            self._timer = core.timers.arm(core.now + delay, self._complete)
+        else:
+            self._complete(None)
+
+    def _enter(self, step: _Step) -> None:
+        self._core.timers.cancel(self._timer)
+        self._step, self._timer, self._awaited = step, None, {}
+
+    def _wait(self, step: _Step, broadcasts: dict[int, None], timeout: float) -> None:
+        self._enter(step)
+        self._awaited = broadcasts
+        self._timer = self._core.timers.arm(self._core.now + timeout, self._next_step)
+
+    def _next_step(self, _: object) -> None:
+        core = self._core
+        if self._step is _Step.INTENT and core.own_broadcasts:
+            queued = core.depth(Kind.EVENT) + core.depth(Kind.QUERY)
+            timeout = core.config.broadcast_timeout + core.rounds(DRAIN_ROUNDS * queued)
+            self._wait(_Step.DRAIN, dict(core.own_broadcasts), timeout)
+        else:
+            self._leave_membership()
+
+    def _leave_membership(self) -> None:
+        self._enter(_Step.MEMBERSHIP)
+        self._core.emit(LeaveMembership())
+
+    def _complete(self, _: object) -> None:
+        self._finish()
+        self._core.emit(Left())
