@@ -75,10 +75,12 @@ if TYPE_CHECKING:
     from shoal.member.member import Member
     from shoal.member.streams import Event, EventsLost
     from shoal.node.node import Node
+    from shoal.serf.agent import SerfAgent
 
 #: Where each name comes from.
 _HOMES = {
     "Member": "shoal.member.member",
+    "SerfAgent": "shoal.serf.agent",
     "Peer": "shoal.member.member",
     "Event": "shoal.member.streams",
     "EventsLost": "shoal.member.streams",
@@ -124,6 +126,7 @@ __all__ = [
     "QueryAnswered",
     "QueryReceived",
     "Refused",
+    "SerfAgent",
     "ShoalError",
     "Status",
     "StoreRefused",

@@ -31,9 +31,9 @@ from serfevents import (
     QueryReceived,
     QueueFull,
     SerfEventsError,
-    Status,
     UserEventReceived,
 )
+from serfevents.queries import NO_FILTER
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart, NameTaken, NotRunning, Refused, again
 from shoal.member.discovery import Discovery
@@ -44,6 +44,7 @@ from shoal.member.options import (
     check_count,
     check_limits,
     check_name,
+    check_nodes,
     check_tags,
     check_timeout,
     gossip_config,
@@ -108,6 +109,7 @@ class MemberCore(Running):
         self._discovery = Discovery(self, seeds, advertised, self._log)
         # Why every call fails; None while the member runs.
         self._ended: NotRunning | None = NotRunning("it was not started: use `async with`")
+        self._is_starting = self._is_start_aborted = False
         self._changed = asyncio.Event()
         # Weak, so that a stream that the program has dropped gets no more events.
         self._readers: WeakSet[Events] = WeakSet()
@@ -129,8 +131,8 @@ class MemberCore(Running):
 
     @property
     def is_open(self) -> bool:
-        """Whether it has sockets and files that are open."""
-        return self._driver is not None
+        """Whether it has sockets and files that are open, or is opening them."""
+        return self._driver is not None or self._is_starting
 
     @property
     def machine(self) -> SerfAgent:
@@ -149,8 +151,7 @@ class MemberCore(Running):
     @property
     def members(self) -> tuple[Peer, ...]:
         """All members that are alive, ourselves included."""
-        known = self.machine.events.members
-        return tuple(member for member in known if member.status is Status.ALIVE)
+        return self.machine.members
 
     @property
     def known(self) -> tuple[Peer, ...]:
@@ -166,8 +167,16 @@ class MemberCore(Running):
         others = [member for member in self.members if member.name != self.name]
         return tuple(sorted(others, key=lambda member: self.distance(member.name))[:count])
 
-    def distance(self, name: str) -> float:
-        """Return the estimated round trip to a member in seconds; `inf` without an estimate."""
+    def distance(self, name: str | Peer) -> float:
+        """Return the estimated round-trip time to a member in seconds; `inf` without an estimate.
+
+        Args:
+            name: The member's name, or its `Peer` record.
+        """
+        if isinstance(name, Peer):
+            name = name.name
+        if not isinstance(name, str):
+            raise TypeError(f"name must be a member's name or a Peer, not {type(name).__name__}")
         machine = self.machine
         ours, theirs = machine.coordinates.own, machine.coordinate(name)
         return inf if ours is None or theirs is None else ours.distance_to(theirs)
@@ -231,11 +240,18 @@ class MemberCore(Running):
             CannotStart: The address or the directory can't be used, or the tags are too large.
             NotRunning: It has ended meanwhile: `NameTaken`, or a server's disk failed.
         """
-        if self._driver is not None:
-            raise RuntimeError("it is running already")
-        self._left.clear()
+        if self.is_open:
+            raise RuntimeError(f"member {self.name!r} is running already")
+        # A restart may run on another event loop.
+        self._left, self._changed = asyncio.Event(), asyncio.Event()
+        self._is_starting, self._is_start_aborted = True, False
         try:
-            await self._listen()
+            try:
+                await self._listen()
+            finally:
+                self._is_starting = False
+            if self._is_start_aborted:
+                raise NotRunning("the member was closed while it was starting")  # noqa: TRY301
             self._ended = None
             self._handle_outputs()
             await self._discovery.start()
@@ -291,12 +307,13 @@ class MemberCore(Running):
         )
 
     async def leave(self) -> None:
-        """Announce to the others that we leave, then close. Without it they consider us failed."""
+        """Send the accepted events, announce the leave, then close; see `Member.leave`."""
         try:
             self._discovery.stop()
             if self._ended is None:
-                has_company = len(self.members) > 1
-                self._call(self.machine.leave)
+                has_company = any(member.name != self.name for member in self.members)
+                if not self.machine.events.is_leaving:  # else another call has begun the leave
+                    self._call(self.machine.leave)
                 if has_company:
                     await self._wait_until_left(self._limits)
         except TimeoutError:
@@ -313,15 +330,19 @@ class MemberCore(Running):
 
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
         """End all waiting calls and streams with `reason`; streams just end if it was `wanted`."""
+        self._is_start_aborted = wanted
         if self._ended is None:
             self._ended = reason
             streams: list[Events | QueryResponses] = [*self._readers, *self._answers.values()]
+            self._readers.clear()
+            self._answers.clear()
             for stream in streams:
                 stream.end(None if wanted else reason)
             for join in self._joins.values():
                 with suppress(asyncio.InvalidStateError):  # cancelled a moment ago
                     join.set_exception(again(reason))
             self._changed.set()
+            self._left.set()
             self._discovery.end_first_search()
             if not wanted:
                 self.when_ended(reason)
@@ -351,15 +372,16 @@ class MemberCore(Running):
         self._discovery.update_address(advertise)
 
     async def set_tags(self, tags: Mapping[str, str]) -> None:
-        """Replace all our tags.
+        """Replace all tags of this member; a restart keeps them.
 
         Raises:
             Refused: The tags take more than 512 bytes.
         """
         self._call(self.machine.set_tags, check_tags(tags))
+        self._tags = dict(tags)  # for a restart
 
     async def fire(self, name: str, payload: bytes = b"", *, coalesce: bool = False) -> None:
-        """Send an event to all members, ourselves included; wait while too many are still queued.
+        """Send an event to all members, including this one; wait while too many are in flight.
 
         Args:
             name: The event's name.
@@ -367,7 +389,7 @@ class MemberCore(Running):
             coalesce: Whether a slow reader needs only the newest event of this name.
 
         Raises:
-            Refused: The event is too large.
+            Refused: The event is too large, or the member is leaving.
         """
         waits = False
         while True:
@@ -403,23 +425,25 @@ class MemberCore(Running):
         name: str,
         payload: bytes = b"",
         *,
-        nodes: Iterable[str] = (),
+        nodes: Iterable[str] | None = NO_FILTER,
         tags: Mapping[str, str] | None = None,
         timeout: float | None = None,
     ) -> QueryResponses:
-        """Ask all members, ourselves included; read their answers by `async for`.
+        """Query all members, including this one; read the responses with `async for`.
 
         Args:
             name: The query's name.
             payload: Its data; at most 1024 bytes, unless `limits` allow more.
-            nodes: Ask only the members with these names.
-            tags: Ask only members whose tags match these regular expressions.
-            timeout: Seconds to wait for answers; by default more in a larger cluster.
+            nodes: Query only the members with these names; None for all members.
+            tags: Query only members whose tags match these regular expressions.
+            timeout: Seconds to wait for responses; by default more in a larger cluster.
 
         Raises:
-            Refused: The query is too large, or too many queries are open.
+            Refused: The query is too large, or too many queries are open or in flight.
+            ValueError: `nodes` is empty.
         """
         check_timeout(timeout)
+        nodes = check_nodes(nodes)
         number = self._call(
             self.machine.query, name, payload, nodes=nodes, tags=tags or {}, timeout=timeout
         )
@@ -427,14 +451,15 @@ class MemberCore(Running):
         return answers
 
     async def respond(self, query: QueryReceived, payload: bytes) -> None:
-        """Answer a query from `events`, once.
+        """Respond to a query from this member's `events`, once.
 
         Raises:
-            Refused: The query is over or answered already, or the answer is too large.
+            Refused: The query has expired, has been answered or was received by another member, or
+                the response is too large.
         """
         if not isinstance(query, QueryReceived):
             raise TypeError(f"query must be a QueryReceived of `events`, not {query!r}")
-        self._call(self.machine.respond, query.query, payload)
+        self._call(self.machine.respond, query, payload)
 
     def _handle(self, output: object) -> None:
         """Log an output, and pass it to the calls and streams that wait for it."""

@@ -76,7 +76,7 @@ class Discovery:
 
     async def start(self) -> None:
         """Start the background tasks, and return after the first search."""
-        self._first_search.clear()
+        self._first_search = asyncio.Event()  # a restart may run on another event loop
         self._has_met = False
         if self.advertised is None and ip_address(self._bound[0]).is_unspecified:
             self._tasks.append(asyncio.create_task(self._follow_host()))

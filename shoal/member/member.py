@@ -92,7 +92,11 @@ class Member(ProcessBound):
         await self._live(self.core.start(), begins=True)
 
     async def leave(self) -> None:
-        """Announce to the others that we leave, then close. Without it they consider us failed."""
+        """Finish sending the accepted events, announce the leave, then close.
+
+        The other members report a member that closes without leaving as failed. A long burst of
+        events delays the leave; cancelling this call, or calling `close`, abandons the rest.
+        """
         await self._live(self.core.leave())
 
     async def close(self) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from ipaddress import ip_address
 from os import PathLike
 from pathlib import Path
@@ -11,6 +11,7 @@ from typing import Literal, TypeAlias
 import memberlist
 import serfevents
 from memberlist import Address, parse_address
+from serfevents.queries import NO_FILTER
 from shoal.member.seeds import DEFAULT_PORT
 from shoal.parsing.text import parse_key
 from shoal.serf.settings import PROFILES
@@ -68,6 +69,15 @@ def check_tags(tags: Mapping[str, str]) -> Mapping[str, str]:
         if not isinstance(name, str) or not isinstance(value, str):
             raise TypeError(f"tags must be texts by name, not {name!r}: {value!r}")
     return tags
+
+
+def check_nodes(nodes: Iterable[str] | None) -> Iterable[str] | None:
+    """Return a query's node filter. An empty filter would select every member, and is rejected."""
+    if nodes is NO_FILTER or isinstance(nodes, str) or not isinstance(nodes, Iterable):
+        return nodes  # No filter, or a wrong type that the state machine reports.
+    if not (names := tuple(nodes)):
+        raise ValueError("nodes is empty: pass at least one name, or None to query all members")
+    return names
 
 
 def read_key(key: str | bytes | None) -> bytes | None:

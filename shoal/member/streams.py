@@ -20,6 +20,7 @@ from serfevents import (
     QueryReceived,
     UserEventReceived,
 )
+from shoal.engine.fork import ProcessBound
 from shoal.engine.mailbox import Mailbox, own_mailbox, resolve
 from shoal.errors import NotRunning, again
 
@@ -39,17 +40,17 @@ Event: TypeAlias = MembersChanged | UserEventReceived | QueryReceived | EventsLo
 _T = TypeVar("_T")
 
 
-class Stream(Generic[_T]):
-    """Items in order, then the end; `async for` reads them, in one task or in several.
+class Stream(ProcessBound, Generic[_T]):
+    """An asynchronous iterator that any task, on any event loop, may read.
 
-    The member may run on another thread than the readers.
+    Tasks that share a stream receive each item once between them. Cancelling a read loses no item.
     """
 
     def __init__(self) -> None:
         self._guard = threading.Lock()
         self._items: deque[_T] = deque()
         self._waiting: list[tuple[Mailbox, asyncio.Future[None]]] = []
-        self._over = False
+        self._over = self._is_exhausted = False
         self._error: NotRunning | None = None
 
     def __aiter__(self) -> Stream[_T]:
@@ -63,6 +64,7 @@ class Stream(Generic[_T]):
                 if self._error is not None:
                     raise again(self._error)
                 if self._over:
+                    self._is_exhausted = True
                     raise StopAsyncIteration
                 mailbox = own_mailbox()
                 ready: asyncio.Future[None] = mailbox.loop.create_future()
@@ -74,6 +76,14 @@ class Stream(Generic[_T]):
                     self._waiting = [each for each in self._waiting if each[1] is not ready]
                 raise
 
+    def close(self) -> None:
+        """Stop receiving items, from any thread. Readers get the buffered items, then the end."""
+        self.end()
+
+    async def aclose(self) -> None:
+        """Call `close`; this supports `contextlib.aclosing`."""
+        self.close()
+
     def _next(self) -> _T:
         """Take the oldest item."""
         return self._items.popleft()
@@ -81,7 +91,8 @@ class Stream(Generic[_T]):
     def put(self, item: _T) -> None:
         """Add an item (the member's work)."""
         with self._guard:
-            self._add(item)
+            if not self._over:
+                self._add(item)
         self._wake()
 
     def _add(self, item: _T) -> None:
@@ -123,7 +134,7 @@ class Events(Stream[Event]):
         return super()._next()
 
     def put(self, item: Event) -> None:
-        """Add an event, in place of the oldest if there is no room (the member's work)."""
+        """Add an event, dropping the oldest if there is no room. Only the member calls this."""
         super().put(item)
 
     def _add(self, item: Event) -> None:
@@ -134,15 +145,22 @@ class Events(Stream[Event]):
 
 
 class QueryResponses(Stream[QueryAnswered]):
-    """The answers to one query, at most one from each member.
+    """The responses to one query, at most one from each member. They can be read once.
 
     Attributes:
-        outcome: How many members were asked and how many answered; None until the query is over.
+        outcome: How many members were queried and how many responded; `outcome.complete` is true
+            if all did. None until the query has finished, and if the member was closed first.
     """
 
     def __init__(self) -> None:
         super().__init__()
         self.outcome: QueryFinished | None = None
+
+    def __aiter__(self) -> Stream[QueryAnswered]:
+        # A second loop would otherwise look like a query to which no member responded.
+        if self._is_exhausted and self.outcome is not None and self.outcome.responses:
+            raise RuntimeError("the responses to this query were read already: keep them in a list")
+        return self
 
     def finish(self, outcome: QueryFinished) -> None:
         """End the stream with the query's outcome (the member's work)."""

@@ -1,13 +1,10 @@
-"""The composite: membership, events and coordinates as one machine under the same contract.
+"""`SerfAgent`: membership, events, queries and coordinates as one sans-I/O state machine.
 
-`SerfAgent` owns three machines that know nothing of each other, and passes the outputs of one to
-another: messages and member changes to `serfevents`, broadcasts and replies to `memberlist`, and
-the coordinates of `vivaldi` in acks from one member to the other. All other outputs (packets,
-streams, events) are its own outputs, in order. So one driver, or `memberlist.testing.Cluster`, runs
-the composite like a plain `Memberlist`.
+`SerfAgent` owns a `Memberlist`, a `SerfEvents` and a `vivaldi.Client`, and routes the outputs of
+each to the others (see `routing`). The remaining outputs, effects and events, are its own, in
+order. Any driver for `Memberlist`, and `memberlist.testing.Cluster`, can therefore run it.
 
-After each input it routes until no machine has an output left: `routing` has the wires. The state
-for a push/pull may lack changes that are not routed yet, which is harmless: the next one has them.
+Importing this module loads neither asyncio nor sockets nor threads.
 
 Source: serf's serf.go, delegate.go, ping_delegate.go.
 """
@@ -23,11 +20,22 @@ import memberlist
 import serfevents
 import vivaldi
 from memberlist import Address, Keyring, MemberJoined, Memberlist, Node
-from serfevents import KeyChange, Recovered, SerfEvents, is_valid_name
+from serfevents import (
+    KeyChange,
+    Member,
+    QueryReceived,
+    Recovered,
+    Rotation,
+    SerfEvents,
+    Status,
+    is_valid_name,
+)
 from shoal.serf.coordinates import Coordinates
 from shoal.serf.routing import NotSent, Routing, StoreKeys, WrongPool
 
 __all__ = ["NotSent", "SerfAgent", "StoreKeys", "WrongPool"]
+
+DEFAULT_CONFIG = memberlist.Config.lan(app_versions=(2, 5, 5))
 
 
 def _accept_all(_: object) -> bool:
@@ -39,31 +47,38 @@ class SerfAgent(Routing):
 
     Args:
         name: Unique in the cluster, at most 128 bytes.
-        address: Where others reach us.
-        config: The configuration of `memberlist`; its `app_versions` are those of Serf's protocol.
-        events: The configuration of `serfevents`.
-        rng: The only source of randomness in the protocol: `Random()` for a service.
-        now: The present time, in seconds of the caller's clock.
-        tags: Names and values that describe us to others.
-        keyring: Keys to encrypt with; the composite changes it when the cluster changes its keys.
-        stores_keys: Whether each change of the keys is an output `StoreKeys`, to be acknowledged.
-        validates_names: Whether members whose name is not `is_valid_name` are refused.
-        accept: Called for a new or changed member; False refuses it, as in `Memberlist`.
-        accept_merge: Called with the nodes of the other side of a join; False refuses the join.
-        hears: Called with the host of each packet and stream; False ignores what it sends.
-        coordinates: The configuration of `vivaldi`; None for no coordinates.
+        address: The IP and port for UDP and TCP. None for a transport that delivers messages to
+            named peers: send each `SendMessage`, and pass what arrives to `receive_message`.
+        config: The `memberlist` configuration; by default the LAN preset with Serf's protocol
+            versions. Serf agents accept a custom one only with `app_versions=(2, 5, 5)`.
+        events: The `serfevents` configuration; by default Serf's, with `config.gossip_interval`.
+        rng: The only source of randomness in the protocol; `Random()` in production.
+        now: The current time, in seconds on a monotonic clock.
+        tags: Names and values that describe this member.
+        keyring: The encryption keys. The agent modifies the keyring when the cluster changes keys.
+        stores_keys: Whether each change of the keyring emits `StoreKeys` and awaits `keys_stored`.
+        validates_names: Whether members whose name fails `is_valid_name` are rejected.
+        accept: Called for a new or changed member; False rejects the member.
+        accept_merge: Called with the other side's members during a join; False rejects the join.
+        hears: Called with the source host of each packet and stream; False discards the input.
+            Requires `address`.
+        coordinates: The `vivaldi` configuration; None disables coordinates.
         recovered: The state from the snapshot of an earlier run.
         incarnation: The highest incarnation of an earlier run, if it is known.
         known: Members to consider alive at the start.
         entropy: The source of nonces.
+
+    Attributes:
+        membership: The `Memberlist`. Use it for queries only; inputs must go through the agent.
+        events: The `SerfEvents`, likewise for queries only.
     """
 
     def __init__(
         self,
         name: str,
-        address: Address,
-        config: memberlist.Config,
-        events: serfevents.Config,
+        address: Address | None,
+        config: memberlist.Config = DEFAULT_CONFIG,
+        events: serfevents.Config | None = None,
         *,
         rng: Random,
         now: float,
@@ -81,6 +96,11 @@ class SerfAgent(Routing):
         entropy: Callable[[int], bytes] = urandom,
     ) -> None:
         super().__init__(now, keyring, stores_keys=stores_keys)
+        if address in (None, (name, 0)) and hears is not _accept_all:
+            raise ValueError("hears= filters IP addresses: use accept= to filter names")
+        if events is None:
+            interval = config.gossip_interval or DEFAULT_CONFIG.gossip_interval
+            events = serfevents.Config(gossip_interval=interval)
         self._hears = hears
         self.events = SerfEvents(
             name,
@@ -124,6 +144,11 @@ class SerfAgent(Routing):
     def name(self) -> str:
         """Our own name."""
         return self.membership.name
+
+    @property
+    def members(self) -> tuple[Member, ...]:
+        """The members that are alive, including this one; `events.members` has all. O(n)."""
+        return tuple(member for member in self.events.members if member.status is Status.ALIVE)
 
     @property
     def keys(self) -> tuple[bytes, ...]:
@@ -184,6 +209,12 @@ class SerfAgent(Routing):
             self.membership.receive_datagram(data, source, self._now)
             self._route()
 
+    def receive_message(self, data: bytes, now: float) -> None:
+        """Receive the `data` of another member's `SendMessage`; malformed data never raises."""
+        if self._advance(now):
+            self.membership.receive_message(data, self._now)
+            self._route()
+
     def stream_accepted(self, source: Address, now: float) -> int:
         """Note a stream that was opened to us, and return its number; -1 refuses it."""
         if not self._hears(source[0]) or not self._advance(now):
@@ -214,7 +245,7 @@ class SerfAgent(Routing):
 
     def join(
         self,
-        seeds: Sequence[Address],
+        seeds: Sequence[Address] | Sequence[str],
         now: float,
         *,
         replay: bool = False,
@@ -223,7 +254,7 @@ class SerfAgent(Routing):
         """Join a cluster and return the join's number; `JoinFinished` has the result.
 
         Args:
-            seeds: Addresses of its members.
+            seeds: Addresses of its members; their names if this member has no address.
             now: The present time.
             replay: Whether user events from before the join are delivered.
             remember: Whether seeds that don't answer are tried again now and then.
@@ -240,7 +271,7 @@ class SerfAgent(Routing):
         return number
 
     def leave(self, now: float) -> None:
-        """Leave the cluster; `Left` comes when the others know."""
+        """Send the accepted events and queries, then leave the cluster; `Left` reports the end."""
         if self._advance(now):
             self.events.leave(self._now)
             self._route()
@@ -261,22 +292,16 @@ class SerfAgent(Routing):
 
     def fire(self, name: str, payload: bytes, now: float, *, coalesce: bool = True) -> int:
         """Fire a user event and return its Lamport time; see `SerfEvents.fire`."""
-        try:
-            return int(self._command(self.events.fire, name, payload, now, coalesce=coalesce))
-        except serfevents.QueueFull:
-            if len(self.membership.members) > 1:
-                raise
-        # Nobody is there who could take them, and members to come pass over what was before them.
-        for number in self._broadcasts.values():
-            self.events.broadcast_finished(number, self._now)
+        self._require_room()
         return int(self._command(self.events.fire, name, payload, now, coalesce=coalesce))
 
     def query(self, name: str, payload: bytes, now: float, **options: Any) -> int:
-        """Ask a query and return its number; see `SerfEvents.query` for options and outputs."""
+        """Send a query and return its number; see `SerfEvents.query` for options and outputs."""
+        self._require_room()
         return int(self._command(self.events.query, name, payload, now, **options))
 
-    def respond(self, query: int, payload: bytes, now: float) -> None:
-        """Answer a query, once; see `SerfEvents.respond`."""
+    def respond(self, query: QueryReceived | int, payload: bytes, now: float) -> None:
+        """Respond to a query, once; see `SerfEvents.respond`."""
         self._command(self.events.respond, query, payload, now)
 
     def set_tags(self, tags: Mapping[str, str], now: float) -> None:
@@ -308,6 +333,10 @@ class SerfAgent(Routing):
         """Ask all members for their keys; `KeysAnswered` has them."""
         return int(self._command(self.events.list_keys, now))
 
+    def rotate_keys(self, rotation: bytes | Rotation, now: float) -> None:
+        """Replace the keys of all members with one key; see `SerfEvents.rotate_keys`."""
+        self._command(self.events.rotate_keys, rotation, now)
+
     def keys_stored(self, number: int, now: float, *, error: str = "") -> None:
         """Note that the keys of a `StoreKeys` are on the disk, or the error."""
         self._command(self.events.keyring_changed, number, now, error=error)
@@ -321,6 +350,12 @@ class SerfAgent(Routing):
         self._route()
         return result
 
+    def _require_room(self) -> None:
+        """Raise `QueueFull` if `memberlist` would reject another broadcast."""
+        limit = self.membership.config.user_broadcasts_max
+        if len(self._broadcasts) >= limit:
+            raise serfevents.QueueFull("broadcasts", limit)
+
     def _require(self) -> None:
         if self._over:
-            raise memberlist.NotRunning("it has lost its name to another member")
+            raise memberlist.NotRunning("this member has lost its name to another member")

@@ -214,8 +214,9 @@ class Commands:
             tell,
             name,
             payload,
-            nodes=wanted["FilterNodes"],
-            tags=wanted["FilterTags"],
+            # In Serf's RPC, an empty list or expression selects every member.
+            nodes=wanted["FilterNodes"] or None,
+            tags={tag: text for tag, text in wanted["FilterTags"].items() if text},
             ack=wanted["RequestAck"],
             relay_factor=wanted["RelayFactor"],
             timeout=wanted["Timeout"] / 1e9 or None,

@@ -117,6 +117,7 @@ class Routing:
         self._keyring = keyring
         self._stores_keys = stores_keys
         self._broadcasts: dict[int, int] = {}  # memberlist's number -> serfevents' number
+        self._numbers: dict[int, int] = {}  # the inverse
         self._joins: dict[int, None] = {}  # the application's joins
         # Joins after a restart, with the addresses and names to try if they fail.
         self._rejoins: dict[int, tuple[tuple[Address, ...], tuple[str, ...]]] = {}
@@ -139,6 +140,9 @@ class Routing:
                 self._from_membership(output)
             elif (event := self.events.poll()) is not None:
                 self._from_events(event)
+            elif obsolete := self.events.obsolete_broadcasts:
+                for number in obsolete:
+                    self.membership.cancel_broadcast(self._numbers[number], self._now)
             else:
                 return
 
@@ -153,8 +157,9 @@ class Routing:
                 events.merge(state, now, join=join, source=source)
                 return
             case BroadcastFinished(number):
-                if number in self._broadcasts:
-                    events.broadcast_finished(self._broadcasts.pop(number), now)
+                if (ours := self._broadcasts.pop(number, None)) is not None:
+                    del self._numbers[ours]
+                    events.broadcast_finished(ours, now)
                 return
             case PingCompleted(_, name, rtt, payload):
                 if self.coordinates.learn(name, rtt, payload):
@@ -191,7 +196,7 @@ class Routing:
             case SendReply(to, _, payload):
                 try:
                     membership.message(to, payload, now)
-                except MemberlistError as error:
+                except (MemberlistError, ValueError) as error:  # A peer sent an invalid name.
                     self._outputs.append(NotSent(payload, str(error)))
             case UpdateMeta(meta):
                 membership.update_meta(meta, now)
@@ -224,6 +229,7 @@ class Routing:
             self.events.broadcast_finished(number, self._now)
         else:
             self._broadcasts[theirs] = number
+            self._numbers[number] = theirs
 
     def _fits(self, others: list[Node]) -> bool:
         """Return whether we may be in one pool with these members."""

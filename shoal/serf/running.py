@@ -57,10 +57,22 @@ class Running:
             self._joins.pop(number, None)
 
     async def _wait_until_left(self, limits: serfevents.Config) -> None:
-        """Wait until a leave has reached the others, or `TimeoutError`."""
+        """Wait until a leave is complete, or raise `TimeoutError`.
+
+        The time spent on sending accepted events does not count; the state machine limits it.
+        """
         longest = 2 * limits.broadcast_timeout + limits.leave_propagate_delay + LEAVE_MARGIN
-        async with asyncio.timeout(longest):
-            await self._left.wait()
+        events = self._running().machine.events
+        while True:
+            is_sending = events.unsent > 0
+            try:
+                async with asyncio.timeout(longest):
+                    await self._left.wait()
+            except TimeoutError:
+                if not is_sending:
+                    raise
+            else:
+                return
 
     async def _halt(self) -> None:
         """Close the sockets and the file. A second call does nothing."""

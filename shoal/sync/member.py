@@ -2,17 +2,51 @@
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from collections.abc import Callable
+from functools import wraps
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from memberlist import Address
 from serfevents import Member as Peer
+from serfevents import QueryAnswered, QueryFinished
 from shoal.engine.backend import core
 from shoal.engine.proxies import same_docstring, same_signature
 from shoal.member import member
 from shoal.member.core import MemberCore
-from shoal.sync.blocking import BlockingWrapper, awaited, called, iterated
+from shoal.member.streams import QueryResponses
+from shoal.sync.blocking import BlockingWrapper, Items, awaited, called, iterated
 
 _Original = TypeVar("_Original", bound=MemberCore)
+_P = ParamSpec("_P")
+
+
+class Responses(Items[QueryAnswered]):
+    """The responses to one query, for a `for` loop. They can be read once."""
+
+    def __init__(self, wrapper: BlockingWrapper[Any], responses: QueryResponses) -> None:
+        super().__init__(wrapper, responses)
+        self._responses = responses
+
+    def __iter__(self) -> Self:
+        aiter(self._responses)  # raises if they were read already
+        return self
+
+    @property
+    def outcome(self) -> QueryFinished | None:
+        """How many members were queried and how many responded; None until the query finishes."""
+        return self._responses.outcome
+
+
+def _responses(
+    method: Callable[Concatenate[Any, _P], QueryResponses],
+) -> Callable[Concatenate[Any, _P], Responses]:
+    """Return the blocking form of `query`, with the same arguments."""
+
+    @wraps(method)
+    def query(wrapper: BlockingWrapper[Any], /, *args: _P.args, **options: _P.kwargs) -> Responses:
+        return Responses(wrapper, wrapper.look(lambda core: core.query(*args, **options)))
+
+    return query
 
 
 class Members(BlockingWrapper[_Original]):
@@ -28,7 +62,7 @@ class Members(BlockingWrapper[_Original]):
     distance = called(MemberCore.distance)
     metrics = called(MemberCore.metrics)
     events = iterated(MemberCore.events)
-    query = iterated(MemberCore.query)
+    query = _responses(MemberCore.query)
 
     @property
     def name(self) -> str:
