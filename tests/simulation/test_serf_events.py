@@ -177,7 +177,7 @@ def test_events_of_two_origins_that_are_the_same_in_everything_are_one(seed: int
 def test_who_was_away_for_longer_than_the_buffer_is_told_of_the_rest_once(seed: int) -> None:
     made = world(seed, config=Config(event_buffer=16))
     made.partition(["n8"])
-    fires(made, 60, among=["n1", "n2"])
+    fires(made, 60, among=["n1", "n2"], every=1.5)  # slowly enough for the small buffer
     made.run(60.0)
     with pytest.raises(InvariantBroken, match="delivery"):
         made.check_delivery()
