@@ -18,9 +18,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore.testing import UNKNOWN, Model, Operation, Verdict, check
+from raft.statemachine import Applier
 from raft.testing import Cluster, check_crashes
 from raft.testing.strategies import calls, play, scenarios
 from raft.wal import WalStorage
+
+AMOUNTS = st.integers(1, 9).map(lambda amount: b"%d" % amount)
 
 
 class OneServer(Model[int, Any, Any]):
@@ -32,15 +35,17 @@ class OneServer(Model[int, Any, Any]):
 
     def step(self, state: int, request: Any, output: Any) -> tuple[bool, int]:
         """Return whether `output` may answer a call, and the total after it; reads add nothing."""
-        total = state + sum(request.args)
-        return output in (total, UNKNOWN), total
+        total = state + int(request.args[0] or 0)
+        return output in (b"%d" % total, UNKNOWN), total
 
 
 @settings(deadline=None, max_examples=300)
-@given(scenarios(calls("add", st.integers(1, 9)), calls("read")))
+@given(scenarios(calls("submit", AMOUNTS), calls("query", st.just(b""))))
 def test_my_service(scenario: Any) -> None:
     """Whatever happens, the clients get the answers that a single server would have given."""
-    cluster = Cluster(Counter, application=Tally, view=lambda counter: counter.raft, seed=1)
+    cluster = Cluster(
+        Counter, application=lambda: Applier(Tally()), view=lambda counter: counter.raft, seed=1
+    )
     history = [Operation(*asked) for asked in play(scenario, cluster)]
     report = check(OneServer(), history, allow_empty=True)
     assert report.verdict is Verdict.LEGAL, report

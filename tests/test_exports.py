@@ -229,6 +229,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "Settings",
         "TakeSnapshot",
         "Task",
+        "pump",
     ),
     "raft.testing": (
         "STORAGE_CHECKS",

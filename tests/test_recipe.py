@@ -7,9 +7,10 @@ from itertools import count
 from typing import Any
 
 import pytest
-from counter import Answered, Counter, Tally
+from counter import Counter, Tally
 from hypothesis import HealthCheck, Phase, settings
 
+from raft.statemachine import RequestCompleted
 from raft.stored import SnapshotData
 from raft.testing import InvariantBroken, SimulatedDisk
 from raft.wal import Files, WalStorage
@@ -59,20 +60,21 @@ def test_sound_code_passes() -> None:
 class Early(Counter):
     """Answers when it has proposed, not when the entry is committed."""
 
-    def add(self, amount: int, now: float) -> int:
-        number = super().add(amount, now)
-        self._outputs.append(Answered(number, self.tally.total + amount))
+    def submit(self, command: bytes, now: float) -> int:
+        number = super().submit(command, now)
+        total = self.applier.application.total + int(command)
+        self._outputs.append(RequestCompleted(number, b"%d" % total))
         return number
 
 
 class Stale(Counter):
     """Answers reads from its own state, as old as that may be."""
 
-    def read(self, now: float) -> int:
+    def query(self, query: bytes, now: float) -> int:
         del now
-        self._requests += 1
-        self._outputs.append(Answered(self._requests, self.tally.total))
-        return self._requests
+        number = self._next_number()
+        self._outputs.append(RequestCompleted(number, self.applier.application.query(query)))
+        return number
 
 
 class Chancy(Tally):
@@ -80,7 +82,7 @@ class Chancy(Tally):
 
     clock = count()
 
-    def apply(self, index: int, payload: bytes) -> int:
+    def apply(self, index: int, payload: bytes) -> bytes:
         self.total += next(self.clock) % 7 == 0
         return super().apply(index, payload)
 

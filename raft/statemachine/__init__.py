@@ -6,7 +6,6 @@ commands to the leader, executes a retried command once, matches results to requ
 linearizable queries, and adds, promotes and removes servers. `raft/README.md` is its manual.
 
 >>> from random import Random
->>> from raft import Configuration, Persist
 >>> class Total:
 ...     value = 0
 ...     def apply(self, index, command):
@@ -16,23 +15,18 @@ linearizable queries, and adds, promotes and removes servers. `raft/README.md` i
 ...         return b"%d" % self.value
 ...     def restore(self, data):
 ...         self.value = int(data)
->>> initial = Configuration(voters=["n1"])
->>> server = InlineStateMachine(Total(), "n1", rng=Random(), now=0.0, initial=initial)
+>>> server = InlineStateMachine(Total(), "n1", rng=Random(), now=0.0, initial=["n1"])
 >>> request = server.submit(b"5", 0.0)
->>> for now in (0.0, 2.0):
-...     server.handle_timeout(now)
-...     while (output := server.poll()) is not None:
-...         match output:
-...             case Persist(seq):
-...                 server.persisted(seq, now)
-...             case RequestCompleted(_, result):
-...                 print(result)
-b'5'
+>>> for now in (0.0, 2.0):  # the server elects itself after an election timeout
+...     pump(server, now, send=print, storage=None)
+[]
+[RequestCompleted(request=1, result=b'5', context=None)]
 """
 
 from __future__ import annotations
 
 from raft.statemachine.applier import Application, Applier
+from raft.statemachine.driver import pump
 from raft.statemachine.inline import InlineStateMachine
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import (
@@ -61,4 +55,5 @@ __all__ = [
     "Settings",
     "TakeSnapshot",
     "Task",
+    "pump",
 ]

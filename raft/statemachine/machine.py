@@ -16,7 +16,8 @@ from typing import Any, Final
 
 from attrs import evolve
 
-from raft.arguments import check_configuration, check_time, check_type
+from raft.arguments import check_time, check_type
+from raft.codec import DecodeError, decode
 from raft.config import Config
 from raft.entries import Entries, LogId, LogIds
 from raft.errors import Drop, NotLeader, ProposalDropped, ReadRefused
@@ -26,6 +27,7 @@ from raft.messages import AppendEntries, Message, Propose
 from raft.outputs import (
     ConfigurationChanged,
     EntriesCommitted,
+    MessageRejected,
     Persist,
     ProposalsExpired,
     ProposalsLost,
@@ -75,8 +77,9 @@ class ReplicatedStateMachine:
         now: The current time, in seconds on a monotonic clock.
         stored: The log and the snapshot, as the storage loaded them.
         settings: The snapshot policy, timeouts and limits.
-        initial: The configuration of a new cluster. It is used only if `stored` is empty, so pass
-            it at every start of an initial server. Omit it for a server that joins later.
+        initial: The voters of a new cluster, or its whole configuration. It is used only if
+            `stored` is empty, so pass it at every start of an initial server. Leave it empty for a
+            server that joins later.
         snapshot_due: A pure predicate that replaces `Settings.is_snapshot_due`.
 
     Attributes:
@@ -94,10 +97,12 @@ class ReplicatedStateMachine:
         now: float,
         stored: Stored = NOTHING_STORED,
         settings: Settings = _DEFAULT_SETTINGS,
-        initial: Configuration | None = None,
+        initial: Configuration | Iterable[str] = (),
         snapshot_due: Callable[[int, int, int], bool] | None = None,
     ) -> None:
         check_type(settings, Settings, "settings")
+        if not isinstance(initial, Configuration):
+            initial = Configuration(voters=initial)
         self.settings = settings
         self.raft = raft = Raft(id, self._adjusted(config), rng=rng, now=now, stored=stored)
         self._now = now
@@ -125,10 +130,8 @@ class ReplicatedStateMachine:
         if stored.snapshot is not None and stored.applied <= stored.snapshot.index:
             self._applied = 0
             self._restore(stored.snapshot)
-        if initial is not None and not (raft.term or raft.last_index):
+        if initial.members and not (raft.term or raft.last_index):
             raft.bootstrap(initial, now)
-        elif initial is not None:
-            check_configuration(initial)
 
     # --- queries
 
@@ -174,9 +177,19 @@ class ReplicatedStateMachine:
 
     # --- inputs from the driver
 
-    def receive(self, message: Message, now: float) -> None:
-        """Handle a message from a peer; see `Raft.receive`."""
+    def receive(self, message: Message | bytes, now: float) -> None:
+        """Handle a peer's message, or its encoding by `raft.codec`.
+
+        Bytes that are not a message are dropped and reported by `MessageRejected`.
+        """
         now = self._clock(now)
+        if isinstance(message, bytes):
+            try:
+                message = decode(message)
+            except DecodeError as error:
+                self.raft.stats.reject(error.reason)
+                self._outputs.append(MessageRejected("", "bytes", error.reason))
+                return
         if type(message) in _WITH_ENTRIES and self._is_overloaded:
             return  # The sender repeats the message, as it does after a loss.
         self.raft.receive(message, now)

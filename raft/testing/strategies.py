@@ -32,6 +32,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from hypothesis.strategies import SearchStrategy
 
 from raft.errors import RaftError
+from raft.statemachine.outputs import RequestCompleted
 from raft.testing.cluster import Cluster
 from raft.testing.progress import check_agreement, check_rest, end_faults
 from raft.testing.steps import (
@@ -101,6 +102,14 @@ class _Run(Run):
             key: server for key in ("name", "source", "to") if getattr(step, key, None) == LEADER
         }
         super().take(evolve(step, **found) if found else step)  # type: ignore[misc]
+
+    def hear(self) -> None:
+        """Record the results of `raft.statemachine` requests, too."""
+        for time, name, event in self.cluster.trace[self._seen :]:
+            if isinstance(event, RequestCompleted) and (name, event.request) in self._waiting:
+                asked = self._waiting.pop((name, event.request))
+                asked.returned, asked.answer = time, event.result
+        super().hear()
 
 
 def proposals(payloads: SearchStrategy[bytes]) -> SearchStrategy[Step]:

@@ -17,7 +17,6 @@ from raft import (
     ReadRefused,
     Snapshot,
     SnapshotInstalled,
-    Stored,
 )
 from raft.sessions import (
     OUTSTANDING_MAX,
@@ -452,9 +451,8 @@ def test_invalid_settings_are_rejected(options, error):
         Settings(**options)
 
 
-def test_initial_must_be_a_configuration_at_every_start():
-    stored = Service(count=1).disks["n1"].stored()
-
-    for disk in (Stored(), stored):
-        with pytest.raises(TypeError, match="Configuration"):
-            ReplicatedStateMachine("n1", rng=Random(), now=0.0, stored=disk, initial=["n1"])
+def test_initial_must_name_the_server_itself():
+    with pytest.raises(TypeError):
+        ReplicatedStateMachine("n1", rng=Random(), now=0.0, initial="n1")
+    with pytest.raises(ValueError, match="n1"):
+        ReplicatedStateMachine("n1", rng=Random(), now=0.0, initial=["n2"])

@@ -1,0 +1,63 @@
+#!/usr/bin/env python3
+"""A node for Maelstrom's `lin-kv` workload: Raft with stdin and stdout as its transport.
+
+    maelstrom test -w lin-kv --bin examples/maelstrom_lin_kv.py --node-count 3 --concurrency 2n
+
+Maelstrom's nodes have no disk and are never restarted, so the node has no storage. For brevity,
+reads go through the log like writes; `zeromq_sqlite.py` uses `query` instead.
+"""
+
+import json
+from random import Random
+from select import select
+from time import monotonic
+from typing import Any
+
+from raft.statemachine import InlineStateMachine, RequestFailed, pump
+
+
+class Registers:
+    """The replicated state: JSON values by their keys in JSON."""
+
+    def __init__(self) -> None:
+        self.values: dict[str, Any] = {}
+
+    def apply(self, _: int, command: bytes) -> bytes:
+        """Execute a `read`, `write` or `cas` request, and return the body of its response."""
+        body = json.loads(command)["body"]
+        kind, old = body["type"], self.values.get(key := json.dumps(body["key"]))
+        if kind != "write" and (key not in self.values or old != body.get("from", old)):
+            return b'{"type": "error", "code": %d}' % (22 if key in self.values else 20)
+        self.values[key] = body.get("value", body.get("to", old))
+        value = {"value": old} if kind == "read" else {}
+        return json.dumps({"type": f"{kind}_ok", **value}).encode()
+
+    def snapshot(self) -> bytes:
+        """Return the whole state."""
+        return json.dumps(self.values).encode()
+
+    def restore(self, data: bytes) -> None:
+        """Replace the whole state."""
+        self.values = json.loads(data)
+
+
+def send(to: str, **body: Any) -> None:
+    """Send a message to a node or a client."""
+    print(json.dumps({"src": init["dest"], "dest": to, "body": body}), flush=True)
+
+
+stdin = open(0, "rb", buffering=0)  # noqa: SIM115  # unbuffered, so that `select` sees every line
+init = json.loads(stdin.readline())
+voters = init["body"]["node_ids"]
+node = InlineStateMachine(Registers(), init["dest"], rng=Random(), now=monotonic(), initial=voters)
+send(init["src"], type="init_ok", in_reply_to=init["body"]["msg_id"])
+# Wake at least every 10 ms for the timers, and stop at the end of the input.
+while (line := stdin.readline() if select([stdin], [], [], 0.01)[0] else None) != b"":
+    if line and (message := json.loads(line))["body"]["type"] == "raft":
+        node.receive(bytes.fromhex(message["body"]["data"]), monotonic())
+    elif line:
+        node.submit(line, monotonic(), context=message)
+    for end in pump(node, monotonic(), lambda to, raw: send(to, type="raft", data=raw.hex()), None):
+        # Error 0 tells Maelstrom that the outcome is unknown.
+        result = '{"type": "error", "code": 0}' if isinstance(end, RequestFailed) else end.result
+        send(end.context["src"], in_reply_to=end.context["body"]["msg_id"], **json.loads(result))

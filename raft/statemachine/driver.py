@@ -1,0 +1,68 @@
+"""A driver step that needs only a function that sends bytes, and a storage."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from raft.codec import encode
+from raft.outputs import Persist, SendMessage
+from raft.statemachine.machine import ReplicatedStateMachine
+from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed, Task
+
+
+class Storage(Protocol):
+    """The log of one server, such as `raft.wal.WalStorage` or `shoal.disk.LogDirectory`."""
+
+    def write(self, persists: list[Persist], /) -> object:
+        """Write the `Persist`s in order; they must be durable when this returns."""
+
+
+def pump(
+    server: ReplicatedStateMachine,
+    now: float,
+    send: Callable[[str, bytes], object],
+    storage: Storage | None,
+    *,
+    handle: Callable[[Output], object] | None = None,
+) -> list[RequestCompleted | RequestFailed]:
+    """Fire the server's due timers and carry out all of its outputs.
+
+    Call it after every input or batch of inputs, and at `server.next_timeout()`. It blocks while
+    the storage writes. If it raises, stop the server and restart it from its storage.
+
+    Args:
+        server: The server.
+        now: The current time.
+        send: Called with a server id and the bytes for that server's `receive`. It may drop them.
+        storage: The log. With None nothing is stored, so the server must never restart under the
+            same id.
+        handle: Called with every other output: the events of Raft and, unless `server` is an
+            `InlineStateMachine`, the tasks.
+
+    Returns:
+        The outcomes of requests, in order.
+
+    Raises:
+        TypeError: The server put out a task, and there is no `handle`.
+    """
+    outcomes: list[RequestCompleted | RequestFailed] = []
+    server.handle_timeout(now)
+    while True:
+        persists: list[Persist] = []
+        while (output := server.poll()) is not None:
+            if isinstance(output, SendMessage):
+                send(output.to, encode(output.message))
+            elif isinstance(output, Persist):
+                persists.append(output)
+            elif isinstance(output, (RequestCompleted, RequestFailed)):
+                outcomes.append(output)
+            elif handle is not None:
+                handle(output)
+            elif isinstance(output, Task):
+                raise TypeError("pass `handle` to run the tasks, or use an InlineStateMachine")
+        if not persists:
+            return outcomes
+        if storage is not None:
+            storage.write(persists)
+        server.persisted(persists[-1].seq, now)
