@@ -351,9 +351,9 @@ class SerfAgent(Routing):
         return result
 
     def _require_room(self) -> None:
-        """Raise `QueueFull` if `memberlist` would reject another broadcast."""
+        """Raise `QueueFull` if `memberlist` would reject a broadcast that a peer should receive."""
         limit = self.membership.config.user_broadcasts_max
-        if len(self._broadcasts) >= limit:
+        if len(self._broadcasts) >= limit and len(self.members) > 1:
             raise serfevents.QueueFull("broadcasts", limit)
 
     def _require(self) -> None:

@@ -49,7 +49,7 @@ def test_every_reason_for_a_rejection_is_explained_and_exists() -> None:
     assert all(f'"{reason}"' in source for row in rows for reason in words(row))
 
 
-@pytest.mark.parametrize("title", ["Knobs", "Coming from Go", "The life of a member"])
+@pytest.mark.parametrize("title", ["Configuration", "Coming from Go", "Member states"])
 def test_the_names_that_it_uses_exist(title: str) -> None:
     here = {field.name for field in attrs.fields(Config)} | set(dir(Memberlist))
     here |= set(memberlist.__all__) | set(signature(Memberlist).parameters)
@@ -62,7 +62,7 @@ def test_the_names_that_it_uses_exist(title: str) -> None:
 
 
 def test_the_defaults_that_it_tells_are_those_of_the_preset() -> None:
-    told = re.findall(r"`(\w+)` \((\d[\d.]*)", section("Knobs"))
+    told = re.findall(r"`(\w+)` \((\d[\d.]*)", section("Configuration"))
     assert len(told) > 8
 
     for name, value in told:
