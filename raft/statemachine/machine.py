@@ -9,7 +9,7 @@ Source: Raft dissertation 5.1 (snapshots), 6.3 (sessions) and 6.4 (read-only que
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from math import inf
 from random import Random
 from typing import Any, Final
@@ -21,7 +21,7 @@ from raft.codec import DecodeError, decode
 from raft.config import Config
 from raft.entries import Entries, LogId, LogIds
 from raft.errors import Drop, NotLeader, ProposalDropped, ReadRefused
-from raft.membership.changes import Change, SingleChange, check_id
+from raft.membership.changes import Change, SingleChange
 from raft.membership.configuration import Configuration
 from raft.messages import AppendEntries, Message, Propose
 from raft.outputs import (
@@ -77,9 +77,9 @@ class ReplicatedStateMachine:
         now: The current time, in seconds on a monotonic clock.
         stored: The log and the snapshot, as the storage loaded them.
         settings: The snapshot policy, timeouts and limits.
-        initial: The voters of a new cluster, or its whole configuration. It is used only if
-            `stored` is empty, so pass it at every start of an initial server. Leave it empty for a
-            server that joins later.
+        initial: The voters of a new cluster, a mapping from their ids to their addresses, or the
+            whole configuration. It is used only if `stored` is empty, so pass it at every start of
+            an initial server. Leave it empty for a server that joins later.
         snapshot_due: A pure predicate that replaces `Settings.is_snapshot_due`.
 
     Attributes:
@@ -102,7 +102,8 @@ class ReplicatedStateMachine:
     ) -> None:
         check_type(settings, Settings, "settings")
         if not isinstance(initial, Configuration):
-            initial = Configuration(voters=initial)
+            addresses = initial if isinstance(initial, Mapping) else {}
+            initial = Configuration(voters=initial, addresses=addresses)
         self.settings = settings
         self.raft = raft = Raft(id, self._adjusted(config), rng=rng, now=now, stored=stored)
         self._now = now
@@ -322,10 +323,25 @@ class ReplicatedStateMachine:
         _check_bytes(command, "command")
         return self._propose(INTERNAL + command, self._clock(now))
 
-    def add_server(self, server: str, now: float, *, context: Any = None) -> int:
+    def add_server(
+        self,
+        server: str,
+        now: float,
+        *,
+        address: str | None = None,
+        metadata: bytes | None = None,
+        context: Any = None,
+    ) -> int:
         """Add a server as a learner, and promote it to a voter once it has caught up.
 
         Any server accepts the request, which completes when `server` is a voter.
+
+        Args:
+            server: The id of the new server, or of a member whose details are to change.
+            now: The current time.
+            address: Stored in `Configuration.addresses`; None keeps the current address.
+            metadata: Stored in `Configuration.metadata`; None keeps the current metadata.
+            context: Any value; the event that ends the request carries it.
 
         Returns:
             The request number.
@@ -333,11 +349,11 @@ class ReplicatedStateMachine:
         Raises:
             ProposalDropped: Too many membership changes are pending.
         """
-        return self._request_membership(Goal(check_id(server), True), context, now)
+        return self._request_membership(Goal(server, True, address, metadata), context, now)
 
     def remove_server(self, server: str, now: float, *, context: Any = None) -> int:
         """Remove a server from the cluster; otherwise like `add_server`."""
-        return self._request_membership(Goal(check_id(server), False), context, now)
+        return self._request_membership(Goal(server, False), context, now)
 
     # --- inputs from operators; see the methods of `Raft`
 

@@ -16,7 +16,7 @@ from random import Random
 from typing import Any
 
 import msgpack
-from attrs import define, frozen
+from attrs import astuple, define, frozen
 
 from raft.errors import RaftError
 from raft.membership.changes import (
@@ -26,7 +26,7 @@ from raft.membership.changes import (
     PromoteLearner,
     RemoveMember,
     SingleChange,
-    check_id,
+    UpdateMember,
 )
 from raft.membership.configuration import Configuration
 from raft.promotion import CatchUp, Readiness
@@ -40,22 +40,32 @@ _NONCE_BYTES = 8
 
 @frozen
 class Goal:
-    """The requested standing of one server: a voter if `is_member`, otherwise no member."""
+    """The requested standing of one server: a voter if `is_member`, otherwise no member.
+
+    An `address` or `metadata` of None leaves the current value unchanged.
+
+    Raises:
+        ValueError, TypeError: The id, the address or the metadata is invalid.
+    """
 
     server: str
     is_member: bool
+    address: str | None = None
+    metadata: bytes | None = None
+
+    def __attrs_post_init__(self) -> None:
+        UpdateMember(self.server, address=self.address, metadata=self.metadata)
 
     def encode(self, nonce: bytes) -> bytes:
         """Return the log entry that requests this goal."""
-        return MEMBERSHIP + nonce + bytes(msgpack.packb((self.server, self.is_member)))
+        return MEMBERSHIP + nonce + bytes(msgpack.packb(astuple(self)))
 
     @classmethod
     def decode(cls, entry: bytes) -> Goal | None:
         """Return the goal of a log entry, or None if the entry is malformed."""
         try:
             fields = msgpack.unpackb(entry[1 + _NONCE_BYTES :], max_array_len=8, max_map_len=0)
-            server, is_member = fields
-            return cls(check_id(server), is_member is True)
+            return cls(*fields)
         except (ValueError, TypeError):
             return None
 
@@ -64,9 +74,12 @@ class Goal:
         server = self.server
         if not self.is_member:
             return RemoveMember(server) if server in configuration.members else None
-        if server in configuration.voters:
-            return None
-        return PromoteLearner(server) if server in configuration.learners else AddLearner(server)
+        if server not in configuration.members:
+            return AddLearner(server, address=self.address, metadata=self.metadata)
+        has_address = self.address in (None, configuration.addresses.get(server, ""))
+        if not has_address or self.metadata not in (None, configuration.metadata.get(server, b"")):
+            return UpdateMember(server, address=self.address, metadata=self.metadata)
+        return None if server in configuration.voters else PromoteLearner(server)
 
 
 @define

@@ -36,6 +36,7 @@ from raft.statemachine import (
     Restore,
     Settings,
     TakeSnapshot,
+    pump,
 )
 from raft.statemachine.machine import ENTRY_OVERHEAD
 from raft.statemachine.state import request_entry
@@ -358,6 +359,38 @@ def test_a_server_is_added_from_a_snapshot_and_another_is_removed(name):
     assert isinstance(service.request("n4", "remove_server", "n1"), RequestCompleted)
     assert service.machine("n4").configuration.voters == ("n2", "n3", "n4")
     assert service.request("n4", "submit", b"a").result == b"11"
+
+
+def test_addresses_and_metadata_are_added_updated_and_kept_in_snapshots():
+    service = Service(config=SHORT_LOG, snapshot_entries=2)
+    service.add("n4")
+
+    service.request("n2", "add_server", "n4", address="old:1", metadata=b"zone a")
+    service.request("n3", "add_server", "n4", address="new:1")
+    service.request("n3", "add_server", "n1", metadata=b"zone b")
+    fill(service, 10)
+    service.restart("n4")
+
+    configuration = service.machine("n4").snapshot.configuration
+    assert dict(configuration.addresses) == {"n4": "new:1"}
+    assert dict(configuration.metadata) == {"n1": b"zone b", "n4": b"zone a"}
+    with pytest.raises(TypeError, match="address"):
+        service.call("n2", "add_server", "n5", address=5)
+
+
+def test_initial_servers_may_have_addresses():
+    server = InlineStateMachine(Ledger(), "a", rng=Random(1), now=0.0, initial={"a": "host:1"})
+
+    pump(server, 0.0, print, None)
+
+    assert server.raft.configuration.addresses["a"] == "host:1"
+
+
+def test_the_id_of_a_removed_server_cannot_be_added_again():
+    service = Service()
+    service.request("n2", "remove_server", "n3")
+
+    assert "removed server" in service.request("n2", "add_server", "n3").reason
 
 
 def test_a_learner_is_promoted_only_after_catching_up_even_under_another_leader():
