@@ -116,6 +116,7 @@ if TYPE_CHECKING:
         Role,
         RoleChanged,
         SendMessage,
+        SnapshotChunkRequested,
         SnapshotInstalled,
         TransferFinished,
         TransferOutcome,
@@ -124,7 +125,7 @@ if TYPE_CHECKING:
     from raft.server.progress import ProgressState
     from raft.stats import Stats
     from raft.status import PeerStatus, Status
-    from raft.stored import HardState, Snapshot, Stored
+    from raft.stored import HardState, Snapshot, SnapshotChunk, SnapshotFile, Stored
 
 __all__ = [
     "AddLearner",
@@ -185,6 +186,9 @@ __all__ = [
     "SendMessage",
     "SetClusterId",
     "Snapshot",
+    "SnapshotChunk",
+    "SnapshotChunkRequested",
+    "SnapshotFile",
     "SnapshotInstalled",
     "Stats",
     "Status",
@@ -267,6 +271,7 @@ _HOMES = {
         "Role",
         "RoleChanged",
         "SendMessage",
+        "SnapshotChunkRequested",
         "SnapshotInstalled",
         "TransferFinished",
         "TransferOutcome",
@@ -278,11 +283,7 @@ _HOMES = {
         "PeerStatus",
         "Status",
     ),
-    "stored": (
-        "HardState",
-        "Snapshot",
-        "Stored",
-    ),
+    "stored": ("HardState", "Snapshot", "SnapshotChunk", "SnapshotFile", "Stored"),
 }
 _HOME_OF = {name: home for home, names in _HOMES.items() for name in names}
 

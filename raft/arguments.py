@@ -12,7 +12,7 @@ from raft.entries import Entries
 from raft.errors import Drop, ProposalDropped
 from raft.membership.changes import Change, SingleChange
 from raft.membership.configuration import Configuration
-from raft.stored import HardState, Snapshot, SnapshotData, Stored
+from raft.stored import HardState, Snapshot, SnapshotData, SnapshotFile, Stored
 
 #: Latest time, in seconds: floats beyond it are too coarse for deadlines.
 TIME_MAX = 1e12
@@ -117,9 +117,20 @@ def check_configuration(configuration: Configuration) -> Configuration:
     return configuration
 
 
-def check_snapshot(index: int, contents: SnapshotData) -> None:
-    """Refuse an index or contents of the wrong type."""
+def check_snapshot(
+    index: int, contents: SnapshotData | SnapshotFile, *, streaming: bool
+) -> SnapshotData:
+    """Return the `data` of a snapshot; reject an index or contents that cannot be stored."""
     if isinstance(index, bool) or not isinstance(index, int):
         raise TypeError(f"index must be a whole number, not {type(index).__name__}")
+    if isinstance(contents, SnapshotFile):
+        if not streaming:
+            raise ValueError(
+                "a SnapshotFile needs a server that was started from a raft.wal.StreamingStorage"
+            )
+        return contents.reference()
     if not isinstance(contents, (bytes, memoryview)):
         raise TypeError(f"data must be bytes or a memoryview, not {type(contents).__name__}")
+    if SnapshotFile.referred_to(contents) is not None:
+        raise ValueError("data is a reference to a snapshot file, not the application's state")
+    return contents

@@ -17,8 +17,8 @@ from attrs import frozen
 from raft.entries import Entries, LogIds
 from raft.errors import Drop
 from raft.membership.configuration import Configuration
-from raft.messages import Message, Refusal
-from raft.stored import HardState, Snapshot
+from raft.messages import InstallSnapshot, Message, Refusal
+from raft.stored import HardState, Snapshot, SnapshotChunk, SnapshotFile
 from raft.values import Value
 
 
@@ -68,9 +68,20 @@ class Persist(Value):
         snapshot: If not None, replaces the stored snapshot. Delete the entries up to its index.
         entries: Replace all entries from `entries.first_index` on; may be empty.
         truncate_from: If above 0, delete the entry at this index and all later ones.
+        chunks: Only with `Stored.streaming`: append these to their files and sync them first.
+        obsolete_files: Only with `Stored.streaming`: snapshot files to delete once the rest of this
+            `Persist` is durable.
     """
 
-    __match_args__ = ("seq", "hard_state", "entries", "snapshot", "truncate_from")
+    __match_args__ = (
+        "seq",
+        "hard_state",
+        "entries",
+        "snapshot",
+        "truncate_from",
+        "chunks",
+        "obsolete_files",
+    )
     __slots__ = __match_args__
 
     def __init__(
@@ -80,12 +91,16 @@ class Persist(Value):
         entries: Entries,
         snapshot: Snapshot | None = None,
         truncate_from: int = 0,
+        chunks: tuple[SnapshotChunk, ...] = (),
+        obsolete_files: tuple[str, ...] = (),
     ) -> None:
         self.seq = seq
         self.hard_state = hard_state
         self.entries = entries
         self.snapshot = snapshot
         self.truncate_from = truncate_from
+        self.chunks = chunks
+        self.obsolete_files = obsolete_files
 
 
 # --- events: the log -------------------------------------------------------------------------
@@ -123,6 +138,25 @@ class SnapshotInstalled:
     """
 
     snapshot: Snapshot
+
+
+@frozen
+class SnapshotChunkRequested:
+    """A follower needs a chunk of a streamed snapshot: read it and call `snapshot_chunk_read`.
+
+    Only a server with `Stored.streaming` reports this. Reads may finish in any order.
+
+    Attributes:
+        file: The file to read from.
+        offset: Where the chunk begins.
+        size: The size of the chunk.
+        header: The message that will carry the chunk.
+    """
+
+    file: SnapshotFile
+    offset: int
+    size: int
+    header: InstallSnapshot
 
 
 @frozen
@@ -400,6 +434,7 @@ Effect: TypeAlias = SendMessage | Persist
 Event: TypeAlias = (
     EntriesCommitted
     | SnapshotInstalled
+    | SnapshotChunkRequested
     | ReadReady
     | ReadFailed
     | RoleChanged

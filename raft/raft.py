@@ -28,11 +28,11 @@ from raft.errors import AlreadyBootstrapped, CampaignRefused, CompactionRefused,
 from raft.membership.changes import Change, SingleChange, check_id
 from raft.membership.configuration import Configuration
 from raft.messages import Message, TransferLeadership
-from raft.outputs import Cause, Output, Role, SendMessage
+from raft.outputs import Cause, Output, Role, SendMessage, SnapshotChunkRequested
 from raft.server.server import Server
 from raft.stats import Stats
 from raft.status import Status, peer_statuses
-from raft.stored import NOTHING_STORED, Snapshot, SnapshotData, Stored
+from raft.stored import NOTHING_STORED, Snapshot, SnapshotData, SnapshotFile, Stored
 
 FOLLOWER, LEADER = Role.FOLLOWER, Role.LEADER
 
@@ -299,6 +299,33 @@ class Raft:
         if self._server.leader is not None:
             self._server.leader.replication.snapshot_failed(peer)
 
+    def snapshot_chunk_read(
+        self, request: SnapshotChunkRequested, chunk: bytes, now: float
+    ) -> None:
+        """Pass the chunk that was requested; it is dropped if the follower no longer needs it.
+
+        Outputs: `SendMessage` with the chunk.
+
+        Raises:
+            ValueError: The chunk is still needed and does not have the requested size.
+        """
+        check_type(request, SnapshotChunkRequested, "request")
+        check_type(chunk, bytes, "chunk")
+        core, leader, header = self._core, self._server.leader, request.header
+        is_needed = (
+            leader is not None
+            and header.term == core.term
+            and leader.replication.sending_file(header.to) == request.file
+        )
+        if is_needed and len(chunk) != request.size:
+            raise ValueError(
+                f"read {len(chunk)} of {request.size} bytes at offset {request.offset} of the"
+                f" snapshot file {request.file.name}: the file is missing or truncated"
+            )
+        core.clock(now)
+        if is_needed:
+            core.send(evolve(header, chunk=chunk))
+
     # --- inputs from the application: the log ------------------------------------------------
 
     def propose(self, payload: bytes, now: float) -> LogId:
@@ -363,7 +390,7 @@ class Raft:
         self._server.wake_if_quiescent()
         return number
 
-    def compact(self, index: int, data: SnapshotData, now: float) -> None:
+    def compact(self, index: int, data: SnapshotData | SnapshotFile, now: float) -> None:
         """Replace the log up to `index` by a snapshot of the application's state there.
 
         Some entries are kept behind it in memory (`Config.trailing_entries`), and on a leader also
@@ -371,7 +398,8 @@ class Raft:
 
         Args:
             index: The last index that the state includes; at most `applied_index`.
-            data: The state, in the application's format.
+            data: The state, in the application's format. With `Stored.streaming` it may be a new,
+                durable file, which the server deletes when the file is no longer needed.
             now: The present time.
 
         Outputs: `Persist` with the snapshot.
@@ -380,13 +408,16 @@ class Raft:
             CompactionRefused: `index` is above `applied_index`, or not above the last snapshot's.
         """
         core = self._core
-        check_snapshot(index, data)
+        data = check_snapshot(index, data, streaming=core.streaming)
         if index > self.applied_index:
             raise CompactionRefused(
                 f"index {index} was not handed out yet: compact at `applied_index` or below"
             )
         if index <= (core.snapshot.index if core.snapshot is not None else 0):
             raise CompactionRefused(f"there is a snapshot of index {index} or later already")
+        file = SnapshotFile.referred_to(data)
+        if file is not None and file.name in self._server.retention.files:
+            raise CompactionRefused(f"the file {file.name} belongs to an earlier snapshot")
         self._core.clock(now)
         configuration_index, configuration = core.configuration_at(index)
         term = core.log.term_at(index)
@@ -397,6 +428,32 @@ class Raft:
             base = self._server.leader.replication.keep_for_followers(base)
         core.log.compact(base)
         self._server.durability.compacted(core.snapshot)
+        self._server.retention.track(is_restoring=False)
+        self.snapshot_restored(index, now)
+
+    def discard_snapshot(self, file: SnapshotFile, now: float) -> None:
+        """Have the storage delete a snapshot file that `compact` has not accepted.
+
+        Raises:
+            ValueError: The server does not stream snapshots, or uses the file.
+        """
+        check_type(file, SnapshotFile, "file")
+        check_snapshot(0, file, streaming=self._core.streaming)
+        if file.name in self._server.retention.files:
+            raise ValueError(f"the snapshot file {file.name} is in use")
+        self._core.clock(now)
+        self._server.durability.discard_file(file.name)
+
+    def snapshot_restored(self, index: int, now: float) -> None:
+        """Report that the application has finished restoring the streamed snapshot of `index`.
+
+        The server keeps the file of every `SnapshotInstalled` until this call or the next
+        `compact`, even after a later snapshot has arrived.
+        """
+        check_type(index, int, "index")
+        self._core.clock(now)
+        self._server.retention.restored(index)
+        self._server.collect_files()
 
     # --- inputs from the application: the cluster --------------------------------------------
 

@@ -7,9 +7,11 @@ Source: Raft paper figure 2 (persistent state) and section 7.
 
 from __future__ import annotations
 
-from typing import TypeAlias
+import re
+from struct import Struct
+from typing import Final, TypeAlias
 
-from attrs import define, field, frozen
+from attrs import define, evolve, field, frozen
 
 from raft.entries import NO_ENTRIES, Entries
 from raft.membership.configuration import Configuration
@@ -38,6 +40,73 @@ class HardState:
     regressed: bool = False
 
 
+_REFERENCE_PREFIX: Final = b"\x89raft snapshot file\r\n\x1a\x01"
+_REFERENCE_NUMBERS: Final = Struct("<QI")
+_NAME: Final = "[A-Za-z0-9][A-Za-z0-9_-]{0,99}"
+_REFERENCE: Final = re.compile(
+    re.escape(_REFERENCE_PREFIX) + f"(.{{12}})({_NAME})".encode(), re.DOTALL
+)
+
+
+@frozen
+class SnapshotFile:
+    """A streamed snapshot's data, which is in a file that the storage manages.
+
+    Attributes:
+        name: Identifies the file: up to 100 letters, digits, hyphens and underscores.
+        size: The size of the data.
+        checksum: The CRC-32 of the data.
+    """
+
+    name: str
+    size: int
+    checksum: int
+
+    def __attrs_post_init__(self) -> None:
+        if not re.fullmatch(_NAME, self.name):
+            raise ValueError(f"{self.name!r} is not a valid name of a snapshot file")
+        if not (0 <= self.size < 1 << 63 and 0 <= self.checksum < 1 << 32):
+            raise ValueError(f"size {self.size} or checksum {self.checksum} is out of range")
+
+    def reference(self) -> bytes:
+        """Return the bytes that stand for the file in `Snapshot.data`."""
+        numbers = _REFERENCE_NUMBERS.pack(self.size, self.checksum)
+        return _REFERENCE_PREFIX + numbers + self.name.encode()
+
+    @classmethod
+    def referred_to(cls, data: SnapshotData) -> SnapshotFile | None:
+        """Return the file that `data` refers to, or None if `data` is an application's state."""
+        found = _REFERENCE.fullmatch(bytes(data[:256]))
+        if found is None:
+            return None
+        size, checksum = _REFERENCE_NUMBERS.unpack(found[1])
+        return cls(found[2].decode(), size % (1 << 63), checksum)
+
+
+@frozen
+class SnapshotChunk:
+    """A part of a leader's snapshot, to be appended to a file.
+
+    Attributes:
+        name: The file, as in `SnapshotFile`.
+        offset: The file's size before this chunk; 0 creates the file.
+        data: The bytes to append.
+    """
+
+    name: str
+    offset: int
+    data: bytes = field(repr=False)
+
+
+class _NotTheState(bytes):
+    """A file reference that an application cannot mistake for its state."""
+
+    __slots__ = ()
+
+    def __bytes__(self) -> bytes:
+        raise TypeError("this snapshot is streamed: read it with `SnapshotFiles.read(snapshot)`")
+
+
 @frozen
 class Snapshot:
     """The application's state after a prefix of the log, which it replaces.
@@ -47,7 +116,8 @@ class Snapshot:
         term: Term of the entry there.
         configuration: The configuration in force there.
         configuration_index: Index of the entry with that configuration; at most `index`.
-        data: The application's state.
+        data: The application's state. In a streamed snapshot it is a short reference to `file`,
+            which a storage keeps like any other data.
     """
 
     index: int
@@ -55,6 +125,22 @@ class Snapshot:
     configuration: Configuration
     configuration_index: int
     data: SnapshotData = field(repr=False)
+
+    @property
+    def file(self) -> SnapshotFile | None:
+        """The file with the application's state if the snapshot is streamed, else None."""
+        return SnapshotFile.referred_to(self.data)
+
+    @property
+    def size(self) -> int:
+        """The size of the application's state, streamed or not."""
+        file = self.file
+        return len(self.data) if file is None else file.size
+
+
+def for_application(snapshot: Snapshot) -> Snapshot:
+    """Return an equal snapshot, for which `bytes(data)` raises if the snapshot is streamed."""
+    return snapshot if snapshot.file is None else evolve(snapshot, data=_NotTheState(snapshot.data))
 
 
 @frozen(kw_only=True)
@@ -72,12 +158,15 @@ class Stored:
         applied: The last index that the application's own durable state includes; 0 if the
             application keeps its state in memory. If it is below the snapshot's index, the server
             begins with `SnapshotInstalled`. Later committed entries are delivered again.
+        streaming: Whether the storage handles `Persist.chunks` and `Persist.obsolete_files`. This
+            turns on streamed snapshots; `raft.wal.StreamingStorage` sets it.
     """
 
     hard_state: HardState = field(factory=HardState)
     snapshot: Snapshot | None = None
     entries: Entries = NO_ENTRIES
     applied: int = 0
+    streaming: bool = False
 
 
 #: The disk of a server that starts for the first time.

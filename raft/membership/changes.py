@@ -183,7 +183,7 @@ class Change:
         updates: Iterable[Update] = (),
     ) -> None:
         checked = _check_changes((*changes, *updates))
-        self.__attrs_init__(  # type: ignore[attr-defined]
+        self.__attrs_init__(
             tuple(change for change in checked if not isinstance(change, Update)),
             transition,
             context,

@@ -9,6 +9,7 @@ In the order in which they are best read:
   leadership (dissertation 3.10); `following`: what a follower does (5.3).
 - `succession`: when a leader gives up leadership unasked; `message_size`: what fits one message.
 - `snapshot_sending`, `snapshot_receiving`: for followers that are behind the log's start (7).
+- `streaming`: when the file of a streamed snapshot may be deleted.
 - `durability`: what has to be on disk before a message leaves; `applying`: what is handed to the
   application, and when a configuration comes into force; `restoring`: the state after a restart.
 - `reads` (8; dissertation 6.4), which `rounds` of heartbeats confirm, with leases.

@@ -30,7 +30,7 @@ from raft.membership.configuration import Configuration
 from raft.outputs import ConfigurationChanged, EntriesCommitted, SnapshotInstalled
 from raft.server.core import Core
 from raft.server.durability import Durability
-from raft.stored import Snapshot
+from raft.stored import Snapshot, for_application
 
 
 class Applying:
@@ -142,7 +142,7 @@ class Applying:
     def _fetch_snapshot(self, snapshot: Snapshot) -> SnapshotInstalled:
         """Return the event for a snapshot."""
         self.fetched = snapshot.index
-        return SnapshotInstalled(snapshot)
+        return SnapshotInstalled(for_application(snapshot))
 
     def detach_batches(self) -> None:
         """Copy the entries of all queued batches out of the log, which is about to be replaced."""

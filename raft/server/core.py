@@ -44,6 +44,7 @@ class Core:
         configuration: That of `applied`; it decides who votes and who is sent entries.
         configuration_index: Index of the entry with that configuration.
         cluster_id: The ID of this server's cluster, or "" while it is unknown.
+        streaming: Whether snapshots from leaders are written to files.
         nonce: A random number that is drawn once per start.
         role: Follower, pre-candidate, candidate or leader.
         leader: The leader of `term`, or None if it is not known.
@@ -72,6 +73,7 @@ class Core:
         self.configuration_index = 0
         self.cluster_id = ""
         self.nonce = 0
+        self.streaming = False
         self.role = Role.FOLLOWER
         self.leader: str | None = None
         self.leader_heard_at = now

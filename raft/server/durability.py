@@ -27,7 +27,7 @@ from raft.errors import UnknownSequence
 from raft.messages import AppendEntriesResponse, Message
 from raft.outputs import Persist, SendMessage
 from raft.server.core import Core, Intent
-from raft.stored import HardState, Snapshot
+from raft.stored import HardState, Snapshot, SnapshotChunk
 
 
 class Durability:
@@ -50,6 +50,8 @@ class Durability:
         self._truncate_from = 0
         self._snapshot: Snapshot | None = None
         self._snapshot_seq = 0
+        self._chunks: list[SnapshotChunk] = []
+        self._obsolete_files: list[str] = []
         # Sequence numbers of the last Persist that `poll` returned, and of the last one reported.
         self._seq = 0
         self._confirmed = 0
@@ -124,6 +126,16 @@ class Durability:
         self._truncate_from = self._unsaved_from = snapshot.index + 1
         self.changed(len(snapshot.data))
 
+    def write_chunk(self, chunk: SnapshotChunk) -> None:
+        """Queue a write of a part of a leader's snapshot."""
+        self._chunks.append(chunk)
+        self.changed(len(chunk.data))
+
+    def discard_file(self, name: str) -> None:
+        """Queue the deletion of a snapshot file."""
+        self._obsolete_files.append(name)
+        self.changed()
+
     def _take_back(self, index: int) -> None:
         """Let earlier writes count for entries up to `index` only.
 
@@ -147,11 +159,13 @@ class Durability:
         self._outstanding.append((seq, last, self._taken_size))
         entries = log.entries(first, last) if first <= last else NO_ENTRIES
         state = HardState(core.term, core.voted_for, core.commit, core.regressed)
-        if self._snapshot is None:
+        if self._snapshot is None and not self._chunks and not self._obsolete_files:
             return Persist(seq, state, entries)
         snapshot, truncate_from = self._snapshot, self._truncate_from
         self._snapshot, self._truncate_from = None, 0
-        return Persist(seq, state, entries, snapshot, truncate_from)
+        chunks, obsolete = tuple(self._chunks), tuple(self._obsolete_files)
+        self._chunks, self._obsolete_files = [], []
+        return Persist(seq, state, entries, snapshot, truncate_from, chunks, obsolete)
 
     def send_when_durable(self, message: Message) -> None:
         """Queue a message as soon as everything that is new now is durable.

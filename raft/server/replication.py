@@ -27,13 +27,14 @@ from raft.messages import (
     InstallSnapshot,
     InstallSnapshotResponse,
 )
-from raft.outputs import FollowerRegressed, SendMessage
+from raft.outputs import FollowerRegressed, SendMessage, SnapshotChunkRequested
 from raft.server.applying import Applying
 from raft.server.core import Core
 from raft.server.durability import Durability
 from raft.server.message_size import trim_entries
 from raft.server.progress import PROBE, REPLICATE, SNAPSHOT, Progress
 from raft.server.snapshot_sending import SnapshotSending
+from raft.stored import SnapshotFile
 
 
 def _window(config: Config) -> tuple[int, int, int]:
@@ -158,7 +159,7 @@ class Replication:
                 peer.queued = True
                 outputs.append(peer.intent)
 
-    def _render_next(self, peer: Progress) -> SendMessage | None:
+    def _render_next(self, peer: Progress) -> SendMessage | SnapshotChunkRequested | None:
         """Return the next message to a follower, or None if there is nothing to send now."""
         if peer.gone:
             return None
@@ -187,6 +188,9 @@ class Replication:
             core.outputs.appendleft(peer.intent)
         else:
             peer.queued = False
+        if type(message) is InstallSnapshot and peer.sending.file is not None:
+            size = peer.sending.sent - message.offset
+            return SnapshotChunkRequested(peer.sending.file, message.offset, size, message)
         return SendMessage(message)
 
     def flush(self, peer: Progress) -> None:
@@ -302,6 +306,14 @@ class Replication:
         peer.snapshot_index = snapshot.index
         peer.sent_commit = max(peer.sent_commit, snapshot.index)
         return sending.next_chunk(peer.id, core.id, core.term)
+
+    def sending_file(self, follower: str) -> SnapshotFile | None:
+        """Return the snapshot file that is being sent to a follower, or None."""
+        peer = self.peers.get(follower)
+        if peer is None or peer.state is not SNAPSHOT:
+            return None
+        file: SnapshotFile | None = peer.sending.file
+        return file
 
     def on_snapshot_response(self, message: InstallSnapshotResponse) -> None:
         """Send the rest of the snapshot, behind what the follower has."""

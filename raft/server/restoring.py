@@ -30,7 +30,12 @@ def restore(core: Core, stored: Stored) -> LogRegression | None:
     if snapshot is not None:
         _check_snapshot(snapshot, state.term)
     core.term, core.voted_for, core.regressed = state.term, state.voted_for, state.regressed
-    core.snapshot = snapshot
+    if snapshot is not None and snapshot.file is not None and not stored.streaming:
+        raise StoredInvalid(
+            f"the snapshot is streamed, in the file {snapshot.file.name}: open the storage with"
+            " raft.wal.StreamingStorage"
+        )
+    core.snapshot, core.streaming = snapshot, stored.streaming
     _restore_log(core, stored.entries, snapshot)
     if core.log.last_term > core.term:
         raise StoredInvalid(f"an entry of term {core.log.last_term} in term {core.term}")

@@ -52,8 +52,9 @@ from raft.server.open_proposals import OpenProposals
 from raft.server.reads import Reads
 from raft.server.restoring import restore
 from raft.server.snapshot_receiving import SnapshotReceiving
+from raft.server.streaming import SnapshotRetention
 from raft.server.transfer import Transfer
-from raft.stored import Stored
+from raft.stored import SnapshotFile, Stored
 
 FOLLOWER = Role.FOLLOWER
 
@@ -75,6 +76,7 @@ class Server:
         reads: The reads that wait.
         forwarding: The forwarded proposals that wait.
         transfer: The transfer of leadership, if one was asked for.
+        retention: The snapshot files.
     """
 
     def __init__(
@@ -107,6 +109,9 @@ class Server:
             if not core.regressed:
                 core.regressed = True
                 self.durability.changed()
+        self.retention = SnapshotRetention(core, self.durability)
+        self.retention.track(is_restoring=True)
+        self.retention.restored(stored.applied)
         self.applying.resume(stored.applied)
         self.applying.apply()
 
@@ -143,12 +148,21 @@ class Server:
         core = self.core
         snapshot = self.durability.confirm(seq, now)
         if snapshot is not None:
+            self.retention.track(is_restoring=True)
             self.applying.installed(snapshot)
         if self.leader is not None and self.durability.index > core.commit:
             self.leader.replication.try_commit()
         self.durability.release()
         if core.commit > core.applied:
             self.applying.apply()
+
+    def collect_files(self) -> None:
+        """Delete the snapshot files that are no longer needed."""
+        sending: list[SnapshotFile | None] = []
+        if self.leader is not None:
+            replication = self.leader.replication
+            sending = [replication.sending_file(peer) for peer in replication.peers]
+        self.retention.collect([file.name for file in sending if file is not None])
 
     def reload(self, config: Config) -> None:
         """Use another `Config` from now on."""
@@ -298,10 +312,14 @@ class Server:
     def _on_install_snapshot(self, message: InstallSnapshot) -> None:
         if self._from_leader(message):
             self._receiving.on_chunk(message)
+            self.retention.track(is_restoring=False)
+            self.collect_files()
 
     def _on_append_response(self, message: AppendEntriesResponse) -> None:
         if self.leader is not None:
             self.leader.replication.on_append_response(message)
+            if len(self.retention.files) > 1:
+                self.collect_files()
 
     def _on_heartbeat_response(self, message: HeartbeatResponse) -> None:
         if self.leader is not None:
@@ -352,6 +370,7 @@ class Server:
         self._proposals.add(self.core.term, leader.first_index + 1)
         leader.replication.stop()
         self.leader = self.forwarding.leader = self.reads.leader = None
+        self.collect_files()
 
     def step_down(self, cause: Cause) -> None:
         """Become a follower without a leader, in the same term."""

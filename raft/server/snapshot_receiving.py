@@ -1,7 +1,8 @@
 """Receiving a snapshot: collect its chunks, check it, put it in place of the log.
 
 Owns the part that has come so far; a crash loses it, another snapshot replaces it. Knows nothing
-of what a snapshot contains.
+of what a snapshot contains. A streaming server keeps no chunks: it has each one written to a file,
+and responds once the chunk is durable, which limits the leader to the pace of the disk.
 
 Source: Raft paper section 7 and figure 13 (InstallSnapshot); etcd-io/raft raft.go restore.
 Deviation: a server accepts a snapshot whose configuration lacks this server: it may be about to be
@@ -20,7 +21,7 @@ from raft.server.durability import Durability
 from raft.server.elections import Elections
 from raft.server.log import Log
 from raft.server.open_proposals import OpenProposals
-from raft.stored import Snapshot
+from raft.stored import Snapshot, SnapshotChunk, SnapshotFile
 
 
 class SnapshotReceiving:
@@ -43,10 +44,16 @@ class SnapshotReceiving:
         self._applying = applying
         self._elections = elections
         self._proposals = proposals
+        # The file that the chunks are written to; "" before the first chunk, or without streaming.
+        self._file = ""
         self._forget()
 
     def _forget(self) -> None:
         """Drop what has come so far."""
+        if self._file:
+            self._durability.discard_file(self._file)
+            self._file = ""
+        self._checksum = 0
         # The checksum is part of it, as two snapshots of one index can differ as bytes.
         self._identity = (0, 0, 0, 0)
         # One buffer, so that many small chunks take no more memory than their bytes.
@@ -76,7 +83,8 @@ class SnapshotReceiving:
             core.reject(message, "unsound snapshot")
             self._answer(message, 0, refused=True)
             return
-        if self._durability.snapshot_due is not None and self._durability.is_behind:
+        is_writing = core.streaming or self._durability.snapshot_due is not None
+        if is_writing and self._durability.is_behind:
             core.reject(message, "disk behind")
             return
         identity = (message.index, message.index_term, message.size, message.checksum)
@@ -96,7 +104,7 @@ class SnapshotReceiving:
         """Append the chunk that is next, and those behind it that came early."""
         early = self._early
         while True:
-            self._data += chunk
+            self._store(chunk)
             self.offset += len(chunk)
             if not early or self.offset not in early:
                 break
@@ -105,6 +113,16 @@ class SnapshotReceiving:
             # Drop chunks with other boundaries, of another leader or from before a reload: the
             # leader sends these bytes again.
             self._early = {at: later for at, later in early.items() if at > self.offset}
+
+    def _store(self, chunk: bytes) -> None:
+        """Keep the next chunk in memory, or have it written."""
+        core = self._core
+        self._checksum = crc32(chunk, self._checksum)
+        if not core.streaming:
+            self._data += chunk
+        elif chunk:
+            self._file = self._file or f"received{self._identity[0]}-{core.next_number():x}"
+            self._durability.write_chunk(SnapshotChunk(self._file, self.offset, chunk))
 
     def _has_room(self) -> bool:
         """Return whether another chunk that comes early can be kept: as many as are under way."""
@@ -133,8 +151,13 @@ class SnapshotReceiving:
     def _complete(self, message: InstallSnapshot) -> None:
         """Check the whole snapshot and put it in place of the log."""
         data = bytes(self._data)
+        # An application's state never looks like a reference to a file: `compact` refuses that.
+        is_intact = self._checksum == message.checksum and SnapshotFile.referred_to(data) is None
+        if is_intact and self._file:
+            data = SnapshotFile(self._file, message.size, self._checksum).reference()
+            self._file = ""
         self._forget()
-        if crc32(data) != message.checksum:
+        if not is_intact:
             self._core.reject(message, "damaged snapshot")
             self._answer(message, 0, refused=True)
             return
@@ -162,8 +185,10 @@ class SnapshotReceiving:
     def _answer(self, message: InstallSnapshot, offset: int, *, refused: bool = False) -> None:
         """Answer how much is here."""
         core = self._core
-        core.send(
-            InstallSnapshotResponse(
-                message.source, core.id, core.term, message.index, offset, refused
-            )
+        response = InstallSnapshotResponse(
+            message.source, core.id, core.term, message.index, offset, refused
         )
+        if core.streaming:
+            self._durability.send_when_durable(response)
+        else:
+            core.send(response)

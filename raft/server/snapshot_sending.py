@@ -20,6 +20,7 @@ class SnapshotSending:
     """One snapshot on its way to one follower.
 
     Attributes:
+        file: The file with its data; None if the data is in memory.
         index: Last index that the snapshot covers.
         size: Its bytes.
         acked: How many of them the follower has, as far as is known.
@@ -30,8 +31,9 @@ class SnapshotSending:
         self._snapshot = snapshot
         self._config = config
         # A witness needs the index and the configuration of a snapshot, not its data.
-        self._data = b"" if is_witness else snapshot.data
-        self._checksum = crc32(self._data)
+        self.file = file = None if is_witness else snapshot.file
+        self._data = b"" if is_witness or file is not None else snapshot.data
+        self._checksum = crc32(self._data) if file is None else file.checksum
         self._chunk_size = 0
         self._begun = False
         self._active_at = now
@@ -39,7 +41,7 @@ class SnapshotSending:
         # What the receiver has, if it lacks the next chunk and that was not yet sent again.
         self._stuck_at: int | None = None
         self.index = snapshot.index
-        self.size = len(self._data)
+        self.size = len(self._data) if file is None else file.size
         self.acked = 0
         self.sent = 0
 
@@ -47,6 +49,7 @@ class SnapshotSending:
         """Return the next chunk, or None if answers have to come first.
 
         The first goes alone: the receiver may have a part already, from us or another leader.
+        For a snapshot in a file, the message is only a header: its chunk is still to be read.
         """
         config, snapshot = self._config, self._snapshot
         chunks = config.snapshot_chunks_max if self.acked else 1
@@ -59,7 +62,7 @@ class SnapshotSending:
         offset = self.sent
         chunk = bytes(self._data[offset : offset + self._chunk_size])
         self._begun = True
-        self.sent = offset + len(chunk)
+        self.sent = min(offset + self._chunk_size, self.size)
         return InstallSnapshot(
             to,
             source,

@@ -25,7 +25,7 @@ linearizable queries, and adds, promotes and removes servers. `raft/README.md` i
 
 from __future__ import annotations
 
-from raft.statemachine.applier import Application, Applier
+from raft.statemachine.applier import Application, Applier, ChunkedApplication
 from raft.statemachine.driver import pump
 from raft.statemachine.inline import InlineStateMachine
 from raft.statemachine.machine import ReplicatedStateMachine
@@ -45,6 +45,7 @@ __all__ = [
     "Application",
     "Applier",
     "Apply",
+    "ChunkedApplication",
     "InlineStateMachine",
     "Output",
     "Query",

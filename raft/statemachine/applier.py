@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+from itertools import chain
 from typing import Any, Protocol, cast
 
 from raft.entries import Entries
 from raft.sessions.outcomes import Duplicate, Execute, Outcome
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot, Task
-from raft.statemachine.state import SessionState, read_header
-from raft.stored import Snapshot, SnapshotData
+from raft.statemachine.state import SessionState, read_header, split_header
+from raft.stored import Snapshot, SnapshotData, SnapshotFile
+from raft.wal.streaming import SnapshotFiles
 
 
 class Application(Protocol):
@@ -21,6 +24,9 @@ class Application(Protocol):
       required if the state survives a restart. `save_checkpoint` commits the checkpoint in one
       transaction with all changes since its previous call. `load_checkpoint` returns the last
       committed checkpoint, or None.
+    - `snapshot_chunks() -> Iterable[bytes]` and `restore_chunks(chunks: Iterator[bytes]) -> None`
+      replace `snapshot` and `restore` for a state that is larger than memory. Chunk boundaries are
+      not preserved. The iterator raises before its last chunk if the snapshot is damaged.
     """
 
     def apply(self, index: int, command: bytes, /) -> bytes | None:
@@ -33,6 +39,19 @@ class Application(Protocol):
         """Replace the whole state with one that `snapshot` returned."""
 
 
+class ChunkedApplication(Protocol):
+    """An `Application` that produces and restores its snapshots in chunks."""
+
+    def apply(self, index: int, command: bytes, /) -> bytes | None:
+        """Execute a command and return its result; None stands for `b""`."""
+
+    def snapshot_chunks(self) -> Iterable[bytes]:
+        """Yield the whole state."""
+
+    def restore_chunks(self, chunks: Iterator[bytes], /) -> None:
+        """Replace the whole state with one that `snapshot_chunks` yielded."""
+
+
 class Applier(SessionState):
     """Calls an application for each task, and executes a retried command only once.
 
@@ -41,20 +60,27 @@ class Applier(SessionState):
 
     Args:
         application: The state: empty, unless it has `load_checkpoint`.
+        snapshots: The files of a `raft.wal.StreamingStorage`, if the server uses one.
 
     Raises:
         TypeError: The application lacks a required method.
     """
 
-    __slots__ = ("_is_durable", "application")
+    __slots__ = ("_is_chunked", "_is_durable", "_snapshots", "application")
 
-    def __init__(self, application: Application) -> None:
+    def __init__(
+        self, application: Application | ChunkedApplication, snapshots: SnapshotFiles | None = None
+    ) -> None:
         super().__init__()
         if isinstance(application, type):
             raise TypeError(f"application must be an instance, not the class {application!r}")
         durable = ("load_checkpoint", "save_checkpoint")
         self._is_durable = any(hasattr(application, name) for name in durable)
-        for name in ("apply", "snapshot", "restore", *(durable if self._is_durable else ())):
+        chunked = ("snapshot_chunks", "restore_chunks")
+        self._is_chunked = any(hasattr(application, name) for name in chunked)
+        self._snapshots = snapshots
+        copying = chunked if self._is_chunked else ("snapshot", "restore")
+        for name in ("apply", *copying, *(durable if self._is_durable else ())):
             if not callable(getattr(application, name, None)):
                 raise TypeError(f"{type(application).__name__} must have a method `{name}`")
         self.application = cast("Any", application)  # It may have the optional methods.
@@ -84,7 +110,7 @@ class Applier(SessionState):
             case TakeSnapshot(index):
                 self._check_reached(index)
                 # A durable state can be ahead of the log that is being replayed.
-                return self.snapshot() if self.index == index else None
+                return self._take_snapshot() if self.index == index else None
             case Restore(snapshot):
                 return self._install(snapshot)
             case _:
@@ -110,12 +136,40 @@ class Applier(SessionState):
 
     def snapshot(self) -> bytes:
         """Return the session table and the application's state."""
-        return self.header() + _check_bytes(self.application.snapshot(), "snapshot")
+        return b"".join(self._chunks())
+
+    def _chunks(self) -> Iterator[bytes]:
+        yield self.header()
+        if self._is_chunked:
+            for chunk in self.application.snapshot_chunks():
+                yield _check_bytes(chunk, "snapshot_chunks")
+        else:
+            yield _check_bytes(self.application.snapshot(), "snapshot")
+
+    def _take_snapshot(self) -> bytes | SnapshotFile:
+        return self.snapshot() if self._snapshots is None else self._snapshots.write(self._chunks())
 
     def restore(self, data: SnapshotData) -> None:
         """Replace the session table and the application's state with a `snapshot`."""
         index, sessions, offset = read_header(data)
-        self.application.restore(bytes(data[offset:]))
+        self._restore_application(iter([bytes(data[offset:])]))
+        self.index, self.sessions = index, sessions
+
+    def _restore_application(self, chunks: Iterator[bytes]) -> None:
+        if self._is_chunked:
+            self.application.restore_chunks(chunks)
+        else:
+            self.application.restore(b"".join(chunks))
+
+    def _restore_file(self, snapshot: Snapshot) -> None:
+        if self._snapshots is None:
+            raise ValueError("the snapshot is streamed: pass `snapshots=storage.snapshots`")
+        chunks = self._snapshots.read(snapshot)
+        header, rest = split_header(chunks)
+        index, sessions, _ = read_header(header)
+        self._restore_application(chain([rest] if rest else [], chunks))
+        for _ in chunks:  # Verifies the checksum if the application has stopped early.
+            pass
         self.index, self.sessions = index, sessions
 
     def _apply_all(self, entries: Entries) -> tuple[object, ...]:
@@ -133,7 +187,9 @@ class Applier(SessionState):
     def _install(self, snapshot: Snapshot) -> None:
         """Restore a snapshot, unless the state already includes it."""
         if snapshot.index > self.index:
-            if snapshot.data:  # A witness receives snapshots without data.
+            if snapshot.file is not None:
+                self._restore_file(snapshot)
+            elif snapshot.data:  # A witness receives snapshots without data.
                 self.restore(snapshot.data)
             self._advance(snapshot.index)
 

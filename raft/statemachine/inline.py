@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from raft.statemachine.applier import Application, Applier
+from raft.outputs import SnapshotChunkRequested
+from raft.statemachine.applier import Application, Applier, ChunkedApplication
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import Apply, Output, Query, Restore, TakeSnapshot
+from raft.wal.streaming import SnapshotFiles
 
 _TASKS = frozenset({Apply, Query, TakeSnapshot, Restore})
 
@@ -20,20 +22,38 @@ class InlineStateMachine(ReplicatedStateMachine):
     Args:
         application: The state; see `Application`.
         arguments: The positional arguments of `ReplicatedStateMachine`.
+        snapshots: The files of a `raft.wal.StreamingStorage`, if `stored` comes from one. `poll`
+            then also reads the chunks that followers need.
         options: The keyword arguments of `ReplicatedStateMachine`.
 
     Attributes:
         applier: Runs the tasks; `applier.application` is the state.
     """
 
-    def __init__(self, application: Application, /, *arguments: Any, **options: Any) -> None:
-        self.applier = Applier(application)
+    def __init__(
+        self,
+        application: Application | ChunkedApplication,
+        /,
+        *arguments: Any,
+        snapshots: SnapshotFiles | None = None,
+        **options: Any,
+    ) -> None:
+        if (snapshots is not None) != getattr(options.get("stored"), "streaming", False):
+            raise ValueError(
+                "pass both `stored=storage.stored` and `snapshots=storage.snapshots` of a"
+                " StreamingStorage, or neither"
+            )
+        self.applier = Applier(application, snapshots)
+        self._snapshots = snapshots
         super().__init__(*arguments, **options)
 
     def poll(self) -> Output | None:
         """Run the pending tasks, and return the oldest other output, or None."""
         while True:
             output: Any = super().poll()
-            if type(output) not in _TASKS:
+            if type(output) in _TASKS:
+                self.finished(output, self.applier.run(output), self._now)
+            elif type(output) is SnapshotChunkRequested and self._snapshots is not None:
+                self.snapshot_chunk_read(output, self._snapshots.read_chunk(output), self._now)
+            else:
                 return output  # type: ignore[no-any-return]
-            self.finished(output, self.applier.run(output), self._now)

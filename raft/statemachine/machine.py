@@ -34,6 +34,7 @@ from raft.outputs import (
     ReadFailed,
     ReadReady,
     SendMessage,
+    SnapshotChunkRequested,
     SnapshotInstalled,
 )
 from raft.raft import Raft
@@ -52,7 +53,7 @@ from raft.statemachine.outputs import (
 )
 from raft.statemachine.settings import Settings
 from raft.statemachine.state import INTERNAL, MEMBERSHIP, milliseconds, request_entry
-from raft.stored import NOTHING_STORED, Snapshot, SnapshotData, Stored
+from raft.stored import NOTHING_STORED, Snapshot, SnapshotData, SnapshotFile, Stored
 
 #: Maximum number of bytes by which a log entry is larger than its command.
 ENTRY_OVERHEAD: Final = 44
@@ -206,6 +207,21 @@ class ReplicatedStateMachine:
         self.raft.unreachable(peer, self._clock(now))
         self._follow_leader()
 
+    def reachable(self, peer: str, now: float) -> None:
+        """Report that a peer is back; optional, see `Raft.reachable`."""
+        self.raft.reachable(peer, self._clock(now))
+
+    def quiesce(self, now: float) -> bool:
+        """Put the group to sleep if it is idle; see `Raft.quiesce`."""
+        now = self._clock(now)
+        return self._membership.due == inf and not self._commands.pending and self.raft.quiesce(now)
+
+    def snapshot_chunk_read(
+        self, request: SnapshotChunkRequested, chunk: bytes, now: float
+    ) -> None:
+        """Pass a chunk of a streamed snapshot; see `Raft.snapshot_chunk_read`."""
+        self.raft.snapshot_chunk_read(request, chunk, self._clock(now))
+
     def finished(self, task: Task, result: Any, now: float) -> None:
         """Report that the application has run a task.
 
@@ -230,6 +246,7 @@ class ReplicatedStateMachine:
         elif type(task) is Restore:
             _check_open(self._applied < task.snapshot.index <= self._dispatched, task)
             self._applied, self._size_since_snapshot = task.snapshot.index, 0
+            self.raft.snapshot_restored(task.snapshot.index, now)
             self._commands.on_restored()
         else:
             raise TypeError(f"task must be a Task, not {type(task).__name__}")
@@ -504,7 +521,7 @@ class ReplicatedStateMachine:
         self._match(entries, results, now)
         if self._snapshot_task is None:
             snapshot = self.raft.snapshot
-            index, size = (0, 0) if snapshot is None else (snapshot.index, len(snapshot.data))
+            index, size = (0, 0) if snapshot is None else (snapshot.index, snapshot.size)
             if last > index and self._snapshot_due(last - index, self._size_since_snapshot, size):
                 self._snapshot_task = TakeSnapshot(self._dispatched)
                 self._size_since_snapshot = 0
@@ -522,12 +539,16 @@ class ReplicatedStateMachine:
         if commands.pending:
             commands.send(now)
 
-    def _on_snapshot(self, task: TakeSnapshot, data: SnapshotData | None, now: float) -> None:
+    def _on_snapshot(
+        self, task: TakeSnapshot, data: SnapshotData | SnapshotFile | None, now: float
+    ) -> None:
         """Compact the log, unless a leader's snapshot has overtaken this one."""
         _check_open(task == self._snapshot_task, task)
         latest = self.raft.snapshot
         if data is not None and (latest is None or latest.index < task.index):
             self.raft.compact(task.index, data, now)
+        elif isinstance(data, SnapshotFile):
+            self.raft.discard_snapshot(data, now)
         self._snapshot_task = None
 
 

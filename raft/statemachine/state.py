@@ -15,6 +15,7 @@ Source: Raft dissertation 6.3 (sessions are part of the replicated state).
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from raft.sessions.outcomes import Outcome, RequestMalformed
@@ -58,6 +59,17 @@ def read_header(data: SnapshotData) -> tuple[int, Sessions, int]:
     offset = 2 * _WORD + int.from_bytes(data[_WORD : 2 * _WORD], "big")
     sessions = Sessions.restore(bytes(data[2 * _WORD : offset]))
     return int.from_bytes(data[:_WORD], "big"), sessions, offset
+
+
+def split_header(chunks: Iterator[bytes]) -> tuple[bytes, bytes]:
+    """Read a snapshot's header from its chunks; return it and the rest of the last chunk read."""
+    data, size = bytearray(), 2 * _WORD
+    for chunk in chunks:
+        data += chunk
+        size = 2 * _WORD + int.from_bytes(data[_WORD : 2 * _WORD], "big")
+        if len(data) >= size or data[0] != VERSION:
+            break
+    return bytes(data[:size]), bytes(data[size:])
 
 
 class SessionState:

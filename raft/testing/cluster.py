@@ -12,6 +12,8 @@ from contextlib import suppress
 from random import Random
 from typing import Any
 
+from attrs import evolve
+
 from raft.codec import decode, encode
 from raft.config import Config
 from raft.entries import LogId
@@ -27,15 +29,19 @@ from raft.outputs import (
     ReadReady,
     Role,
     SendMessage,
+    SnapshotChunkRequested,
     SnapshotInstalled,
 )
 from raft.raft import Raft
+from raft.stored import Snapshot
 from raft.testing.answers import Answers
 from raft.testing.describe import describe
 from raft.testing.disk import Disk
 from raft.testing.host import Application, Birth, Clock, Host, Journal
 from raft.testing.invariants import InvariantBroken, Invariants
 from raft.testing.network import Network, check_kind, check_span
+from raft.testing.simulated_disk import SimulatedDisk
+from raft.wal.streaming import SnapshotFiles
 
 
 def make_raft(birth: Birth) -> Raft:
@@ -75,6 +81,7 @@ class Cluster(Network):
         view: Callable[[Any], Any] = lambda machine: machine,
         on_output: Callable[[str, Any], None] | None = None,
         on_input: Callable[[str, str, tuple[Any, ...]], None] | None = None,
+        streaming: bool = False,
     ) -> None:
         """Prepare an empty cluster.
 
@@ -98,6 +105,7 @@ class Cluster(Network):
             on_output: Called with a name and each output before that is carried out.
             on_input: Called with a name, a method and its arguments before each input but
                 timeouts.
+            streaming: Whether snapshots are streamed through files (`Birth.snapshots`).
         """
         super().__init__(seed, latency=latency, buffer=buffer)
         self.config = config or Config()
@@ -123,6 +131,7 @@ class Cluster(Network):
         self._clocks: dict[str, Clock] = {}
         self._lives = 0
         self._wire = wire
+        self._streaming = streaming
         self.fifo = fifo
         self._arrivals: dict[tuple[str, str], float] = {}
 
@@ -270,6 +279,8 @@ class Cluster(Network):
         """
         assert name not in self.disks, f"{name} was there already"
         self.disks[name] = self._make_disk(Random(self.rng.getrandbits(64)))
+        if self._streaming:
+            self.disks[name].snapshots = SnapshotFiles(SimulatedDisk(Random(0)))
         self._clocks[name] = Clock(origin)
         self._configs[name] = config or self.config
         self._begin(name)
@@ -384,7 +395,8 @@ class Cluster(Network):
         """Let a server's application make a snapshot of all that it applied; return its index."""
         self.expect(name, running=True)
         host = self.machines[name]
-        self.call(name, "compact", host.applied, host.application.snapshot())
+        data, files = host.application.snapshot(), self.disks[name].snapshots
+        self.call(name, "compact", host.applied, data if files is None else files.write([data]))
         index: int = host.applied
         return index
 
@@ -405,6 +417,9 @@ class Cluster(Network):
         """Begin a server's next life, from its disk."""
         disk, clock = self.disks[name], self._clocks[name]
         stored = disk.stored()
+        if disk.snapshots is not None:
+            stored = evolve(stored, streaming=True)
+            disk.snapshots.delete_all_but([disk.snapshots.verify(stored)])
         machine = self._make(
             Birth(
                 name=name,
@@ -412,6 +427,7 @@ class Cluster(Network):
                 rng=Random(self.rng.getrandbits(64)),
                 now=clock.local(self.now),
                 stored=stored,
+                snapshots=disk.snapshots,
             )
         )
         self._lives += 1
@@ -422,7 +438,7 @@ class Cluster(Network):
         if disk.state is not None and disk.applied >= (snapshot.index if snapshot else 0):
             host.application.restore(disk.state)
         elif snapshot is not None and snapshot.data:
-            host.application.restore(bytes(snapshot.data))
+            host.application.restore(self._contents(name, snapshot))
         if self.invariants is not None:
             self.invariants.born(name, self.view(machine), disk, host.applied)
         self.enter(name, host)
@@ -488,6 +504,8 @@ class Cluster(Network):
             self.disks[name].write(output)
             if not host.is_writing:
                 self._begin_sync(host)
+        elif kind is SnapshotChunkRequested:
+            self.at(self.now + self.sync[1] * self._random(), self._read_chunk, name, host, output)
         else:
             self._event(host, output)
         if host.fuse:
@@ -535,6 +553,19 @@ class Cluster(Network):
             return
         self.give(name, "persisted", (seq,))
 
+    def _read_chunk(self, name: str, host: Host, request: SnapshotChunkRequested) -> None:
+        """Read a chunk of a streamed snapshot for a leader."""
+        if host.is_over or self.held(name, self._read_chunk, name, host, request, lossy=False):
+            return
+        files = self.disks[name].snapshots
+        assert files is not None
+        self.call(name, "snapshot_chunk_read", request, files.read_chunk(request))
+
+    def _contents(self, name: str, snapshot: Snapshot) -> bytes:
+        """Return the application's state in a snapshot, streamed or not."""
+        files = self.disks[name].snapshots
+        return bytes(snapshot.data) if files is None else b"".join(files.read(snapshot))
+
     # --- events
 
     def _event(self, host: Host, event: Any) -> None:
@@ -576,7 +607,7 @@ class Cluster(Network):
         if self.invariants is not None:
             self.invariants.installed(host.name, snapshot)
         if host.name not in self._witnesses:
-            host.application.restore(bytes(snapshot.data))
+            host.application.restore(self._contents(host.name, snapshot))
         host.applied = snapshot.index
         self._compare(host)
 

@@ -110,7 +110,7 @@ def _value(value: Any) -> str:  # noqa: C901, PLR0911 - one line a type
             barred = " regressed" if value.regressed else ""
             return f"<term={value.term} voted_for={value.voted_for} commit={value.commit}{barred}>"
         case Snapshot():
-            return f"<{value.term}/{value.index} {value.configuration} {len(value.data)} bytes>"
+            return f"<{value.term}/{value.index} {value.configuration} {value.size} bytes>"
         case Configuration():
             return f"<{value}>"
         case Enum():

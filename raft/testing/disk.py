@@ -12,6 +12,7 @@ from random import Random
 from raft.entries import NO_ENTRIES, Entries, Entry
 from raft.outputs import Persist
 from raft.stored import HardState, Snapshot, Stored
+from raft.wal.streaming import SnapshotFiles
 
 
 class Disk:
@@ -27,6 +28,7 @@ class Disk:
         applied: Index up to which the application's own state is durable.
         is_liar: Whether it ever lost durable entries (`lose`).
         state: The application's own state; None if it was never saved.
+        snapshots: The files of streamed snapshots; None if the server does not stream.
     """
 
     def __init__(self, trailing: int = 0) -> None:
@@ -37,6 +39,7 @@ class Disk:
         self.state: bytes | None = None
         self.trailing = trailing
         self.is_liar = False
+        self.snapshots: SnapshotFiles | None = None
         self._base = 0  # Index before the first of the entries.
         self._entries: list[Entry] = []
 
@@ -67,6 +70,8 @@ class Disk:
     def write(self, persist: Persist) -> None:
         """Write a `Persist`; it is not durable yet."""
         self.pending.append(persist)
+        if self.snapshots is not None:
+            self.snapshots.store_chunks([persist])
 
     def sync(self, count: int) -> int:
         """Make the oldest `count` pending `Persist`s durable; return the last one's `seq`."""
@@ -74,6 +79,8 @@ class Disk:
         for _ in range(count):
             persist = self.pending.popleft()
             self._keep(persist)
+            if self.snapshots is not None:
+                self.snapshots.delete_obsolete([persist])
             seq = persist.seq
         return seq
 

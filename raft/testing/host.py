@@ -13,6 +13,7 @@ from attrs import frozen
 
 from raft.config import Config
 from raft.stored import Stored
+from raft.wal.streaming import SnapshotFiles
 
 
 @frozen(kw_only=True)
@@ -25,6 +26,7 @@ class Birth:
         rng: Its own random numbers.
         now: The present time on its own clock.
         stored: The state on its disk.
+        snapshots: Its snapshot files, if the cluster streams snapshots.
     """
 
     name: str
@@ -32,6 +34,7 @@ class Birth:
     rng: Random
     now: float
     stored: Stored
+    snapshots: SnapshotFiles | None = None
 
 
 class Application(Protocol):

@@ -284,7 +284,8 @@ class Invariants:
             )
         if name in self._witnesses:
             return
-        data = bytes(snapshot.data)
+        file = snapshot.file
+        data = bytes(snapshot.data) if file is None else b"%d %d" % (file.size, file.checksum)
         if self._snapshots.setdefault(snapshot.index, data) != data:
             raise InvariantBroken("state-machine-safety", f"{name} has another {snapshot}")
 
@@ -293,7 +294,8 @@ class Invariants:
         changes = [(at, each) for at, each in entries.marks if each is not None]
         for index, configuration in changes:
             previous, earlier = machine.configuration, index - 1
-            while earlier > machine.applied_index and earlier in life.log:
+            in_force = max(machine.applied_index, machine.configuration_index)
+            while earlier > in_force and earlier in life.log:
                 if self._is_change(life, earlier):
                     previous = self._entries[earlier, life.log[earlier]][3] or previous
                     if life.role is Role.LEADER:

@@ -104,5 +104,5 @@ def _missing(cluster: Cluster) -> int:
     indexes = [cluster.machine(name).last_index for name in cluster.machines]
     chunk = min(cluster.config_of(name).snapshot_chunk_size for name in cluster.names)
     snapshots = (disk.snapshot for disk in cluster.disks.values())
-    largest = max((len(found.data) for found in snapshots if found is not None), default=0)
+    largest = max((found.size for found in snapshots if found is not None), default=0)
     return int(max(indexes) - min(indexes) + largest // chunk)

@@ -50,6 +50,7 @@ from raft.wal.records import SnapshotMarker
 from raft.wal.recovered import Recovered, TornTail
 from raft.wal.recovery import Recovery
 from raft.wal.storage import WalStorage
+from raft.wal.streaming import SnapshotFiles, StreamingStorage
 from raft.wal.writer import SEGMENT_BYTES, WalWriter
 
 __all__ = [
@@ -58,8 +59,10 @@ __all__ = [
     "LogContents",
     "Recovered",
     "Recovery",
+    "SnapshotFiles",
     "SnapshotMarker",
     "SnapshotMissing",
+    "StreamingStorage",
     "TornTail",
     "WalCorrupted",
     "WalDamaged",

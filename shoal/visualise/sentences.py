@@ -211,6 +211,7 @@ _TYPES: Final[dict[str, str | Callable[[Record], str]]] = {
     "TransferFinished": "{node}'s leadership transfer is over: {outcome}.",
     "LogRegression": "{node} lost entries that it had acknowledged: it votes no more.",
     "FollowerRegressed": "{node} learns that a follower lost entries and no longer votes.",
+    "SnapshotChunkRequested": "{node} reads a chunk of its snapshot for a follower.",
     "BacklogDrained": "{node} accepts proposals again.",
     "QuiescenceChanged": "{node} falls silent as there is nothing to do, or wakes.",
     "MessageRejected": "{node} ignores {source}'s {kind_}: {reason}.",

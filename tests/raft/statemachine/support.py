@@ -43,6 +43,7 @@ class Ledger:
 
 def inline(birth, **settings):
     options = {"rng": birth.rng, "now": birth.now, "stored": birth.stored}
+    options["snapshots"] = birth.snapshots
     return InlineStateMachine(
         Ledger(), birth.name, birth.config, settings=Settings(**settings), **options
     )
@@ -54,7 +55,7 @@ class Lagging(ReplicatedStateMachine):
     def __init__(self, birth, **settings):
         options = {"rng": birth.rng, "now": birth.now, "stored": birth.stored}
         super().__init__(birth.name, birth.config, settings=Settings(**settings), **options)
-        self.applier = Applier(Ledger())
+        self.applier = Applier(Ledger(), birth.snapshots)
         self.tasks = deque()
         self.is_stalled = False
         self.rng = birth.rng
@@ -84,7 +85,9 @@ class Lagging(ReplicatedStateMachine):
 class Service(Cluster):
     """A cluster with a leader."""
 
-    def __init__(self, make=inline, *, count=3, config=None, witnesses=(), **settings):
+    def __init__(
+        self, make=inline, *, count=3, config=None, witnesses=(), streaming=False, **settings
+    ):
         super().__init__(
             lambda birth: make(birth, **settings),
             seed=1,
@@ -92,6 +95,7 @@ class Service(Cluster):
             view=lambda server: server.raft,
             application=lambda: Applier(Ledger()),
             wire=True,
+            streaming=streaming,
         )
         self.start(count, witnesses=witnesses)
         self.elect("n1")

@@ -33,7 +33,7 @@ class Claims:
         self.role = Role.FOLLOWER
         self.term = 1
         self.commit_index = 0
-        self.applied_index = 0
+        self.applied_index = self.configuration_index = 0
         self.last_index = 0
         self.configuration = ABC
         self.config = Config()

@@ -1,0 +1,55 @@
+"""The lifetime of snapshot files, on a server whose storage streams snapshots.
+
+Owns the decision when a file may be deleted. Knows nothing of the files' contents.
+
+A file is needed while it is the current snapshot, while it is being sent to a follower, and while
+the application may be restoring it. The deletion travels in a `Persist` no earlier than the one
+with the next snapshot, so the stored snapshot never refers to a deleted file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from raft.server.core import Core
+from raft.server.durability import Durability
+
+
+class SnapshotRetention:
+    """The snapshot files that this server has made or received, and has not deleted yet.
+
+    Attributes:
+        files: The names of these files, oldest first.
+    """
+
+    def __init__(self, core: Core, durability: Durability) -> None:
+        self._core = core
+        self._durability = durability
+        self.files: list[str] = []
+        # The index of each snapshot that the application may still be restoring, by file name.
+        self._restoring: dict[str, int] = {}
+
+    def track(self, *, is_restoring: bool) -> None:
+        """Record the file of the current snapshot, if it has one."""
+        snapshot = self._core.snapshot
+        file = None if snapshot is None else snapshot.file
+        if snapshot is None or file is None:
+            return
+        if file.name not in self.files:
+            self.files.append(file.name)
+        if is_restoring:
+            self._restoring[file.name] = snapshot.index
+
+    def restored(self, index: int) -> None:
+        """Record that the application's state has reached `index`."""
+        self._restoring = {name: at for name, at in self._restoring.items() if at > index}
+
+    def collect(self, sending: Collection[str]) -> None:
+        """Delete the files that are no longer needed; `sending` names those being sent."""
+        snapshot = self._core.snapshot
+        current = None if snapshot is None else snapshot.file
+        for name in list(self.files):
+            is_current = current is not None and name == current.name
+            if not (is_current or name in sending or name in self._restoring):
+                self.files.remove(name)
+                self._durability.discard_file(name)

@@ -1,0 +1,229 @@
+"""Snapshots as files that are written, stored, sent and restored in chunks.
+
+Owns the snapshot files of a directory. The log, which may be any storage, keeps only a reference
+to the current file. A file is durable before the log refers to it, and is deleted only after the
+log refers to a later snapshot; a crash therefore leaves at most unreferenced files.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from copy import copy
+from itertools import count
+from typing import Final, Protocol
+from zlib import crc32
+
+from attrs import evolve
+
+from raft.outputs import Persist, SnapshotChunkRequested
+from raft.stored import Snapshot, SnapshotData, SnapshotFile, Stored
+from raft.wal.errors import WalDamaged, WalFailed
+from raft.wal.files import Files
+
+#: Maximum size of the chunks that `SnapshotFiles.read` yields.
+READ_BYTES: Final = 1 << 20
+#: `SnapshotFiles.write` syncs after this many bytes, so that no single sync takes long.
+SYNC_BYTES: Final = 16 << 20
+
+_SUFFIX: Final = ".chunks"
+_LOCAL: Final = "local"
+
+
+class SnapshotFiles:
+    """The snapshot files in one directory.
+
+    `write` and `read` may run on the application's thread while a storage writes on another, if
+    `disk` allows that; `shoal.disk.Directory` does.
+
+    Args:
+        disk: A directory for the snapshots of one storage only.
+    """
+
+    def __init__(self, disk: Files) -> None:
+        if not hasattr(disk, "sync_directory"):
+            raise TypeError(
+                f"disk must have the operations of `raft.wal.Files`, not be a {type(disk).__name__}"
+            )
+        self._disk = disk
+        self._prefix = ""
+        numbers = (name.removesuffix(_SUFFIX).rpartition(_LOCAL)[2] for name in disk.names())
+        self._numbers = count(1 + max((int(n) for n in numbers if n.isdecimal()), default=0))
+
+    def scoped(self, prefix: str) -> SnapshotFiles:
+        """Return a view whose file names begin with `prefix`, for one of many groups."""
+        view = copy(self)
+        view._prefix = prefix  # noqa: SLF001  # of this class
+        return view
+
+    def _name(self, name: str) -> str:
+        return f"{self._prefix}{name}{_SUFFIX}"
+
+    # --- for the application and the driver
+
+    def write(self, chunks: Iterable[SnapshotData]) -> SnapshotFile:
+        """Write a snapshot durably, and return the `data` argument for `Raft.compact`.
+
+        If `chunks` raises, the partial file is deleted and the exception propagates.
+        """
+        disk, name = self._disk, f"{_LOCAL}{next(self._numbers):012}"
+        path, size, synced, checksum = self._name(name), 0, 0, 0
+        disk.append(path, b"")
+        try:
+            for chunk in chunks:
+                if not isinstance(chunk, (bytes, bytearray, memoryview)):
+                    _reject_chunk(chunk)
+                data = bytes(chunk)
+                disk.append(path, data)
+                size, checksum = size + len(data), crc32(data, checksum)
+                if size - synced >= SYNC_BYTES:
+                    disk.sync(path)
+                    synced = size
+        except BaseException:
+            disk.delete(path)
+            raise
+        disk.sync(path)
+        disk.sync_directory()
+        return SnapshotFile(name, size, checksum)
+
+    def read(self, snapshot: Snapshot) -> Iterator[bytes]:
+        """Yield the application's data of any snapshot, streamed or not, in chunks.
+
+        The checksum is verified before the last chunk is yielded. Keep the restored state
+        provisional until then.
+
+        Raises:
+            WalDamaged: The file is missing, truncated or damaged.
+        """
+        file = snapshot.file
+        if file is None:
+            for offset in range(0, len(snapshot.data), READ_BYTES):
+                yield bytes(snapshot.data[offset : offset + READ_BYTES])
+            return
+        checksum = 0
+        for offset in range(0, file.size, READ_BYTES):
+            size = min(READ_BYTES, file.size - offset)
+            chunk = self._read(file, offset, size)
+            checksum = crc32(chunk, checksum)
+            if len(chunk) < size or (offset + size == file.size and checksum != file.checksum):
+                raise self._damaged(file)
+            yield chunk
+
+    def read_chunk(self, request: SnapshotChunkRequested) -> bytes:
+        """Return the argument for `Raft.snapshot_chunk_read`; empty if the file was deleted."""
+        return self._read(request.file, request.offset, request.size)
+
+    def _read(self, file: SnapshotFile, offset: int, size: int) -> bytes:
+        path = self._name(file.name)
+        try:
+            return self._disk.read(path, offset, size)
+        except Exception:
+            # `Files` does not specify the exception for a missing file.
+            if path in self._disk.names():
+                raise
+            return b""
+
+    def _damaged(self, file: SnapshotFile) -> WalDamaged:
+        path = self._name(file.name)
+        return WalDamaged(path, f"{path} is damaged or missing (a snapshot of {file.size} bytes)")
+
+    # --- for a storage
+
+    def verify(self, stored: Stored) -> str:
+        """Return the name of the file that `stored` refers to, or "" if there is none.
+
+        Raises:
+            WalDamaged: The file is missing or truncated.
+        """
+        file = None if stored.snapshot is None else stored.snapshot.file
+        if file is None:
+            return ""
+        if file.size and not self._read(file, file.size - 1, 1):
+            raise self._damaged(file)
+        return self._name(file.name)
+
+    def delete_all_but(self, kept: Collection[str]) -> None:
+        """Delete the files that a crash left behind; `kept` are results of `verify`."""
+        for name in self._disk.names():
+            if name.startswith(self._prefix) and name.endswith(_SUFFIX) and name not in kept:
+                self._disk.delete(name)
+
+    def store_chunks(self, persists: Iterable[Persist]) -> None:
+        """Make the chunks of `persists` durable; call this before writing them to the log."""
+        disk, is_created = self._disk, False
+        written: dict[str, None] = {}
+        for persist in persists:
+            for chunk in persist.chunks:
+                path = self._name(chunk.name)
+                is_created = is_created or chunk.offset == 0
+                disk.append(path, chunk.data)
+                written[path] = None
+        for path in written:
+            disk.sync(path)
+        if is_created:
+            disk.sync_directory()
+
+    def delete_obsolete(self, persists: Iterable[Persist]) -> None:
+        """Delete the obsolete files of `persists`; call this after writing them to the log."""
+        for persist in persists:
+            for name in persist.obsolete_files:
+                self._disk.delete(self._name(name))
+
+
+def _reject_chunk(chunk: object) -> None:
+    raise TypeError(f"a snapshot must be an iterable of bytes, not of {type(chunk).__name__}")
+
+
+class LogStorage(Protocol):
+    """A storage of one log, such as `WalStorage`."""
+
+    def load(self) -> Stored:
+        """Return the state that was there when the storage was opened."""
+
+    def write(self, persists: Sequence[Persist], /) -> object:
+        """Make `Persist`s durable, in order."""
+
+
+class StreamingStorage:
+    """Adds streamed snapshots to any storage. A server that starts from `stored` streams.
+
+    Args:
+        log: The storage of everything else, such as a `WalStorage`; it needs `load` and `write`.
+        disk: A directory for this server's snapshots only.
+
+    Raises:
+        WalDamaged: The file of the stored snapshot is missing or truncated.
+
+    Attributes:
+        stored: The state that the server starts from.
+        snapshots: The snapshot files.
+    """
+
+    def __init__(self, log: LogStorage, disk: Files) -> None:
+        self._log = log
+        self._has_failed = False
+        self.snapshots = SnapshotFiles(disk)
+        self.stored = evolve(log.load(), streaming=True)
+        self.snapshots.delete_all_but([self.snapshots.verify(self.stored)])
+
+    def load(self) -> Stored:
+        """Return the state that the server starts from."""
+        return self.stored
+
+    def write(self, persists: Iterable[Persist]) -> int:
+        """Make `Persist`s durable, and return the `seq` that may be reported.
+
+        Raises:
+            ValueError: `persists` is empty.
+            WalFailed: An earlier write failed.
+        """
+        persists = tuple(persists)
+        if not persists:
+            raise ValueError("persists is empty: there is nothing to write")
+        if self._has_failed:
+            raise WalFailed("an earlier write failed: open the storage again")
+        self._has_failed = True
+        self.snapshots.store_chunks(persists)
+        self._log.write(persists)
+        self.snapshots.delete_obsolete(persists)
+        self._has_failed = False
+        return persists[-1].seq
