@@ -23,6 +23,7 @@ from kvstore import Check, Put
 from kvstore.testing import CompareAndSet, Read, Recorder, Registers, Verdict, Write, check, picture
 from shoal.compat.store_client import status
 from shoal.net.addresses import format_address
+from shoal.net.sockets import tcp_socket
 from shoal.node.core import NodeCore
 from shoal.node.wire.responses import Answer, Done
 
@@ -290,7 +291,7 @@ def judge(recorder: Recorder, directory: Path, say: Callable[[str], None]) -> in
 
 def _reserve() -> socket.socket:
     """Return a socket that holds a free port of loopback, for a server that will listen there."""
-    reserved = socket.socket()
+    reserved = tcp_socket(socket.AF_INET)
     reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     reserved.bind(("127.0.0.1", 0))
     return reserved

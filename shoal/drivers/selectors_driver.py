@@ -15,6 +15,7 @@ from typing import Any, Generic, TypeVar
 
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
 from shoal.drivers.shared import CHUNK, LINGER, Machine, bind, local_address, seen_from
+from shoal.net.sockets import tcp_socket
 
 #: The most packets that are read before the other sockets get their turn.
 BURST = 64
@@ -154,8 +155,8 @@ class Driver(Generic[_M]):
 
     def _open(self, number: int, to: Address) -> None:
         try:
-            family, kind, _, _, target = socket.getaddrinfo(*to, type=socket.SOCK_STREAM)[0]
-            stream = Stream(number, socket.socket(family, kind), opening=True)
+            family, _, _, _, target = socket.getaddrinfo(*to, type=socket.SOCK_STREAM)[0]
+            stream = Stream(number, tcp_socket(family), opening=True)
         except (OSError, UnicodeError):  # UnicodeError: not a valid host name
             self.machine.stream_closed(number, time.monotonic())
             return

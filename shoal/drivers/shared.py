@@ -10,6 +10,7 @@ import socket
 from typing import Any, Protocol
 
 from memberlist import Address
+from shoal.net.sockets import tcp_socket
 
 #: The most bytes that are read from a socket before the machine gets them.
 CHUNK = 1 << 16
@@ -67,7 +68,7 @@ def bind(host: str, port: int = 0) -> tuple[socket.socket, socket.socket]:
     """
     family, target = find_own(host, port)
     for attempt in range(PORT_TRIES):
-        tcp = socket.socket(family, socket.SOCK_STREAM)
+        tcp = tcp_socket(family)
         udp = socket.socket(family, socket.SOCK_DGRAM)
         try:
             # A member that restarts on its port must not wait for old connections to expire.

@@ -18,6 +18,7 @@ from typing import Any, Generic, TypeVar
 
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
 from shoal.drivers.shared import CHUNK, LINGER, Machine, bind, local_address, seen_from
+from shoal.net.sockets import tcp_connection
 
 #: The most inputs that wait for the owner.
 INBOX = 256
@@ -221,7 +222,7 @@ class Driver(Generic[_M]):
 
     def _open(self, number: int, stream: Stream, to: Address, timeout: float) -> None:
         try:
-            connection = socket.create_connection(to, timeout)
+            connection = tcp_connection(to, timeout)
         except (OSError, UnicodeError):  # UnicodeError: not a valid host name
             self._put(partial(self._ended, number))
             return

@@ -16,6 +16,7 @@ from shoal.drivers.shared import find_own
 from shoal.errors import CannotStart, NotRunning, describe_os_error
 from shoal.frontend.faults import Faults, FaultyProtocol
 from shoal.frontend.node import FrontendNode
+from shoal.net.sockets import tcp_listener
 
 
 class FrontendServer(ABC):
@@ -114,7 +115,5 @@ def bind(address: Address, place: str) -> socket.socket:
     with listening(place):
         family, own = find_own(*address)
         if ip_address(own[0]).is_unspecified and socket.has_dualstack_ipv6():
-            return socket.create_server(
-                ("::", own[1]), family=socket.AF_INET6, backlog=1024, dualstack_ipv6=True
-            )
-        return socket.create_server(own, family=family, backlog=1024)
+            return tcp_listener(("::", own[1]), socket.AF_INET6, backlog=1024, dualstack=True)
+        return tcp_listener(own, family, backlog=1024)

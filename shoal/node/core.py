@@ -36,6 +36,7 @@ from shoal.member.options import Profile, check_count, check_patience, check_por
 from shoal.metrics import render
 from shoal.net.addresses import format_address
 from shoal.net.local_address import reachable
+from shoal.net.sockets import tcp_listener
 from shoal.node.client.client import StoreClient
 from shoal.node.client.local import LocalClient
 from shoal.node.cluster.machine import NodeMachine, ServerOptions
@@ -209,9 +210,7 @@ class NodeCore(KeyValueAPI, MemberCore):
         try:
             family, target = find_own(*wanted)
             both = target[0] == "::" and socket.has_dualstack_ipv6()
-            self._listener = socket.create_server(
-                target, family=family, backlog=1024, dualstack_ipv6=both
-            )
+            self._listener = tcp_listener(target, family, backlog=1024, dualstack=both)
         except OSError as error:
             text = f"can't serve the store on {format_address(wanted)}: {describe_os_error(error)}"
             which = "store_port=" if error.errno in _PORT_ERRORS else "address by bind="

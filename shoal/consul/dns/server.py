@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from shoal.consul.dns.messages import Question, read_question, refuse, write_answer
 from shoal.consul.dns.resolver import Resolver
 from shoal.consul.rules.dns_answers import Answer
+from shoal.net.sockets import tcp_listener
 
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent
@@ -52,7 +53,7 @@ class DnsServer(asyncio.DatagramProtocol):
         """
         loop = asyncio.get_running_loop()
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        stream = socket.create_server((host, port), family=family)
+        stream = tcp_listener((host, port), family)
         address: tuple[str, int] = stream.getsockname()[:2]
         datagram = socket.socket(stream.family, socket.SOCK_DGRAM)
         try:

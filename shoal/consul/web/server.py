@@ -45,6 +45,7 @@ from shoal.consul.web.response import (
     write_json,
 )
 from shoal.consul.web.routes import PUBLIC, ROUTES, allowed, find
+from shoal.net.sockets import tcp_listener
 
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent
@@ -142,7 +143,7 @@ class HttpServer:
         addresses: list[Address] = []
         for each in (host or self._agent.settings.client_addr).split():
             family = socket.AF_INET6 if ":" in each else socket.AF_INET
-            listener = socket.create_server((each, port), family=family)
+            listener = tcp_listener((each, port), family)
             # asyncio accepts as many at once as may wait, and then finds no file left.
             site = kind(self._runner, listener, ssl_context=context, backlog=_ACCEPTED)
             await site.start()

@@ -1,0 +1,56 @@
+"""The one place where Shoal creates TCP sockets and sets their options.
+
+Every connection has `TCP_NODELAY`. Without that option, a small write that follows another waits
+for the peer's delayed acknowledgement, about 40 ms. asyncio sets the option on sockets that
+asyncio creates from a host and a port, but not on connections accepted from a socket that
+`socket.create_server` made.
+"""
+
+from __future__ import annotations
+
+import socket
+from typing import Any
+
+
+def _configure(sock: socket.socket) -> socket.socket:
+    try:
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    except OSError:
+        sock.close()
+        raise
+    return sock
+
+
+def tcp_socket(family: socket.AddressFamily) -> socket.socket:
+    """Return an unbound TCP socket. Connections accepted from the socket inherit its options."""
+    return _configure(socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP))
+
+
+def tcp_listener(
+    address: tuple[Any, ...],
+    family: socket.AddressFamily,
+    *,
+    backlog: int | None = None,
+    dualstack: bool = False,
+) -> socket.socket:
+    """Return a listening TCP socket. Accepted connections inherit its options.
+
+    Raises:
+        OSError: The address is not local, or the port is in use.
+    """
+    created = socket.create_server(
+        address, family=family, backlog=backlog, dualstack_ipv6=dualstack
+    )
+    # With the protocol named, asyncio also configures a connection that arrived before the option.
+    return _configure(
+        socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP, created.detach())
+    )
+
+
+def tcp_connection(address: tuple[str, int], timeout: float) -> socket.socket:
+    """Open a blocking TCP connection.
+
+    Raises:
+        OSError: The connection failed or timed out.
+    """
+    return _configure(socket.create_connection(address, timeout))
