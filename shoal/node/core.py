@@ -202,6 +202,11 @@ class NodeCore(KeyValueAPI, MemberCore):
             text = f"can't use directory={str(directory)!r}: {describe_os_error(error)}"
             if isinstance(error, OSError) and error.filename not in (None, str(directory)):
                 text = f"{text} ({error.filename})"
+            if isinstance(error, OSError) and error.errno == errno.EIO:
+                text += (
+                    ". Replace the disk; then start with an empty directory if a majority of the"
+                    " servers is intact, or else restore a backup"
+                )
             raise CannotStart(text) from error
         except asyncio.CancelledError:
             opening.add_done_callback(_close_log)  # nothing stops the thread that reads the log

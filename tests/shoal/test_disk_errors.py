@@ -13,6 +13,7 @@ import shoal
 from raft import Entries, HardState, Persist
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.identity import node_id
+from shoal.consul.agent.persistence import PersistedState
 from shoal.disk import Directory, LogDirectory
 from shoal.etcd import serving as etcd_serving
 from shoal.etcd import settings as etcd_settings
@@ -140,8 +141,28 @@ def test_a_damaged_node_id_is_reported_and_kept(tmp_path, content):
     assert (tmp_path / "node-id").read_bytes() == content
 
 
+def test_a_saved_file_of_an_agent_that_lacks_a_field_is_reported(tmp_path, caplog):
+    state = PersistedState(tmp_path)
+    state.save_token("default", "secret")
+    (file,) = (tmp_path / "tokens").iterdir()
+    file.write_text(file.read_text().replace("Secret", "Secrat"))
+
+    assert state.tokens() == {}
+    assert f"{file} is damaged" in caplog.text
+
+
 def test_a_node_id_may_be_saved_by_an_editor(tmp_path):
     made = node_id(tmp_path)
     (tmp_path / "node-id").write_text(f"{made.upper()}\r\n", encoding="utf-8-sig")
 
     assert node_id(tmp_path) == made
+
+
+def test_a_disk_that_fails_at_start_is_reported_with_the_file_and_the_remedy(tmp_path, monkeypatch):
+    def pwrite(*_):
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    monkeypatch.setattr(os, "pwrite", pwrite)
+
+    with pytest.raises(shoal.CannotStart, match=r"00000001\.wal.*Replace the disk"):
+        play(node("n1", tmp_path).start)

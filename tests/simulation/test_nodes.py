@@ -95,13 +95,24 @@ def test_a_dead_server_keeps_its_vote_until_another_takes_its_place(victim: str)
     assert nodes.cluster.run_until(lambda: voters(nodes) == left, HEALED)
 
 
-def test_a_successor_may_come_before_the_death_is_known() -> None:
+def test_a_successor_that_starts_before_the_death_is_known_waits_for_the_vote() -> None:
     nodes = founded(*NAMES)
+    dead = min(set(NAMES) - {nodes.leader()})
 
-    nodes.crash("n3")
+    nodes.crash(dead)
     nodes.start("n4", 3, *NAMES)
 
+    assert nodes.cluster.run_until(lambda: "n4" in voters(nodes), HEALED)
+    assert voters(nodes) == sorted({*NAMES, "n4"} - {dead})
+
+
+def test_a_fourth_voter_that_dies_is_removed() -> None:
+    nodes = founded(*NAMES)
+    nodes.start("n4", 3, *NAMES)
     assert nodes.cluster.run_until(lambda: voters(nodes) == [*NAMES, "n4"], HEALED)
+
+    nodes.crash("n3")
+
     assert nodes.cluster.run_until(lambda: voters(nodes) == ["n1", "n2", "n4"], HEALED)
 
 

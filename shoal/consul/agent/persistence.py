@@ -90,17 +90,19 @@ class PersistedState:
 
     def tokens(self) -> dict[str, str]:
         """Return the saved tokens of the agent."""
-        return {content["Name"]: content["Secret"] for content in _read(self._tokens)}
+        return {
+            content["Name"]: content["Secret"] for content in _read(self._tokens, "Name", "Secret")
+        }
 
     def restore(self, local: LocalState, *, allow_scripts: bool) -> None:
         """Register the saved services and checks; files may define them anew afterwards.
 
         Scripts that came by HTTP are forgotten if that is no longer allowed.
         """
-        for content in _read(self._services):
+        for content in _read(self._services, "Record", "Token"):
             service = LocalService(content["Record"], content["Token"])
             local.services[service.record["ID"]] = service
-        for content in _read(self._checks):
+        for content in _read(self._checks, "Record", "Definition", "Token"):
             is_from_file = content.get("IsFromFile", False)
             # The node may have got another name since.
             record = content["Record"] | {"Node": local.node}
@@ -160,11 +162,11 @@ def _write(contents: Mapping[Path, dict[str, Any]]) -> None:
         new.replace(file)
 
 
-def _read(folder: Path) -> Iterator[dict[str, Any]]:
+def _read(folder: Path, *required: str) -> Iterator[dict[str, Any]]:
     for file in sorted(folder.glob("*.json")):
         try:
             content = json.loads(file.read_text())
-            is_ours = content["Version"] == VERSION
+            is_ours = content["Version"] == VERSION and all(key in content for key in required)
         except (OSError, ValueError, KeyError, TypeError):
             is_ours = False
         if is_ours:
