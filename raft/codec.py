@@ -68,6 +68,8 @@ VERSION: Final = 1
 MESSAGE_BYTES_MAX: Final = 64 * 2**20
 """Longer messages are not decoded by default. Pass a larger `size_max` for larger payloads."""
 
+# Bytes that a batch adds to its messages and group names: once, and for each message.
+_BATCH_OVERHEAD, _BATCH_ITEM_OVERHEAD = 22, 8
 _ELEMENTS_MAX = 64
 _PRIORITY_MAX = 2**31
 
@@ -327,7 +329,25 @@ def encode_batch(messages: Iterable[tuple[str, Message]]) -> bytes:
     Args:
         messages: Each with the name of its group, which is the driver's.
     """
-    pairs = [(group.encode(), encode(message)) for group, message in messages]
+    return _frame([(group.encode(), encode(message)) for group, message in messages])
+
+
+def encode_batches(messages: Iterable[tuple[str, Message]], size_max: int) -> list[bytes]:
+    """Return batches of at most `size_max` bytes each; a larger message gets its own batch."""
+    batches: list[list[tuple[bytes, bytes]]] = []
+    room = 0
+    for group, message in messages:
+        name, data = group.encode(), encode(message)
+        size = len(name) + len(data) + _BATCH_ITEM_OVERHEAD
+        if size > room:
+            batches.append([])
+            room = size_max - _BATCH_OVERHEAD
+        batches[-1].append((name, data))
+        room -= size
+    return [_frame(batch) for batch in batches]
+
+
+def _frame(pairs: Sequence[tuple[bytes, bytes]]) -> bytes:
     groups = pack_strings([group for group, _ in pairs])
     return _packed((VERSION, *groups, *pack_strings([data for _, data in pairs])))
 

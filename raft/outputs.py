@@ -103,6 +103,21 @@ class Persist(Value):
         self.obsolete_files = obsolete_files
 
 
+@frozen
+class PersistGroups:
+    """An effect of `raft.groups.Groups`: write this durably, in order, then call `persisted(seq)`.
+
+    Attributes:
+        seq: The sequence number; the first is 1.
+        persists: The writes of the groups, in order, each with the name of its group.
+        removed: Groups whose stored state is to be deleted before `persists` are applied.
+    """
+
+    seq: int
+    persists: tuple[tuple[str, Persist], ...]
+    removed: tuple[str, ...] = ()
+
+
 # --- events: the log -------------------------------------------------------------------------
 
 

@@ -218,6 +218,16 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "UnknownSequence",
         "UpdateMember",
     ),
+    "raft.groups": (
+        "FrameRejected",
+        "GroupOutput",
+        "Groups",
+        "Machine",
+        "Output",
+        "PersistGroups",
+        "SendFrame",
+        "UnknownGroup",
+    ),
     "raft.statemachine": (
         "Application",
         "Applier",

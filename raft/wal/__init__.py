@@ -45,6 +45,7 @@ from __future__ import annotations
 
 from raft.wal.errors import SnapshotMissing, WalCorrupted, WalDamaged, WalFailed, WalForeign
 from raft.wal.files import Files
+from raft.wal.groups import GroupStorage
 from raft.wal.reading import LogContents, read_log, salvage
 from raft.wal.records import SnapshotMarker
 from raft.wal.recovered import Recovered, TornTail
@@ -56,6 +57,7 @@ from raft.wal.writer import SEGMENT_BYTES, WalWriter
 __all__ = [
     "SEGMENT_BYTES",
     "Files",
+    "GroupStorage",
     "LogContents",
     "Recovered",
     "Recovery",

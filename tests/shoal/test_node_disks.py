@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import shutil
+import threading
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
@@ -20,7 +21,7 @@ from shoal.testing.runner.decorator import play as play_simulated
 from shoal.testing.sim.fault_plan import KINDS, Fault, Start
 from shoal.testing.sim.host import Host
 from shoal.testing.sim.world import World
-from tests.shoal.test_node import node, play, three, where
+from tests.shoal.test_node import leads, node, play, three, where
 
 
 def found(path: Path) -> None:
@@ -182,5 +183,46 @@ def test_a_server_can_be_closed_while_its_disk_is_full(
             monkeypatch.setattr(Directory, "append", full)
             with pytest.raises(shoal.OutcomeUnknown):
                 await one.put("config", b"v2")
+
+    play(story)
+
+
+@pytest.mark.slow
+def test_a_leader_whose_disk_hangs_is_replaced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sync, hanging, repaired = Directory.sync, [], threading.Event()
+
+    def sync_or_hang(directory: Directory, name: str) -> None:
+        if directory._path.parent.name in hanging:
+            repaired.wait()
+        sync(directory, name)
+
+    monkeypatch.setattr(Directory, "sync", sync_or_hang)
+
+    async def story() -> None:
+        async with AsyncExitStack() as stack:
+            nodes = await three(stack, tmp_path)
+            stack.callback(repaired.set)
+            await nodes[0].put("config", b"v1")
+            leader = next(each for each in nodes if leads(each))
+            other = next(each for each in nodes if each is not leader)
+            hanging.append(leader.name)
+
+            await other.put("config", b"v2")
+
+            assert not leads(leader)
+            assert (await other.get("config")).version == 2
+            repaired.set()
+            assert (await leader.get("config")).value == b"v2"
+
+    play(story)
+
+
+def test_the_servers_raft_has_the_id_of_their_cluster(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with node("n1", tmp_path) as one:
+            await one.put("config", b"v1")
+            assert one.machine.store.raft.cluster_id == one.machine.cluster != ""
 
     play(story)

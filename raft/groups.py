@@ -1,0 +1,374 @@
+"""Many Raft groups in one process: one frame per peer, one write for all groups, no idle traffic.
+
+`Groups` is a state machine under the same contract as `Raft`. It owns the timers of its groups and
+combines their effects; `raft.wal.GroupStorage` is its storage. The groups themselves know nothing
+of each other, and the cost of an input does not depend on the number of idle groups.
+
+Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats and quiescence.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import OrderedDict, deque
+from collections.abc import Iterator
+from heapq import heappop, heappush
+from typing import Any, Generic, Protocol, TypeAlias, TypeVar
+
+from attrs import frozen
+
+from raft.arguments import check_time, check_type
+from raft.codec import DecodeError, decode_batch, encode_batches
+from raft.errors import UnknownSequence
+from raft.membership.changes import check_id
+from raft.messages import Message
+from raft.outputs import Persist, PersistGroups, Role, SendMessage
+from raft.raft import Raft
+
+__all__ = [
+    "FrameRejected",
+    "GroupOutput",
+    "Groups",
+    "Machine",
+    "Output",
+    "PersistGroups",
+    "SendFrame",
+    "UnknownGroup",
+]
+
+
+@frozen
+class SendFrame:
+    """Send `data` to the `Groups.receive` of the server `to`; the frame may be lost."""
+
+    to: str
+    data: bytes
+
+
+@frozen
+class GroupOutput:
+    """An output of one group's machine, other than `SendMessage` and `Persist`."""
+
+    group: str
+    output: Any
+
+
+@frozen
+class UnknownGroup:
+    """The server `source` sent a message for a group that was not added here; it was dropped.
+
+    A leader repeats its messages, so add the group now if this server is meant to join it.
+    """
+
+    group: str
+    source: str
+
+
+@frozen
+class FrameRejected:
+    """A frame was dropped; `reason` is the reason of the `DecodeError`."""
+
+    reason: str
+
+
+Output: TypeAlias = SendFrame | PersistGroups | GroupOutput | UnknownGroup | FrameRejected
+
+
+class Machine(Protocol):
+    """One group's server: a `Raft`, or a machine that has its `Raft` in the attribute `raft`."""
+
+    def poll(self) -> Any:
+        """See `Raft.poll`."""
+
+    def next_timeout(self) -> float | None:
+        """See `Raft.next_timeout`."""
+
+    def handle_timeout(self, now: float, /) -> None:
+        """See `Raft.handle_timeout`."""
+
+    def receive(self, message: Message, now: float, /) -> None:
+        """See `Raft.receive`."""
+
+    def persisted(self, seq: int, now: float, /) -> None:
+        """See `Raft.persisted`."""
+
+    def unreachable(self, peer: str, now: float, /) -> None:
+        """See `Raft.unreachable`."""
+
+    def reachable(self, peer: str, now: float, /) -> None:
+        """See `Raft.reachable`."""
+
+    def quiesce(self, now: float, /) -> bool:
+        """See `Raft.quiesce`."""
+
+
+_M = TypeVar("_M", bound=Machine)
+
+
+class _Group(Generic[_M]):
+    """One group.
+
+    Attributes:
+        due: The deadline under which the group is in the heap, or None.
+        activity: The leader's term, last index and read count at `active_at`; None if unknown.
+    """
+
+    __slots__ = ("active_at", "activity", "due", "machine", "name", "raft")
+
+    def __init__(self, name: str, machine: _M, raft: Raft) -> None:
+        self.name = name
+        self.machine = machine
+        self.raft = raft
+        self.due: float | None = None
+        self.activity: tuple[int, int, int] | None = None
+        self.active_at = 0.0
+
+
+class Groups(Generic[_M]):
+    """The Raft groups of one process. All of them use the same server ID.
+
+    Args:
+        idle_timeout: A leader puts its group to sleep after this many seconds without proposals
+            or reads. None keeps all groups awake.
+        grain: Timeouts are rounded up to multiples of this many seconds, so that the heartbeats of
+            many groups share a frame. Use a fraction of the heartbeat interval.
+        frame_size_max: The maximum size of a frame; a single larger message is sent alone.
+    """
+
+    def __init__(
+        self,
+        *,
+        idle_timeout: float | None = 1.0,
+        grain: float = 0.025,
+        frame_size_max: int = 1 << 20,
+    ) -> None:
+        limits = {"idle_timeout": idle_timeout, "grain": grain, "frame_size_max": frame_size_max}
+        for name, value in limits.items():
+            if value is not None and not 0 < value < math.inf:
+                raise ValueError(f"{name} must be positive and finite, not {value}")
+        self._idle_timeout = idle_timeout
+        self._grain = grain
+        self._frame_size_max = frame_size_max
+        self._now = -math.inf
+        self._id = ""
+        self._groups: dict[str, _Group[_M]] = {}
+        self._down: dict[str, None] = {}
+        # Groups that have had an input since they were polled empty, and since they were armed.
+        self._unpolled: OrderedDict[str, _Group[_M]] = OrderedDict()
+        self._unarmed: dict[str, _Group[_M]] = {}
+        # A heap of deadlines. An entry is outdated unless it equals its group's `due`.
+        self._deadlines: list[tuple[float, str]] = []
+        self._outputs: deque[Output] = deque()
+        # The effects that are gathered until every group has been polled.
+        self._messages: dict[str, list[tuple[str, Message]]] = {}
+        self._persists: list[tuple[str, Persist]] = []
+        self._removed: list[str] = []
+        # Removed groups whose deletion is not durable yet, with the `seq` that deletes each.
+        self._deleting: dict[str, int] = {}
+        # Each unreported `PersistGroups`: its number, and the last `seq` of each of its groups.
+        self._seq = 0
+        self._writes: deque[tuple[int, dict[_Group[_M], int]]] = deque()
+
+    # --- the groups
+
+    def __len__(self) -> int:
+        return len(self._groups)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._groups)
+
+    def __contains__(self, group: object) -> bool:
+        return group in self._groups
+
+    def __getitem__(self, group: str) -> _M:
+        """Return a group's machine, for queries and requests; the next `poll` polls it.
+
+        Look the machine up for each request instead of keeping it: an input that bypasses this
+        method goes unnoticed. Never call the machine's `poll`.
+        """
+        return self._touch(self._groups[group])
+
+    def add(self, group: str, machine: _M, now: float) -> None:
+        """Add a group, whose machine was created from `GroupStorage.stored(group)`.
+
+        Raises:
+            ValueError: The name is taken or invalid, the machine's server ID differs from that of
+                the other groups, or the machine cannot sleep although `idle_timeout` is set.
+        """
+        check_id(group)
+        raft: Any = getattr(machine, "raft", machine)
+        check_type(raft, Raft, "machine")
+        if group in self._groups:
+            raise ValueError(f"the group {group!r} was already added")
+        if group in self._deleting:
+            raise ValueError(f"the group {group!r} is being deleted: add it after `persisted`")
+        if self._id not in ("", raft.id):
+            raise ValueError(f"all groups must use the server ID {self._id!r}, not {raft.id!r}")
+        if self._idle_timeout is not None and not raft.config.quiescence:
+            raise ValueError("use Config(quiescence=True), or Groups(idle_timeout=None)")
+        now, self._id = self._clock(now), raft.id
+        self._groups[group] = _Group(group, machine, raft)
+        self._touch(self._groups[group])
+        for peer in self._down:
+            machine.unreachable(peer, now)
+
+    def remove(self, group: str, now: float) -> None:
+        """Stop a group, and delete its log and snapshot with the next `PersistGroups`.
+
+        First remove this server from the group's configuration, unless the whole group ends.
+        The group's pending requests get no outcome.
+
+        Raises:
+            KeyError: There is no such group.
+        """
+        check_time(now)
+        del self._groups[group]
+        self._clock(now)
+        self._unpolled.pop(group, None)
+        self._unarmed.pop(group, None)
+        self._persists = [pair for pair in self._persists if pair[0] != group]
+        self._removed.append(group)
+        self._deleting[group] = self._seq + 1
+
+    def _touch(self, group: _Group[_M]) -> _M:
+        self._unpolled[group.name] = self._unarmed[group.name] = group
+        return group.machine
+
+    def _clock(self, now: float) -> float:
+        self._now = max(self._now, check_time(now))
+        return self._now
+
+    # --- outputs
+
+    def poll(self) -> Output | None:
+        """Return the next output, or None. Frames and writes follow the outputs of all groups."""
+        if self._outputs:
+            return self._outputs.popleft()
+        while self._unpolled:
+            group = next(iter(self._unpolled.values()))
+            self._unarmed[group.name] = group
+            while (output := group.machine.poll()) is not None:
+                if type(output) is SendMessage:
+                    self._messages.setdefault(output.to, []).append((group.name, output.message))
+                elif type(output) is Persist:
+                    self._persists.append((group.name, output))
+                else:
+                    # Not queued: `Raft.applied_index` must not run ahead of the application.
+                    return GroupOutput(group.name, output)
+            del self._unpolled[group.name]
+        self._combine()
+        return self._outputs.popleft() if self._outputs else None
+
+    def _combine(self) -> None:
+        """Queue the gathered effects; frames go first, so that all disks work concurrently."""
+        for to, messages in self._messages.items():
+            frames = encode_batches(messages, self._frame_size_max)
+            self._outputs.extend(SendFrame(to, frame) for frame in frames)
+        self._messages.clear()
+        if self._persists or self._removed:
+            self._seq += 1
+            seqs = {self._groups[name]: persist.seq for name, persist in self._persists}
+            self._writes.append((self._seq, seqs))
+            write = PersistGroups(self._seq, tuple(self._persists), tuple(self._removed))
+            self._outputs.append(write)
+            self._persists, self._removed = [], []
+
+    # --- time
+
+    def next_timeout(self) -> float | None:
+        """Return when `handle_timeout` is due, or None if all groups sleep."""
+        for group in self._unarmed.values():
+            due = group.machine.next_timeout()
+            if due is not None:
+                due = max(due, math.ceil(due / self._grain) * self._grain)
+                if due != group.due:
+                    heappush(self._deadlines, (due, group.name))
+            group.due = due
+        self._unarmed.clear()
+        deadlines = self._deadlines
+        while deadlines and self._armed(*deadlines[0]) is None:
+            heappop(deadlines)
+        return deadlines[0][0] if deadlines else None
+
+    def _armed(self, due: float, name: str) -> _Group[_M] | None:
+        """Return the group of an entry of the heap, or None if the entry is outdated."""
+        group = self._groups.get(name)
+        return group if group is not None and group.due == due else None
+
+    def handle_timeout(self, now: float) -> None:
+        """Handle the timeouts of all groups that are due, and put idle groups to sleep."""
+        now = self._clock(now)
+        while (due := self.next_timeout()) is not None and due <= now:
+            group = self._groups[heappop(self._deadlines)[1]]
+            group.due = None
+            if self._is_idle(group, now) and group.machine.quiesce(now):
+                group.activity = None
+            self._touch(group).handle_timeout(now)
+
+    def _is_idle(self, group: _Group[_M], now: float) -> bool:
+        raft = group.raft
+        if self._idle_timeout is None or raft.role is not Role.LEADER:
+            return False
+        activity = (raft.term, raft.last_index, raft.stats.reads)
+        if activity != group.activity:
+            group.activity, group.active_at = activity, now
+        return now - group.active_at >= self._idle_timeout
+
+    # --- inputs from the network and the disk
+
+    def receive(self, data: bytes, now: float) -> None:
+        """Handle a frame from a peer; bytes that are not a frame lead to `FrameRejected`."""
+        check_type(data, bytes, "data")
+        now = self._clock(now)
+        try:
+            messages = decode_batch(data)
+        except DecodeError as error:
+            self._outputs.append(FrameRejected(error.reason))
+            return
+        unknown: dict[str, UnknownGroup] = {}
+        for name, message in messages:
+            if message.source in self._down:
+                self.reachable(message.source, now)
+            if name in self._groups:
+                self[name].receive(message, now)
+            else:
+                unknown[name] = UnknownGroup(name, message.source)
+        self._outputs.extend(unknown.values())
+
+    def persisted(self, seq: int, now: float) -> None:
+        """Report that everything up to `PersistGroups(seq)` is durable.
+
+        Raises:
+            UnknownSequence: `poll` has not returned such a write.
+        """
+        fetched = self._seq - sum(type(output) is PersistGroups for output in self._outputs)
+        if type(seq) is not int or not 0 < seq <= fetched:
+            raise UnknownSequence(f"poll has not returned a PersistGroups with seq {seq!r}")
+        now = self._clock(now)
+        self._deleting = {name: at for name, at in self._deleting.items() if at > seq}
+        while self._writes and self._writes[0][0] <= seq:
+            for group, group_seq in self._writes.popleft()[1].items():
+                if self._groups.get(group.name) is group:
+                    self._touch(group).persisted(group_seq, now)
+
+    def unreachable(self, peer: str, now: float) -> None:
+        """Report that a server is down: its groups elect new leaders, and sleep without it.
+
+        Sleeping groups send no heartbeats, so this is the only way in which they notice a failure.
+        Any later frame from `peer` cancels the report, even a delayed one. Repeat the report while
+        the server stays down; a repetition costs nothing.
+        """
+        check_id(peer)
+        now = self._clock(now)
+        if peer not in self._down:
+            self._down[peer] = None
+            for group in self._groups.values():
+                self._touch(group).unreachable(peer, now)
+
+    def reachable(self, peer: str, now: float) -> None:
+        """Report that a server is back: its groups wake to bring it up to date."""
+        now = self._clock(now)
+        if peer in self._down:
+            del self._down[peer]
+            for group in self._groups.values():
+                self._touch(group).reachable(peer, now)

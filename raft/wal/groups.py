@@ -1,0 +1,288 @@
+"""The state of many Raft groups in one log, so that one sync makes all their writes durable.
+
+The shared log is an ordinary storage, whose entries are the records of this module. A record
+holds either a group's whole state (its base), one `Persist` of the group, or its deletion. The
+shared log is needed only from the oldest base on. When it has grown to twice the live data, the
+groups with the oldest bases are written again, a few with each write, and an empty snapshot then
+lets the shared log delete its beginning. An idle group therefore never pins old segments.
+
+Source: TiKV's raft-engine, on rewriting the live data of old segments.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Iterable
+from hashlib import sha256
+from typing import Final
+
+import msgpack
+
+from raft.entries import NO_ENTRIES, Entries
+from raft.errors import StoredInvalid
+from raft.membership.configuration import Configuration
+from raft.outputs import Persist, PersistGroups
+from raft.server.log import Log
+from raft.stored import HardState, Snapshot, Stored
+from raft.wal.errors import WalFailed
+from raft.wal.files import Files
+from raft.wal.records import Body, SnapshotMarker, decode_body, encode_body
+from raft.wal.streaming import LogStorage, SnapshotFiles
+
+_VERSION: Final = 1
+_BASE, _CHANGE, _DELETION = range(3)
+# The shared log stays in term 0 with entries of term 1, so that no `Raft` starts from it.
+_SHARED_STATE: Final = HardState()
+_SHARED_CONFIGURATION: Final = Configuration(voters=["groups"])
+
+
+class _State:
+    """The durable state of one group.
+
+    Attributes:
+        base_index: Index of the group's base in the shared log.
+        base_position: Bytes of all records before the base.
+        size: Approximate size of a new base.
+    """
+
+    __slots__ = ("base_index", "base_position", "hard_state", "log", "size", "snapshot")
+
+    def __init__(self) -> None:
+        self.hard_state = HardState()
+        self.snapshot: Snapshot | None = None
+        self.log = Log()
+        self.base_index = self.base_position = self.size = 0
+
+    def apply(self, persist: Persist) -> None:
+        """Change the state as a `Persist` demands."""
+        self.hard_state, snapshot, entries = persist.hard_state, persist.snapshot, persist.entries
+        if persist.truncate_from:
+            self._truncate(persist.truncate_from)
+        if snapshot is not None:
+            self.snapshot = snapshot
+            if self.log.term_at(snapshot.index) == snapshot.term:
+                self.log.compact(snapshot.index)
+            else:
+                self.log = Log(snapshot.index, snapshot.term)
+        if entries:
+            if not self.log.base_index < entries.first_index <= self.log.last_index + 1:
+                raise ValueError(f"entry {entries.first_index} does not continue the log")
+            self._truncate(entries.first_index)
+            self.log.extend(entries)
+
+    def _truncate(self, index: int) -> None:
+        if index <= self.log.last_index:
+            self.log.truncate(index)
+
+    def whole(self) -> Persist:
+        """Return the `Persist` that creates this state from nothing."""
+        entries = self.log.entries(self.log.first_index, self.log.last_index)
+        return Persist(0, self.hard_state, entries, self.snapshot)
+
+
+def _encode(kind: int, group: str, persist: Persist) -> bytes:
+    snapshot = persist.snapshot
+    marker = None if snapshot is None else SnapshotMarker.of(snapshot)
+    body = encode_body(Body(persist.hard_state, marker, persist.truncate_from, persist.entries))
+    data = b"" if snapshot is None else snapshot.data
+    return bytes(msgpack.packb((_VERSION, kind, group, body, data)))
+
+
+def _decode(record: bytes) -> tuple[int, str, Persist]:
+    version, kind, group, encoded, data, *_ = msgpack.unpackb(record, max_array_len=16)
+    if version != _VERSION:
+        raise ValueError(f"a record of version {version}, not {_VERSION}")
+    body = decode_body(encoded)
+    marker, snapshot = body.snapshot, None
+    if marker is not None:
+        where = (marker.index, marker.term, marker.configuration, marker.configuration_index)
+        snapshot = Snapshot(*where, data)
+    return kind, group, Persist(0, body.hard_state, body.entries, snapshot, body.truncate_from)
+
+
+class GroupStorage:
+    """The storage of `raft.groups.Groups`. The constructor recovers the state of every group.
+
+    Args:
+        log: The shared log, such as a `WalStorage`; it needs `load` and `write`.
+        snapshot_disk: A directory for the snapshot files of all groups, which turns on streamed
+            snapshots. Without it, snapshots are stored in the shared log.
+        slack_bytes: By how much the shared log may exceed twice the live data.
+
+    Raises:
+        StoredInvalid: `log` was not written by a `GroupStorage` of this version.
+        WalDamaged: The file of a streamed snapshot is missing or truncated.
+    """
+
+    def __init__(
+        self, log: LogStorage, snapshot_disk: Files | None = None, *, slack_bytes: int = 32 << 20
+    ) -> None:
+        if slack_bytes < 1:
+            raise ValueError(f"slack_bytes must be positive, not {slack_bytes}")
+        self._log = log
+        self._slack = slack_bytes
+        self._files = None if snapshot_disk is None else SnapshotFiles(snapshot_disk)
+        self._has_failed = False
+        # In the order of their bases.
+        self._states: OrderedDict[str, _State] = OrderedDict()
+        # The index of the last record; bytes of all records, of the live data, and of the records
+        # that the shared log has been allowed to delete.
+        self._index = self._position = self._live = self._released = 0
+        try:
+            self._recover(log.load())
+        except (ValueError, TypeError) as error:
+            raise StoredInvalid(f"not the log of a GroupStorage: {error}") from None
+        if self._files is not None:
+            kept = {self.snapshots(group).verify(self.stored(group)) for group in self._states}
+            self._files.delete_all_but(kept)
+
+    @property
+    def groups(self) -> list[str]:
+        """The names of the stored groups, sorted."""
+        return sorted(self._states)
+
+    def stored(self, group: str) -> Stored:
+        """Return the state that a group starts from; it is empty for a new group."""
+        whole = (self._states.get(group) or _State()).whole()
+        return Stored(
+            hard_state=whole.hard_state,
+            snapshot=whole.snapshot,
+            entries=whole.entries,
+            streaming=self._files is not None,
+        )
+
+    def snapshots(self, group: str) -> SnapshotFiles:
+        """Return the snapshot files of a group.
+
+        Raises:
+            ValueError: The storage has no `snapshot_disk`.
+        """
+        if self._files is None:
+            raise ValueError("streamed snapshots need a GroupStorage with a snapshot_disk")
+        return self._files.scoped(sha256(group.encode()).hexdigest()[:32] + "-")
+
+    def write(self, writes: Iterable[PersistGroups]) -> int:
+        """Make `PersistGroups` durable with one sync, and return the `seq` that may be reported.
+
+        Raises:
+            ValueError: `writes` is empty.
+            WalFailed: An earlier write failed.
+        """
+        writes = tuple(writes)
+        if not writes:
+            raise ValueError("writes is empty: there is nothing to write")
+        if self._has_failed:
+            raise WalFailed("an earlier write failed: open the storage again")
+        self._has_failed = True
+        first, position, records = self._index + 1, self._position, []
+        with_files = [
+            (group, persist)
+            for write in writes
+            for group, persist in write.persists
+            if persist.chunks or persist.obsolete_files
+        ]
+        for group, persist in with_files:
+            self.snapshots(group).store_chunks([persist])
+        for write in writes:
+            records += [self._delete(group) for group in write.removed]
+            records += [self._change(group, persist) for group, persist in write.persists]
+        records += self._rewrite(budget=2 * (self._position - position))
+        entries = Entries(first, ((first, 1),), tuple(records))
+        self._log.write([Persist(0, _SHARED_STATE, entries), *self._release()])
+        for group, persist in with_files:
+            self.snapshots(group).delete_obsolete([persist])
+        for write in writes:
+            for group in write.removed:
+                if self._files is not None and group not in self._states:
+                    self.snapshots(group).delete_all_but(())
+        self._has_failed = False
+        return writes[-1].seq
+
+    # --- records
+
+    def _recover(self, stored: Stored) -> None:
+        if stored.hard_state != _SHARED_STATE:
+            raise ValueError("it belongs to a single Raft server")
+        self._index = 0 if stored.snapshot is None else stored.snapshot.index
+        # Groups with changes whose base was deleted: a later base or a deletion must follow.
+        without_base: dict[str, None] = {}
+        for index, record in stored.entries.commands():
+            if index <= self._index:
+                continue
+            kind, group, persist = _decode(record)
+            if kind != _CHANGE:
+                without_base.pop(group, None)
+                self._drop(group)
+            if kind == _BASE:
+                self._states[group] = _State()
+            if group in self._states:
+                self._states[group].apply(persist)
+            elif kind == _CHANGE:
+                without_base[group] = None
+            self._count(kind, group, record, persist)
+        if without_base:
+            raise ValueError(f"the first records of group {next(iter(without_base))!r} are missing")
+
+    def _drop(self, group: str) -> None:
+        state = self._states.pop(group, None)
+        if state is not None:
+            self._live -= state.size
+
+    def _count(self, kind: int, group: str, record: bytes, persist: Persist) -> bytes:
+        """Account for the next record of the shared log, and return the record."""
+        self._index += 1
+        state = self._states.get(group)
+        if state is not None:
+            size = state.size + persist.entries.size + 4 * len(persist.entries)
+            if kind == _BASE:
+                size, state.base_index, state.base_position = (
+                    len(record),
+                    self._index,
+                    self._position,
+                )
+                self._states.move_to_end(group)
+            self._live += size - state.size
+            state.size = size
+        self._position += len(record)
+        return record
+
+    def _record(self, kind: int, group: str, persist: Persist) -> bytes:
+        return self._count(kind, group, _encode(kind, group, persist), persist)
+
+    def _delete(self, group: str) -> bytes:
+        self._drop(group)
+        return self._record(_DELETION, group, _State().whole())
+
+    def _change(self, group: str, persist: Persist) -> bytes:
+        state = self._states.get(group)
+        is_base = state is None or persist.snapshot is not None
+        if state is None:
+            state = self._states[group] = _State()
+        state.apply(persist)
+        if is_base:
+            return self._record(_BASE, group, state.whole())
+        return self._record(_CHANGE, group, persist)
+
+    # --- reclaiming space
+
+    def _rewrite(self, budget: int) -> list[bytes]:
+        """Return new bases for the oldest groups, about `budget` bytes, if the log is too long."""
+        records, end = [], self._position + budget
+        while self._states and self._position < end:
+            group, state = next(iter(self._states.items()))
+            if self._position - state.base_position <= 2 * self._live + self._slack // 2:
+                break
+            records.append(self._record(_BASE, group, state.whole()))
+        return records
+
+    def _release(self) -> list[Persist]:
+        """Return a snapshot that covers the records before the oldest base, if they are many."""
+        index, position = self._index, self._position
+        if self._states:
+            oldest = next(iter(self._states.values()))
+            index, position = oldest.base_index - 1, oldest.base_position
+        if position - self._released <= self._slack // 2:
+            return []
+        self._released = position
+        snapshot = Snapshot(index, 1, _SHARED_CONFIGURATION, 0, b"")
+        return [Persist(0, _SHARED_STATE, NO_ENTRIES, snapshot)]

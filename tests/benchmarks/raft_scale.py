@@ -1,0 +1,181 @@
+"""Raft at scale: many idle groups, and a snapshot that is larger than the processes' memory.
+
+python -m tests.benchmarks.raft_scale groups [COUNT]      10,000 groups on three simulated hosts
+python -m tests.benchmarks.raft_scale snapshot [MIB]      2,048 MiB; needs four times that on disk
+"""
+
+import multiprocessing
+import os
+import resource
+import sqlite3
+import sys
+import tempfile
+import time
+from pathlib import Path
+from random import Random
+from zlib import crc32
+
+from raft import Config
+from raft.statemachine import InlineStateMachine, RequestCompleted, pump
+from raft.wal import StreamingStorage
+from shoal.disk import Directory, LogDirectory
+from tests.raft.group_hosts import Hosts
+
+MIB = 1 << 20
+
+
+class Database:
+    """A SQLite database. Each command inserts one mebibyte of rows that depend on its index."""
+
+    def __init__(self, path):
+        self.path = path
+        self.db = sqlite3.connect(path)
+        self.db.executescript(
+            "CREATE TABLE IF NOT EXISTS rows (value BLOB);"
+            "CREATE TABLE IF NOT EXISTS checkpoint (id PRIMARY KEY, value BLOB)"
+        )
+
+    def apply(self, index, command):
+        rng = Random(index)
+        rows = [(rng.randbytes(MIB // 16),) for _ in range(16)]
+        self.db.executemany("INSERT INTO rows VALUES (?)", rows)
+
+    def checksum(self):
+        checksum = 0
+        for (value,) in self.db.execute("SELECT value FROM rows ORDER BY rowid"):
+            checksum = crc32(value, checksum)
+        return checksum
+
+    def save_checkpoint(self, checkpoint):
+        self.db.execute("REPLACE INTO checkpoint VALUES (0, ?)", [checkpoint])
+        self.db.commit()
+
+    def load_checkpoint(self):
+        return self.db.execute("SELECT max(value) FROM checkpoint").fetchone()[0]
+
+    def snapshot_chunks(self):
+        with self.path.open("rb") as file:
+            while chunk := file.read(MIB):
+                yield chunk
+
+    def restore_chunks(self, chunks):
+        incoming = self.path.with_suffix(".incoming")
+        with incoming.open("wb") as file:
+            file.writelines(chunks)
+            file.flush()
+            os.fsync(file.fileno())
+        self.db.close()
+        incoming.replace(self.path)
+        self.db = sqlite3.connect(self.path)
+
+
+def peak_memory():
+    """Return this process's peak resident memory in MiB, without that of its parent."""
+    status = Path("/proc/self/status")
+    if status.exists():
+        return int(status.read_text().partition("VmHWM:")[2].split()[0]) / 1024
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / MIB  # macOS reports bytes
+
+
+def serve(name, folder, size, peer, results):
+    """Run the leader a, which fills its database and then adds b, or run the follower b."""
+    storage = StreamingStorage(LogDirectory(folder / "log"), Directory(folder / "snapshots"))
+    database = Database(folder / "state.db")
+    server = InlineStateMachine(
+        database,
+        name,
+        Config(trailing_entries=0),
+        rng=Random(),
+        now=time.monotonic(),
+        stored=storage.stored,
+        snapshots=storage.snapshots,
+        initial=["a"] if name == "a" else (),
+        snapshot_due=lambda entries, _size, _last: entries >= size,
+    )
+
+    def step():
+        if peer.poll(0.01):
+            server.receive(peer.recv_bytes(), time.monotonic())
+        return pump(server, time.monotonic(), lambda _, data: peer.send_bytes(data), storage)
+
+    def request(method, argument):
+        method(argument, time.monotonic())
+        while not (outcomes := step()):
+            pass
+        assert isinstance(outcomes[0], RequestCompleted), outcomes
+
+    if name == "a":
+        for _ in range(size):
+            request(server.submit, b"")
+        began = time.monotonic()
+        request(server.add_server, "b")
+    else:
+        began = time.monotonic()
+        while "b" not in server.raft.configuration.voters:
+            step()
+    seconds = time.monotonic() - began
+    results.send(
+        {
+            "checksum": database.checksum(),
+            "database MiB": database.path.stat().st_size / MIB,
+            "peak MiB": peak_memory(),
+            "installed": server.raft.stats.snapshots_installed,
+            "seconds": seconds,
+        }
+    )
+    while True:  # until the other server has finished too
+        step()
+
+
+def catch_up(folder, size, timeout=3600.0):
+    """Return the results of the leader and of a new follower, each a process of its own."""
+    context = multiprocessing.get_context("spawn")
+    processes, pipes = [], []
+    try:
+        for name, peer in zip("ab", context.Pipe(), strict=True):
+            ours, theirs = context.Pipe()
+            arguments = (name, folder / name, size, peer, theirs)
+            processes.append(context.Process(target=serve, args=arguments))
+            processes[-1].start()
+            theirs.close()
+            pipes.append(ours)
+        assert all(pipe.poll(timeout) for pipe in pipes), "the follower did not catch up"
+        return [pipe.recv() for pipe in pipes]
+    finally:
+        for process in processes:
+            process.kill()
+        for process in processes:
+            process.join()
+
+
+def groups(count):
+    hosts = Hosts(count)
+
+    def report(what, seconds):
+        began = time.process_time()
+        counts = hosts.run(seconds)
+        print(f"{what:32} {dict(counts)} in {time.process_time() - began:.1f} s of CPU")
+
+    report("elections, until all sleep", 15.0)
+    report("idle for an hour", 3600.0)
+    for name in hosts.names:
+        hosts.leader(name).propose(b"x", hosts.now)
+    report("one write to each group", 0.0)
+    report("until all sleep", 15.0)
+    hosts.kill("c")
+    for each in hosts.groups.values():
+        each.unreachable("c", hosts.now)
+    report("one host dies, until all sleep", 30.0)
+    report("idle for an hour, one host dead", 3600.0)
+
+
+if __name__ == "__main__":
+    match sys.argv[1:]:
+        case ["groups", *count]:
+            groups(int(count[0]) if count else 10_000)
+        case ["snapshot", *size]:
+            with tempfile.TemporaryDirectory() as directory:
+                found = catch_up(Path(directory), int(size[0]) if size else 2048)
+            print(f"leader   {found[0]}\nfollower {found[1]}")
+        case _:
+            sys.exit(__doc__)
