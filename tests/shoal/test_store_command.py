@@ -362,7 +362,6 @@ def test_the_key_of_all_commands_may_stand_in_the_environment(
     assert main(["members", "--at", place]) == 0
     assert "n1" in capsys.readouterr().out
     server.wait_for("the store is ready")
-    monkeypatch.setattr("shoal.command.kv.actions.work", None)  # the short way encrypts as well
     assert main(["kv", "put", "secret", "v", "--at", place]) == 0
     assert main(["kv", "get", "secret", "--at", place]) == 0
     assert capsys.readouterr().out.endswith("\nv")

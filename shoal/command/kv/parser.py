@@ -153,7 +153,7 @@ def read_import(options: argparse.Namespace) -> None:
 
 
 class Command(NamedTuple):
-    """One of the commands; `kv_work` has what each does.
+    """One of the commands; `actions` has what each does.
 
     Attributes:
         story: Its purpose, in one line.

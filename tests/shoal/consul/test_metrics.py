@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 from collections.abc import Iterator
 from typing import Any
@@ -36,6 +37,7 @@ def figures(server: testing.Server) -> dict[str, float]:
 def test_dashboards_find_the_leader_the_members_and_the_servers_health(
     server: testing.Server,
 ) -> None:
+    gc.collect()  # so that there is a pause to report
     told = figures(server)
 
     assert {name: told[name] for name in told if "autopilot" in name} == {

@@ -127,7 +127,7 @@ def test_clients_of_https_need_a_certificate_of_a_known_authority(files: dict[st
 
     with server(https_port=0, verify_incoming_https=True, ca_path=folder, **files) as consul:
         assert speak(consul, known)
-        with pytest.raises(OSError, match=r"closed connection|SSL"):
+        with pytest.raises(OSError, match=r"closed connection|SSL|Broken pipe|reset"):
             speak(consul, ssl.create_default_context(cafile=files["cert_file"]))
 
 

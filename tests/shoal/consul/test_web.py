@@ -11,6 +11,7 @@ import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
+from http import HTTPStatus
 from http.client import HTTPConnection
 from pathlib import Path
 from types import ModuleType
@@ -107,7 +108,7 @@ def said(consul: Server, *parts: bytes) -> bytes:
     ("expects", "size", "answers"),
     [
         (b"100-continue", 3, b"HTTP/1.1 100 ContinueHTTP/1.1 200 OK"),
-        (b"100-continue", 10**7, b"HTTP/1.1 413 Request Entity Too Large"),
+        (b"100-continue", 10**7, b"HTTP/1.1 413 " + HTTPStatus(413).phrase.encode()),
         (b"tea", 3, b"HTTP/1.1 417 Expectation Failed"),
     ],
 )

@@ -52,6 +52,14 @@ class Authority:
         builder = builder.add_extension(
             x509.BasicConstraints(ca=is_authority, path_length=None), critical=True
         )
+        # Python 3.13 and later verify certificates strictly by default.
+        usage = x509.KeyUsage(True, *[False] * 4, is_authority, is_authority, False, False)
+        for extension in (
+            x509.SubjectKeyIdentifier.from_public_key(key.public_key()),
+            x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()),
+            usage,
+        ):
+            builder = builder.add_extension(extension, critical=extension is usage)
         return builder.sign(self.key, hashes.SHA256()).public_bytes(PEM)
 
     def issue(self, common_name: str) -> Mapping[str, str]:
