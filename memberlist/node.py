@@ -146,15 +146,6 @@ def pack_host(name: str, address: Address) -> bytes:
     return b"" if address[1] == 0 and address[0] == name else pack_ip(address[0])
 
 
-def unpack_address(name: str, packed: bytes, port: int) -> Address:
-    """Return a member's address from its wire form; without an IP and a port it is `(name, 0)`.
-
-    Raises:
-        DecodeError: `packed` is not an IP.
-    """
-    return (unpack_ip(packed), port) if packed or port else (name, 0)
-
-
 def is_valid_name(name: str) -> bool:
     """Return whether a name is 1 to `NAME_SIZE_MAX` bytes of valid UTF-8."""
     try:

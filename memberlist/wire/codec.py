@@ -35,7 +35,6 @@ from memberlist.node import (
     NodeState,
     pack_host,
     pack_ip,
-    unpack_address,
     unpack_ip,
 )
 from memberlist.wire.dialect import (
@@ -218,12 +217,20 @@ def _any_member(fields: Fields, name_key: bytes, state: NodeState) -> Node:
     text = name.decode("utf-8", "surrogateescape")
     return Node(
         text,
-        unpack_address(text, take_raw(fields, b"Addr"), take_uint(fields, b"Port", U16_MAX)),
+        _take_address(fields, b"Addr", text),
         take_raw(fields, b"Meta"),
         versions[:VERSIONS_SIZE],
         take_uint(fields, b"Incarnation", U32_MAX),
         state,
     )
+
+
+def _take_address(fields: Fields, key: bytes, name: str) -> Address:
+    """Return a member's address: `(name, 0)` if the IP is present but empty and the port is 0."""
+    port = take_uint(fields, b"Port", U16_MAX)
+    if fields.get(key) == b"" and not port:
+        return name, 0
+    return unpack_ip(take_raw(fields, key)), port
 
 
 def _alive_of(fields: Fields) -> Node:
@@ -564,7 +571,7 @@ def decode_indirect_ping(data: bytes) -> IndirectPing:
     return IndirectPing(
         sequence,
         node,
-        unpack_address(node, take_raw(fields, b"Target"), take_uint(fields, b"Port", U16_MAX)),
+        _take_address(fields, b"Target", node),
         take_bool(fields, b"Nack"),
         _source(fields),
         take_text(fields, b"SourceNode"),
