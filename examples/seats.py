@@ -40,7 +40,7 @@ async def sell(node: shoal.Node, order: str) -> int:
 async def main(name: str, address: str, *others: str) -> None:
     """Run one of three servers, with a customer now and then."""
     async with shoal.Node(
-        name, directory=name, bind=address, join=others, expect=3, patience=2.0
+        name, directory=name, bind=address, join=others, expect=3, timeout=2.0
     ) as node:
         while True:
             order = uuid4().hex[:8]

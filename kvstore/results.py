@@ -278,7 +278,7 @@ class KeysOk:
 
 @attrs.frozen
 class TxnOk:
-    """A transaction is done.
+    """A transaction is done. The result is true if its checks passed.
 
     Attributes:
         branch: Whether the checks passed and `then` was run; False for `otherwise`.
@@ -287,6 +287,9 @@ class TxnOk:
 
     branch: bool
     results: tuple[Result, ...]
+
+    def __bool__(self) -> bool:
+        return self.branch
 
 
 @attrs.frozen

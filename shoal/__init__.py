@@ -22,7 +22,7 @@ The subpackages, from the top layer down; each imports only those listed below i
     sync          the blocking API
     remote        clients that use a store without joining its cluster
     node          `Node`: a member that also uses the replicated store
-    coordination  the key-value API, watches and locks
+    coordination  the key-value API, watches, locks and the other recipes
     member        `Member`: membership, events, queries and coordinates
     serf          the Serf agent
     storage       the log directory and its lock
@@ -55,15 +55,23 @@ if TYPE_CHECKING:
     )
     from serfevents import Member as Peer
     from shoal import sync
+    from shoal.coordination import txn
+    from shoal.coordination.barrier import Barrier
+    from shoal.coordination.election import Election, Leader
     from shoal.coordination.errors import (
         Conflict,
         LockLost,
+        LockTimeout,
         NoAnswer,
         OutcomeUnknown,
+        ResponseTooLarge,
         StoreRefused,
         WatchLost,
     )
-    from shoal.coordination.lock import Lock
+    from shoal.coordination.lock import Hold, Lock, Semaphore
+    from shoal.coordination.queue import Job, Queue
+    from shoal.coordination.registration import Registration
+    from shoal.coordination.view import View
     from shoal.errors import (
         CannotJoin,
         CannotStart,
@@ -73,8 +81,10 @@ if TYPE_CHECKING:
         ShoalError,
     )
     from shoal.member.member import Member
+    from shoal.member.ring import Ring
     from shoal.member.streams import Event, EventsLost
     from shoal.node.node import Node
+    from shoal.node.wire.status import ClusterStatus
     from shoal.serf.agent import SerfAgent
 
 #: Where each name comes from.
@@ -98,6 +108,19 @@ _HOMES = {
     "ShoalError": "shoal.errors",
     "Node": "shoal.node.node",
     "Lock": "shoal.coordination.lock",
+    "Barrier": "shoal.coordination.barrier",
+    "Election": "shoal.coordination.election",
+    "Leader": "shoal.coordination.election",
+    "Job": "shoal.coordination.queue",
+    "Queue": "shoal.coordination.queue",
+    "Registration": "shoal.coordination.registration",
+    "View": "shoal.coordination.view",
+    "Ring": "shoal.member.ring",
+    "ClusterStatus": "shoal.node.wire.status",
+    "Hold": "shoal.coordination.lock",
+    "Semaphore": "shoal.coordination.lock",
+    "LockTimeout": "shoal.coordination.errors",
+    "ResponseTooLarge": "shoal.coordination.errors",
     "Conflict": "shoal.coordination.errors",
     "LockLost": "shoal.coordination.errors",
     "NoAnswer": "shoal.coordination.errors",
@@ -107,14 +130,21 @@ _HOMES = {
 }
 
 __all__ = [
+    "Barrier",
     "CannotJoin",
     "CannotStart",
     "Change",
+    "ClusterStatus",
     "Conflict",
+    "Election",
     "Event",
     "EventsLost",
+    "Hold",
+    "Job",
+    "Leader",
     "Lock",
     "LockLost",
+    "LockTimeout",
     "Member",
     "MembersChanged",
     "NameTaken",
@@ -125,14 +155,21 @@ __all__ = [
     "Peer",
     "QueryAnswered",
     "QueryReceived",
+    "Queue",
     "Refused",
+    "Registration",
+    "ResponseTooLarge",
+    "Ring",
+    "Semaphore",
     "SerfAgent",
     "ShoalError",
     "Status",
     "StoreRefused",
     "UserEventReceived",
+    "View",
     "WatchLost",
     "sync",
+    "txn",
 ]
 
 
@@ -150,6 +187,8 @@ def _load(name: str) -> object:
         return _version()
     if name == "sync":
         return import_module("shoal.sync")
+    if name == "txn":
+        return import_module("shoal.coordination.txn")
     if name not in _HOMES:
         raise AttributeError(f"module 'shoal' has no attribute {name!r}")
     value: object = getattr(import_module(_HOMES[name]), name)

@@ -12,6 +12,16 @@ from os import strerror
 class ShoalError(Exception):
     """Base class of the errors that a member or a node raises about the cluster."""
 
+    def __reduce__(self) -> tuple[object, ...]:
+        # The constructors of subclasses do not take the finished message that `args` contains.
+        return _unpickle, (type(self), self.args), self.__dict__
+
+
+def _unpickle(kind: type[ShoalError], args: tuple[object, ...]) -> ShoalError:
+    error = OSError.__new__(kind) if issubclass(kind, OSError) else Exception.__new__(kind)
+    error.args = args
+    return error
+
 
 class CannotStart(ShoalError):
     """The address can't be bound, or the directory can't be used. Nothing is left open."""

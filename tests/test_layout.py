@@ -413,9 +413,7 @@ def upward_imports(graph):
 
 
 def test_a_folder_of_the_runtime_imports_only_lower_folders():
-    found = upward_imports(dependencies(runtime()))
-
-    assert [each for each in found if not each.startswith("shoal.coordination.")] == []
+    assert upward_imports(dependencies(runtime())) == []
 
 
 def test_an_upward_import_is_found():

@@ -139,7 +139,7 @@ async def serve(node: Node, expect: int, port: Address | None = None) -> int:
     except CannotStart as error:
         raise CannotStart(with_flags(str(error))) from error
     try:
-        LOGGER.info("%s: %s", node.name, node.look(places))
+        LOGGER.info("%s: %s", node.name, node.inspect(places))
         if port is not None:
             await offer_metrics(node, expect, port)
         logged = last = ""
@@ -190,7 +190,7 @@ def state_of(node: Node, expect: int) -> str:
         NotRunning: It has ended for good.
     """
     try:
-        return node.look(lambda core: status(core, expect))
+        return node.inspect(lambda core: status(core, expect))
     except NotRunning as error:
         if is_disk_full(error):
             return "waits until its disk has room"

@@ -50,7 +50,7 @@ class Client:
             bind="127.0.0.1:0" if is_here else "0.0.0.0:0",
             join=[format_address(address) for address in servers.values()],
             profile="local",
-            patience=patience,
+            timeout=patience,
         )
         self._starting = asyncio.Lock()
         self._is_started = False

@@ -1,4 +1,4 @@
-"""The errors of a node's store; all are `ShoalError`s."""
+"""The errors of the store and its recipes; all are `ShoalError`s."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from shoal.errors import Refused, ShoalError
 
 
 class NoAnswer(ShoalError, TimeoutError):
-    """No server answered in time; nothing was changed.
+    """No server responded in time; nothing was changed.
 
     Attributes:
         sent: Whether a server may have received the request.
@@ -18,7 +18,7 @@ class NoAnswer(ShoalError, TimeoutError):
 
 
 class OutcomeUnknown(ShoalError, TimeoutError):
-    """The command may have been executed, or not: read the keys before you send it again."""
+    """The write may or may not have been applied: read the keys before you repeat it."""
 
 
 class StoreRefused(Refused):
@@ -37,9 +37,17 @@ class Conflict(StoreRefused):
     """Another client has changed the key meanwhile: read it again."""
 
 
+class ResponseTooLarge(ShoalError):
+    """The transaction was applied, but what it read is too large to return: do not repeat it."""
+
+
 class LockLost(ShoalError):
-    """Another client has the lock now, or may have it: the body of `async with` was cancelled."""
+    """A lock, permit, leadership or job was lost while held; another client may have it now."""
+
+
+class LockTimeout(ShoalError, TimeoutError):
+    """A lock, permit, leadership or job was not granted within the `timeout`."""
 
 
 class WatchLost(ShoalError):
-    """The store no longer keeps all the changes that the watch has not seen: start a new one."""
+    """The store cannot deliver every change that the watch has missed: start a new watch."""

@@ -1,34 +1,55 @@
-"""The methods for the store: the same on a node and on a client."""
+"""The key-value methods, which are the same on a node and on a remote client."""
 
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
+from typing import TYPE_CHECKING
 
 from attrs import evolve
 
-from kvstore.commands import Check, Delete, DeleteRange, Get, Keys, Operation, Put, Range, Txn
+from kvstore.commands import (
+    Check,
+    Command,
+    Count,
+    Delete,
+    DeleteRange,
+    Get,
+    Keys,
+    Operation,
+    Put,
+    Range,
+    Txn,
+)
 from kvstore.entry import Entry
-from kvstore.keys import prefix_end
-from kvstore.results import DeleteOk, GetOk, KeysOk, PutOk, TxnOk
-from shoal.coordination.lock import Lock
-from shoal.coordination.store import StoreAccess, expect
+from kvstore.results import DeleteOk, GetOk, KeysOk, PutOk, Result, TxnOk
+from shoal.coordination.arguments import check_deletion, check_text, check_timeout, check_value
+from shoal.coordination.store import Store, expect, one_key, under
 from shoal.coordination.watch import Watch
+from shoal.engine.public import renamed_argument
 from shoal.parsing.durations import milliseconds
 
 
-class KeyValueAPI(StoreAccess):
-    """The replicated store, as an application uses it.
+class KeyValueAPI:
+    """The keys of a replicated store.
 
-    Every call finds the leader by itself, waits while there is none, and is executed once. A call
-    that writes raises `StoreRefused` if the store refuses it, and `OutcomeUnknown` if no answer
-    came in time. A call can be cancelled at any time, also by `asyncio.timeout`.
+    Every call finds the leader, waits while there is none, and is executed once. A write raises
+    `StoreRefused` if the store refuses it, and `OutcomeUnknown` if no response arrives in time. A
+    call can be cancelled at any time.
     """
+
+    if TYPE_CHECKING:
+        _backend: Store  # set by the subclass
 
     # --- keys
 
     async def get(self, key: str, *, stale: bool = False) -> Entry | None:
-        """Return a key's entry, with `value`, `mod_revision` and more; None without the key."""
-        return expect(await self.read(Get(key), stale=stale), GetOk).entry
+        """Return a key's entry, with `value`, `mod_revision` and more; None if it is absent.
+
+        Args:
+            key: The key.
+            stale: Read the nearest copy, which may be behind.
+        """
+        return expect(await self._backend.read(Get(key), stale=stale), GetOk).entry
 
     async def put(
         self,
@@ -44,53 +65,56 @@ class KeyValueAPI(StoreAccess):
             key: The key.
             value: Its value.
             if_revision: Write only if the key's `mod_revision` is this; 0 if it must not exist. Of
-                those who write with the same one, one wins, also if it writes what is there.
+                several writes with the same condition, exactly one succeeds.
             ttl: Seconds after which the key is deleted unless it is written again.
 
         Raises:
             Conflict: The key has another revision.
         """
-        _check_value(value)
+        check_value(value)
         life = None if ttl is None else milliseconds("ttl", ttl)
         command = Put(key, value, cas=if_revision, ttl=life, force=if_revision is not None)
-        return expect(await self.execute(command), PutOk).entry
+        return expect(await self._backend.write(command), PutOk).entry
 
     async def delete(self, key: str, *, if_revision: int | None = None) -> bool:
-        """Delete a key; return whether it was there.
+        """Delete a key; return whether it existed.
 
         Raises:
             Conflict: The key has another revision.
         """
-        return expect(await self.execute(Delete(key, cas=if_revision)), DeleteOk).count > 0
+        return expect(await self._backend.write(Delete(key, cas=if_revision)), DeleteOk).count > 0
 
-    async def delete_all(self, prefix: str) -> int:
-        """Delete all keys that begin with a prefix; return how many there were."""
-        return expect(await self.execute(DeleteRange(prefix)), DeleteOk).count
+    async def delete_all(self, prefix: str | None = None, *, everything: bool = False) -> int:
+        """Delete all keys that begin with a prefix; return their number.
+
+        Args:
+            prefix: The prefix.
+            everything: Delete every key of the store, instead of those with a prefix.
+        """
+        check_deletion(prefix, everything=everything)
+        return expect(await self._backend.write(DeleteRange(prefix or "")), DeleteOk).count
 
     async def list(self, prefix: str = "", *, stale: bool = False) -> Sequence[Entry]:
-        """Return all entries whose keys begin with a prefix, in the order of keys.
-
-        All are of the same revision, however many there are.
-        """
-        entries, _ = await self.select(Range(prefix), stale=stale)
+        """Return the entries whose keys begin with a prefix, in key order and at one revision."""
+        entries, _ = await self._backend.select(Range(check_text("prefix", prefix)), stale=stale)
         return entries
 
     async def keys(self, prefix: str = "", *, separator: str = "") -> Sequence[str]:
-        """Return the keys that begin with a prefix, in order.
+        """Return the keys that begin with a prefix, in order and at one revision.
 
         Args:
-            prefix: How the keys begin.
-            separator: Cut keys behind it, like the names in a directory, and list each result once.
+            prefix: The prefix.
+            separator: Cut each key after it, like the names in a directory, and remove duplicates.
         """
         names: list[str] = []
-        after = None
+        after = revision = None
         while True:
-            command = Keys(prefix, separator, limit=1000, after=after)
-            found = expect(await self.read(command), KeysOk)
+            command = Keys(prefix, separator, limit=1000, after=after, revision=revision)
+            found = expect(await self._backend.read(command), KeysOk)
             names += found.names
             if found.next is None:
                 return names
-            after = found.next
+            after, revision = found.next, found.revision
 
     async def transact(
         self,
@@ -98,79 +122,100 @@ class KeyValueAPI(StoreAccess):
         when: Sequence[Check] = (),
         otherwise: Sequence[Operation] = (),
     ) -> TxnOk:
-        """Run operations in one step: all of them or none.
+        """Run operations atomically: all of them or none.
 
         Args:
-            operations: Commands of `kvstore`, such as `Put` and `Delete`. They count time in
-                milliseconds: `Put("key", b"", ttl=10_000)` is `put("key", b"", ttl=10.0)`. A `Put`
-                of a key whose revision is checked makes a new one, also if it writes what is there.
-            when: Checks that must all pass for `operations` to run.
-            otherwise: The operations to run if a check fails.
+            operations: Operations from `shoal.txn`, or commands of `kvstore`.
+            when: Conditions from `shoal.txn`. `operations` run if all of them hold.
+            otherwise: The operations to run if a condition fails.
 
         Returns:
-            `branch` is whether the checks passed, `results` has the results of the operations.
+            A result that is true if the conditions held. `results` has one item for each operation.
 
         Raises:
-            Conflict: The `cas` of an operation is not the key's revision.
+            Conflict: The `if_revision` of an operation is not the key's revision.
+            ResponseTooLarge: The transaction was applied, but it read more than about 1 MiB.
         """
+        when = tuple(when)
         checked = {check.key for check in when}
         then, other = (
             tuple(_claiming(each, checked) for each in branch) for branch in (operations, otherwise)
         )
-        command = Txn(tuple(when), then, other)
-        return expect(await self.execute(command), TxnOk)
+        return expect(await self._backend.write(Txn(when, then, other)), TxnOk)
 
     # --- watches
 
     def watch(self, key: str, *, after: int | None = None) -> Watch:
-        """Return a key's value and then each change of it, for `async for`.
+        """Return an iterator over a key's current value and then each change of it.
 
-        A key that isn't there has no first value. So to wait until one that you have read is
-        deleted, pass its `mod_revision` as `after`: it may be gone when the watch begins.
+        An absent key has no first event. To wait for the deletion of a key that you have read, pass
+        its `mod_revision` as `after`, because the key may be gone before the watch starts. The
+        iterator raises `WatchLost` if it cannot deliver every change. Its `close` ends it.
 
         Args:
             key: The key.
-            after: Return only changes after this revision: the `event.revision` of an earlier one.
-
-        Raises:
-            WatchLost: The store no longer keeps all the changes since then: start a new watch.
+            after: Return only changes after this revision, such as `revision` of an earlier watch.
         """
-        return Watch(self, Range(start=key, end=f"{key}\0"), after)
+        return Watch(self._backend, one_key(check_text("key", key)), after)
 
     def watch_all(self, prefix: str = "", *, after: int | None = None) -> Watch:
         """Watch all keys that begin with a prefix; see `watch`.
 
-        Every change comes once and in order, whichever servers fail meanwhile.
+        The current entries come first, in the order of their revisions. Every later change comes
+        once and in order, whichever servers fail meanwhile.
         """
-        return Watch(self, Range(start=prefix, end=prefix_end(prefix)), after)
+        return Watch(self._backend, under(check_text("prefix", prefix)), after)
 
-    # --- locks
+    # --- commands of `kvstore`
 
-    def lock(self, name: str, *, ttl: float = 5.0, value: bytes | None = None) -> Lock:
-        """Return a lock for `async with`; it has one holder in the whole cluster at a time.
-
-        If the lock is lost, the body is cancelled and the `async with` raises `LockLost`.
+    async def execute(self, command: Command, *, actor: str | None = None) -> Result:
+        """Write any command of `kvstore`, once, and return its result, which may be a refusal.
 
         Args:
-            name: The key that is locked.
-            ttl: Seconds after which the lock is free if its holder is gone; at least 1.
-            value: The key's value while it is locked. By default a value that somebody stored there
-                stays, and other locks have our name.
+            command: The command.
+            actor: The accessor of a token, where access is controlled.
         """
-        return Lock(self, name, ttl, value)
+        return await self._backend.write(command, actor=actor)
+
+    async def read(
+        self, command: Operation, *, stale: bool = False, actor: str | None = None
+    ) -> Result:
+        """Execute any command of `kvstore` that only reads, and return its result.
+
+        Args:
+            command: The command.
+            stale: Read the nearest copy, which may be behind. Otherwise the result includes every
+                write that was acknowledged before the call.
+            actor: The accessor of a token, where access is controlled.
+        """
+        return await self._backend.read(command, stale=stale, actor=actor)
+
+    async def select(self, selection: Range, *, stale: bool = False) -> tuple[Sequence[Entry], int]:
+        """Return the entries of a `kvstore.Range`, and the revision at which they were read."""
+        return await self._backend.select(selection, stale=stale)
+
+    @renamed_argument("within", "timeout")
+    async def wait(
+        self, command: Get | Range | Count | Keys, index: int, timeout: float = 60.0
+    ) -> Result:
+        """Execute a read once its result may have changed, like Consul's blocking queries.
+
+        Args:
+            command: The read.
+            index: The `index` of an earlier result: wait for a later change.
+            timeout: Seconds after which the read is executed in any case.
+        """
+        if check_timeout(timeout) is None:
+            raise ValueError(f"timeout must be a finite number of seconds, not {timeout}")
+        return await self._backend.wait(command, index, timeout)
 
 
 def _claiming(operation: Operation, checked: Container[str | None]) -> Operation:
-    """Return an operation that makes a revision if it writes a key on a condition.
+    """Return an operation that creates a revision if it writes a key conditionally.
 
-    Else two with the same condition would both succeed where the value stays the same.
+    Otherwise two writes with the same condition would both succeed if the value is unchanged.
     """
     if type(operation) is not Put or operation.force:
         return operation
     is_free = operation.cas is operation.if_version is None and operation.key not in checked
     return operation if is_free else evolve(operation, force=True)
-
-
-def _check_value(value: object) -> None:
-    if type(value) is not bytes:
-        raise TypeError(f"a value is bytes, not {type(value).__name__}: encode it")

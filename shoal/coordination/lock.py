@@ -1,138 +1,96 @@
-"""Locks as context managers; the body is cancelled when the lock is lost.
-
-A lock belongs to a session, which ends unless it is renewed. The holder counts from when it sent
-the last renewal that was answered. So by its own clock the session ends before another client can
-get the lock.
-
-The session is renewed where the store's requests run. That may be another thread than the holder's,
-which only hears of the loss.
-"""
+"""Locks and semaphores for asyncio. An `async with` block is cancelled when its hold is lost."""
 
 from __future__ import annotations
 
 import asyncio
-import logging
-import time
 from collections.abc import Callable
-from contextlib import suppress
 from types import TracebackType
-from typing import Any, Final, Self
-from uuid import uuid4
+from typing import Any, Generic, TypeVar
 
-from kvstore.codec.codec import encode_command
-from kvstore.commands import Check, Get, SessionClose, SessionOpen, SessionRenew, Txn, Unlock
-from kvstore.commands import Lock as TakeLock
-from kvstore.entry import Entry
-from kvstore.refusals import Delayed, Held, NoSession, TxnFailed
-from kvstore.results import GetOk, LockOk, RenewOk, Result, SessionOk, TxnOk
-from shoal.coordination.errors import LockLost, NoAnswer, OutcomeUnknown, StoreRefused
-from shoal.coordination.store import StoreAccess
-from shoal.engine.mailbox import own_mailbox
-from shoal.errors import ShoalError
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.watch_messages import encode_wait
-from shoal.parsing.durations import milliseconds
-
-#: The clock, where the system has one; others' monotonic clocks do so themselves.
-_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
+from shoal.coordination.acquisition import RELEASE_TIMEOUT, Acquisition, Resource
+from shoal.coordination.arguments import check_timeout
+from shoal.engine.public import PublicObject, add_aliases, renamed_argument
 
 
-def boot_time() -> float:
-    """Return seconds on a clock that doesn't stand still while the machine sleeps."""
-    return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
+class HoldState(PublicObject):
+    """The attributes of a hold, which any thread may read."""
 
+    def __init__(self, acquisition: Acquisition) -> None:
+        self._acquisition = acquisition
 
-LOGGER = logging.getLogger("shoal.node")
-
-#: The shortest `ttl`, in seconds.
-TTL_MIN = 1.0
-
-#: Renewals in a session's time to live: all but one of them may fail.
-RENEWALS = 4
-
-#: The part of a session's `ttl` for which nobody gets the lock after its holder vanished: writes
-#: that the holder had sent may still arrive, and it may still clean up.
-LOCK_DELAY = 0.25
-
-#: Seconds for which a cancelled holder still tries to release the lock.
-RELEASE_TIMEOUT = 1.0
-
-#: Seconds that one request for our turn waits at a server.
-IN_LINE = 20.0
-
-#: The most seconds between two looks at the clock that goes on while the machine sleeps.
-AWAKE = 1.0
-
-
-class Lock:
-    """A lock for `async with`: see `Node.lock`. It can be used again after its end."""
-
-    def __init__(self, store: Any, name: str, ttl: float, value: bytes | None) -> None:
-        if not isinstance(name, str):
-            raise TypeError(f"the name of a lock must be text, not {type(name).__name__}")
-        if value is not None and type(value) is not bytes:
-            raise TypeError(f"value must be bytes, not {type(value).__name__}: encode it")
-        self._life = milliseconds("ttl", ttl)
-        if ttl < TTL_MIN:
-            raise ValueError(f"ttl must be at least {TTL_MIN:g} second, not {ttl}")
-        self.name = name
-        self._store: StoreAccess = store
-        self._ttl = ttl
-        self._value = value
-        # What somebody had stored under the key when our `value` took its place.
-        self._stored: bytes | None = None
-        self._fencing = 0
-        self._session = ""
-        # When the session ends unless it is renewed: by the loop's clock, and by `boot_time`.
-        self._until = self._until_boot = 0.0
-        self._keeper: asyncio.Task[None] | None = None
-        self._loss: str | None = None
-        self._has_told = False  # whether the log says whom we wait for
-        # What hears of the loss, on the thread that renews.
-        self._tell: Callable[[], None] = _nobody
-        # The task that holds the lock, and what it was by then: how often it had been cancelled by
-        # others, and whether we have cancelled it.
-        self._owner: asyncio.Task[object] | None = None
-        self._cancelling = 0
-        self._is_cancelled = False
+    @property
+    def name(self) -> str:
+        """The name of the lock, semaphore, election or queue."""
+        return self._acquisition.resource.name
 
     @property
     def is_held(self) -> bool:
-        """Whether we hold the lock right now. Any thread may read this."""
-        keeper = self._keeper
-        return keeper is not None and self._loss is None and self._lasts(keeper.get_loop())
+        """Whether this hold is valid now. Once it is false, it stays false."""
+        return self._acquisition.is_held
 
     @property
     def fencing(self) -> int:
-        """A number that is greater for each later holder; 0 before the first, and after a loss.
+        """The fencing token: greater for each later holder, and 0 while the hold is lost.
 
-        The resource that you protect should refuse numbers smaller than the greatest it has seen.
+        The protected resource should reject a token that is smaller than the greatest it has seen.
         """
-        return 0 if self._keeper is not None and not self.is_held else self._fencing
+        return self._acquisition.fencing
 
-    def _lasts(self, loop: asyncio.AbstractEventLoop) -> bool:
-        """Return whether our session is sure to be there."""
-        return loop.time() < self._until and boot_time() < self._until_boot
+    def __repr__(self) -> str:
+        state = "held" if self.is_held else "not held"
+        return f"<{type(self).__name__} of {self._acquisition.resource.label}, {state}>"
 
-    async def __aenter__(self) -> Self:
-        owner, mailbox = asyncio.current_task(), own_mailbox()
-        assert owner is not None
 
-        def tell() -> None:
-            with suppress(RuntimeError):  # the owner's loop is closed
-                mailbox.post(self._cancel_owner)
+class Hold(HoldState):
+    """One hold of a lock, of a semaphore's permit, or of leadership."""
 
-        try:
-            await self._store.run_core(self.take(tell))
-        except asyncio.CancelledError:
-            if self._tell is tell:  # we got it all the same
-                await self._store.run_core(self.release(RELEASE_TIMEOUT))
-            raise
-        self._cancelling, self._is_cancelled = owner.cancelling(), False
-        self._owner = owner
-        if self._loss is not None:  # already
-            self._cancel_owner()
-        return self
+    async def wait_lost(self, timeout: float | None = None) -> bool:
+        """Wait for the loss of the hold; return False if it is released or `timeout` expires."""
+        return await self._acquisition.wait_lost(check_timeout(timeout))
+
+
+_Handle = TypeVar("_Handle", bound=Hold)
+
+
+class _Block:
+    """Cancels the task in an `async with` block when the block's hold is lost."""
+
+    def __init__(self, acquisition: Acquisition, task: asyncio.Task[object]) -> None:
+        self._acquisition = acquisition
+        self._task: asyncio.Task[object] | None = task
+        self._cancelling = task.cancelling()
+        self._has_cancelled = False
+        acquisition.ended.subscribe(self._cancel)
+
+    def _cancel(self) -> None:
+        if self._task is not None:
+            self._has_cancelled = self._task.cancel()
+
+    def leave(self) -> bool:
+        """Return whether the loss is the only reason for a cancellation of the task."""
+        task, self._task = self._task, None
+        assert task is not None
+        self._acquisition.ended.unsubscribe(self._cancel)
+        return self._has_cancelled and task.uncancel() <= self._cancelling
+
+
+class Acquirable(PublicObject, Generic[_Handle]):
+    """A reusable context manager; each `async with` block has its own hold."""
+
+    def __init__(self, resource: Resource, handle: Callable[[Acquisition], _Handle]) -> None:
+        self._resource = resource
+        self._handle = handle
+        self._blocks: dict[Acquisition, _Block] = {}
+
+    async def __aenter__(self) -> _Handle:
+        resource, task = self._resource, asyncio.current_task()
+        assert task is not None
+        acquisition = resource.request(task, is_block=True)
+        if not await self._acquire(acquisition, resource.timeout):
+            raise resource.timed_out()
+        self._blocks[acquisition] = _Block(acquisition, task)
+        resource.add(acquisition)
+        return self._handle(acquisition)
 
     async def __aexit__(
         self,
@@ -140,218 +98,138 @@ class Lock:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        owner, self._owner = self._owner, None
-        assert owner is not None
-        is_ours = self._is_cancelled and owner.uncancel() <= self._cancelling
-        is_cancelled = kind is not None and issubclass(kind, asyncio.CancelledError)
-        loss = await self._store.run_core(
-            self.release(RELEASE_TIMEOUT if is_cancelled else self._ttl)
-        )
-        if loss is not None and (kind is None or (is_ours and is_cancelled)):
-            raise LockLost(f"lock {self.name!r}: {loss}") from error
+        acquisition = self._resource.remove(_current_task(), is_block=True)
+        is_our_cancellation = self._blocks.pop(acquisition).leave()
+        if kind is GeneratorExit and _current_task() is not acquisition.owner:
+            acquisition.abandon()  # the garbage collector closes a coroutine, which cannot await
+            return
+        is_cancelled = isinstance(error, asyncio.CancelledError)
+        timeout = RELEASE_TIMEOUT if is_cancelled else self._resource.ttl
+        await self._release(acquisition, timeout, has_succeeded=kind is None)
+        if acquisition.loss and (kind is None or (is_cancelled and is_our_cancellation)):
+            raise acquisition.error() from error
 
-    def _cancel_owner(self) -> None:
-        if self._owner is not None and not self._is_cancelled:
-            self._is_cancelled = True
-            self._owner.cancel()
+    async def _acquire(self, acquisition: Acquisition, timeout: float | None) -> bool:
+        try:
+            return await self._resource.store.run(acquisition.acquire(timeout))
+        except BaseException as error:
+            acquisition.abandon()
+            if acquisition.claim is not None and isinstance(error, asyncio.CancelledError):
+                await self._release(acquisition, RELEASE_TIMEOUT)  # granted at the last moment
+            raise
 
-    # --- where the requests run
+    async def _release(
+        self, acquisition: Acquisition, timeout: float, *, has_succeeded: bool = False
+    ) -> None:
+        try:
+            release = acquisition.release(timeout, has_succeeded=has_succeeded)
+            await self._resource.store.run(release)
+        finally:
+            acquisition.abandon()
 
-    async def take(self, tell: Callable[[], None]) -> None:
-        """Wait until we have the lock, and keep it from then on.
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__}: {self._resource.label}>"
+
+
+class Lock(Acquirable[Hold]):
+    """A distributed lock: see `Node.lock`. It is reusable, and tasks may share it.
+
+    `is_held`, `fencing`, `wait_lost` and `release` refer to the caller's own hold. For a caller
+    that has none, they refer to the oldest hold of this object.
+    """
+
+    def __init__(self, store: Any, name: str, ttl: float, value: bytes | None) -> None:
+        super().__init__(store.lock(name, ttl=ttl, value=value)._resource, Hold)  # noqa: SLF001
+
+    @property
+    def name(self) -> str:
+        """The name of the lock, semaphore or election."""
+        return self._resource.name
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the hold is valid now. Any thread may read this."""
+        acquisition = self._resource.current(_current_task())
+        return acquisition is not None and acquisition.is_held
+
+    @property
+    def fencing(self) -> int:
+        """The fencing token of the hold; 0 before the first hold, and while the hold is lost."""
+        acquisition = self._resource.current(_current_task())
+        return 0 if acquisition is None else acquisition.fencing
+
+    async def acquire(self, *, timeout: float | None = None) -> bool:
+        """Wait for a hold; return whether it was granted. Call `release` after each success.
+
+        The caller is not interrupted if the hold is lost: check `is_held`, or use `wait_lost`.
 
         Args:
-            tell: Called if the lock is lost, on the event loop that this runs on.
+            timeout: Seconds to wait; 0 for one attempt. By default, the timeout of the lock.
         """
-        if self._keeper is not None or self._session:
-            raise RuntimeError("the lock is in use: create another one by `lock(...)`")
-        self._has_told = False
-        try:
-            while not await self._acquire():
-                pass
-        except BaseException:
-            await self._free(RELEASE_TIMEOUT)
-            raise
-        self._loss = None
-        self._tell = tell
-        self._keeper = asyncio.create_task(self._keep())
-
-    async def release(self, within: float) -> str | None:
-        """Give the lock back, if a server answers in time; return why it was lost, if it was."""
-        keeper, self._keeper = self._keeper, None
-        assert keeper is not None
-        keeper.cancel()
-        self._tell = _nobody
-        if self._loss is None:
-            await self._free(within)
-        self._session = ""
-        return self._loss
-
-    async def _acquire(self) -> bool:
-        """Return whether we got the lock; if not, first wait until it may be free."""
-        loop = asyncio.get_running_loop()
-        found = await self._store.read(Get(self.name))
-        if not isinstance(found, GetOk):
-            raise StoreRefused(str(found), found)
-        entry = found.entry
-        if entry is not None and entry.lock_session not in {"", self._session}:
-            if not self._has_told:
-                self._has_told = True
-                holder = entry.lock_session.rpartition("-")[0] or "another client"
-                text = "%s: waits for the lock %r, which %s holds"
-                LOGGER.info(text, self._store.name, self.name, holder)
-            await self._wait_in_line(found.index)
+        timeout = self._resource.timeout if timeout is None else check_timeout(timeout)
+        acquisition = self._resource.request(_current_task(), is_block=False)
+        if not await self._acquire(acquisition, timeout):
             return False
-        if not self._session or not self._lasts(loop):
-            await self._open_session(loop)
-        result = await self._take(entry)
-        match result:
-            case LockOk():
-                self._fencing = result.entry.lock_revision
-                return self._lasts(loop)
-            case Held() | TxnOk():
-                pass  # another was faster
-            case Delayed(_, until, now):
-                await asyncio.sleep((until - now) / 1000 + 0.01)
-            case NoSession():
-                self._session = ""
-            case _:
-                raise StoreRefused(str(result), result)
-        return False
-
-    async def _open_session(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._session = f"{self._store.name}-{uuid4().hex}"
-        sent = loop.time(), boot_time()
-        opened = await self._store.execute(
-            SessionOpen(
-                self._session,
-                ttl=self._life,
-                lock_delay=round(self._life * LOCK_DELAY),
-                name=self._store.name,
-            )
-        )
-        if not isinstance(opened, SessionOk):
-            self._session = ""
-            raise StoreRefused(str(opened), opened)
-        self._renewed(sent)
-
-    def _renewed(self, sent: tuple[float, float]) -> None:
-        self._until, self._until_boot = sent[0] + self._ttl, sent[1] + self._ttl
-
-    async def _take(self, entry: Entry | None) -> Result:
-        """Try to take the lock of a key that was last seen as `entry`."""
-        is_stored = _is_stored(entry)
-        value = self._value
-        if value is None:
-            if is_stored:
-                return await self._store.execute(TakeLock(self.name, self._session))
-            value = self._store.name.encode()
-        self._stored = entry.value if entry is not None and is_stored else None
-        seen = 0 if entry is None else entry.mod_revision
-        # In one step with the comparison, so that what somebody stores meanwhile is never lost.
-        result = await self._store.execute(
-            Txn(
-                when=(Check(self.name, "mod", "=", seen),),
-                then=(TakeLock(self.name, self._session, value),),
-            )
-        )
-        match result:
-            case TxnOk(True, (taken,)):
-                return taken
-            case TxnFailed(errors):
-                return errors[0].refusal
-        return result
-
-    async def _wait_in_line(self, index: int) -> None:
-        """Wait until it is our turn to take the lock, or for `IN_LINE` seconds."""
-        question = encode_wait(index, None, encode_command(Get(self.name)))
-        with suppress(NoAnswer, TimeoutError):
-            async with asyncio.timeout(IN_LINE):
-                await self._store.ask(question, kind=RequestKind.WAIT, within=IN_LINE)
-
-    async def _renew(self) -> bool:
-        """Renew the session; return whether it is still there."""
-        sent = asyncio.get_running_loop().time(), boot_time()
-        renewed = await self._store.execute(SessionRenew((self._session,)))
-        if not isinstance(renewed, RenewOk) or self._session in renewed.missing:
-            return False
-        self._renewed(sent)
+        self._resource.add(acquisition)
         return True
 
-    async def _keep(self) -> None:
-        """Renew the session and watch the lock, until it is lost."""
-        loss = "it could not be renewed in time"
-        usual = self._ttl / RENEWALS
-        # The session was opened when we began to wait, perhaps long ago.
-        left = self._until - asyncio.get_running_loop().time()
-        pause = min(usual, left - usual)
-        try:
-            async with asyncio.timeout_at(self._until) as limit:
-                while True:
-                    await self._pause(pause)
-                    pause = usual
-                    try:
-                        if not await self._renew():
-                            loss = "its session is over"
-                            break
-                        entry = await self._look()
-                        if entry is None or entry.lock_session != self._session:
-                            loss = "another client has deleted or taken it"
-                            break
-                    except (NoAnswer, OutcomeUnknown):
-                        continue
-                    limit.reschedule(self._until)
-        except TimeoutError:
-            pass
-        except Exception as error:  # noqa: BLE001 - after any error the session is not renewed
-            loss = str(error) or repr(error)
-        self._loss = loss
-        self._tell()
+    @renamed_argument("within", "timeout")
+    async def release(self, timeout: float | None = None) -> None:
+        """Release a hold that `acquire` has granted.
 
-    async def _pause(self, seconds: float) -> None:
-        """Wait until the next renewal.
+        Args:
+            timeout: Seconds to wait for the store's acknowledgement; by default the `ttl`. After
+                that the release continues in the background.
 
         Raises:
-            TimeoutError: The machine has slept for too long.
+            LockLost: The hold was lost before this call.
+            RuntimeError: There is no such hold.
         """
-        loop = asyncio.get_running_loop()
-        due = loop.time() + seconds
-        while (left := due - loop.time()) > 0:
-            await asyncio.sleep(min(left, AWAKE))
-            if not self._lasts(loop):
-                raise TimeoutError
+        timeout = check_timeout(timeout)
+        acquisition = self._resource.remove(_current_task(), is_block=False)
+        await self._release(acquisition, self._resource.ttl if timeout is None else timeout)
+        if acquisition.loss:
+            raise acquisition.error()
 
-    async def _look(self) -> Entry | None:
-        """Return the lock's entry, or None."""
-        found = await self._store.read(Get(self.name))
-        return found.entry if isinstance(found, GetOk) else None
+    async def wait_lost(self, timeout: float | None = None) -> bool:
+        """Wait for the loss of the hold; return False if it is released or `timeout` expires.
 
-    async def _free(self, within: float) -> None:
-        """Release the lock and end the session; if no server answers, both expire."""
-        session, self._session = self._session, ""
-        stored, self._stored = self._stored, None
-        if not session:
-            return
-        with suppress(ShoalError, TimeoutError):
-            async with asyncio.timeout(within):
-                # `Unlock` first: the holder has no writes under way, so the lock needs no delay.
-                unlock = Unlock(self.name, session)
-                if stored is None or self._value is None:
-                    await self._store.execute(unlock)
-                else:
-                    ours = Check(self.name, "value", "=", self._value)
-                    back = Unlock(self.name, session, stored)
-                    await self._store.execute(Txn((ours,), (back,), (unlock,)))
-                await self._store.execute(SessionClose(session))
+        Raises:
+            RuntimeError: The lock was never acquired.
+        """
+        acquisition = self._resource.current(_current_task())
+        if acquisition is None:
+            raise RuntimeError(f"{self._resource.label} was not acquired")
+        return await acquisition.wait_lost(check_timeout(timeout))
 
 
-def _is_stored(entry: Entry | None) -> bool:
-    """Return whether a key without a holder has a value that somebody stored there.
-
-    Taking and freeing a lock are a version each. What is beyond these was written by others.
-    """
-    return entry is not None and entry.version != 2 * entry.lock_count
+class Semaphore(Lock):
+    """A distributed semaphore: see `Node.semaphore`. Each hold is one permit."""
 
 
-def _nobody() -> None:
-    """Hear of a loss before anybody holds the lock."""
+_Lock = TypeVar("_Lock", bound=Lock)
+
+
+def make_lock(kind: type[_Lock], resource: Resource) -> _Lock:
+    """Return a lock or a semaphore for a resource; `Lock(...)` has the arguments of version 0.1."""
+    lock = kind.__new__(kind)
+    Acquirable.__init__(lock, resource, Hold)
+    return lock
+
+
+def _current_task() -> asyncio.Task[object] | None:
+    try:
+        return asyncio.current_task()
+    except RuntimeError:  # a thread without an event loop
+        return None
+
+
+async def _take(lock: Lock, tell: Callable[[], None]) -> None:
+    """Acquire a lock, and call `tell` if it is lost."""
+    await lock.acquire()
+    acquisition = lock._resource.current(_current_task())  # noqa: SLF001 - a method of `Lock`
+    assert acquisition is not None
+    acquisition.ended.subscribe(lambda: tell() if acquisition.loss else None)
+
+
+add_aliases(Lock, take=_take)

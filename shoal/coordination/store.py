@@ -1,111 +1,229 @@
-"""The way to the replicated store: any command, executed once, by whichever server leads."""
+"""`Store`: the interface between the public API and a backend.
+
+A backend implements reads, writes, watches and sessions. The commands and results of `kvstore` are
+the vocabulary. The recipes use only the part that etcd has as well:
+
+- `Get`; `Range` with a limit, `keys_only`, sorting by creation and `max_create_revision`; `Count`
+- `Put` with `owner`, `keep_value` and `force`; `Delete`
+- `Txn`, also nested, with a `Check` of existence, value, revision or owner, on a key or a range.
+  A read in a transaction sees the transaction's earlier writes.
+
+A write with an `owner` whose session has ended must fail with `NoSession`.
+
+A lock is a line of keys under `line_prefix("lock", name)`, ordered by creation. That is etcd's own
+recipe. A backend that sets `has_key_locks` also locks the key `name`: see `key_lock`.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
+from typing import Any, Final, NamedTuple, TypeVar
+from uuid import uuid4
 
 from attrs import evolve
 
-from kvstore.codec.codec import decode_result, encode_command
-from kvstore.commands import Command, Count, Get, Keys, Operation, Range
+from kvstore.change import Event
+from kvstore.commands import Command, Count, Get, Keys, Operation, Put, Range
 from kvstore.entry import Entry
+from kvstore.keys import prefix_end
 from kvstore.refusals import CasMismatch, Refusal, TxnFailed, VersionMismatch
-from kvstore.results import RangeOk, Result
-from shoal.coordination.errors import Conflict, StoreRefused
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.watch_messages import encode_wait
+from kvstore.results import GetOk, PutOk, RangeOk, Result
+from shoal.coordination.errors import Conflict, StoreRefused, WatchLost
+from shoal.coordination.session import SessionPool
+from shoal.errors import Refused
 
-if TYPE_CHECKING:
-    from shoal.node.client.client import StoreClient
+#: Bytes of keys and values in one page of a listing.
+PAGE_BYTES: Final = 1 << 19
 
-#: Bytes of keys and values that one answer of a listing has.
-PAGE_BYTES = 1 << 19
+#: Seconds that one request for changes waits at a server.
+WATCH_TIME: Final = 20.0
 
 _T = TypeVar("_T")
 
 
-class StoreAccess:
-    """The replicated store, by commands of `kvstore`.
+class Position(NamedTuple):
+    """A position in the history of a store.
 
-    Every call finds the leader by itself, waits while there is none, and is executed once. It can
-    be cancelled at any time, also by `asyncio.timeout`.
+    Attributes:
+        revision: The last revision before the position.
+        origin: Identifies the store, so that a backend can detect its replacement.
     """
 
-    #: Set by the subclass.
-    name: str
+    revision: int
+    origin: frozenset[str] = frozenset()
 
-    def _store_client(self) -> StoreClient:
-        """Return the object that asks the servers."""
-        raise NotImplementedError
 
-    async def run_core(self, work: Coroutine[Any, Any, _T]) -> _T:
-        """Run a coroutine where the requests run: here, on the same event loop."""
-        return await work
+class Store(ABC):
+    """A connection to a replicated store.
 
-    async def execute(self, command: Command, *, actor: str | None = None) -> Result:
-        """Execute any command of `kvstore`, once, and return its result, which may be a refusal.
+    `read`, `write` and `changes` may be called on any event loop. Recipes, sessions and background
+    tasks run on one loop, which `run` reaches.
 
-        Args:
-            command: The command.
-            actor: The accessor of a token, where access is controlled.
-        """
-        return decode_result(await self.change(encode_command(command, actor=actor)))
+    Args:
+        name: The client's name, for logs and as the default value of a lock.
 
+    Attributes:
+        has_key_locks: Whether the store has the commands `Lock` and `Unlock`, and hidden keys.
+        sessions: The client's sessions.
+    """
+
+    has_key_locks = False
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.sessions = SessionPool(self, name)
+        self._tasks: dict[asyncio.Task[Any], None] = {}
+
+    # --- what a backend must implement
+
+    @abstractmethod
     async def read(
         self, command: Operation, *, stale: bool = False, actor: str | None = None
     ) -> Result:
-        """Execute any command of `kvstore` that only reads.
+        """Execute a read, linearizably unless `stale`; a refusal is a result.
 
-        Args:
-            command: The command.
-            stale: Whether to read the nearest copy, which may be behind. Otherwise the answer
-                has everything that was acknowledged before the call.
-            actor: The accessor of a token, where access is controlled.
+        Raises:
+            NoAnswer: No server responded in time.
+            NotRunning: The client is closed.
         """
-        kind = RequestKind.STALE if stale else RequestKind.READ
-        return decode_result(await self.ask(encode_command(command, actor=actor), kind=kind))
 
-    async def wait(self, command: Get | Range | Count | Keys, index: int, within: float) -> Result:
-        """Execute a read once its answer may have changed: a blocking query, as Consul has them.
+    @abstractmethod
+    async def write(self, command: Command, *, actor: str | None = None) -> Result:
+        """Apply a command at most once; a refusal is a result.
 
-        Args:
-            command: The read.
-            index: The `index` of an earlier answer: wait for a later change.
-            within: Seconds after which it is answered in any case.
+        Raises:
+            NoAnswer: The command was not applied.
+            OutcomeUnknown: It may have been applied, or may still be.
+            NotRunning: The client is closed.
         """
-        question = encode_wait(index, within, encode_command(command))
-        return decode_result(await self.ask(question, kind=RequestKind.WAIT, within=within))
 
-    async def ask(self, question: bytes, *, kind: RequestKind, within: float = 0.0) -> bytes:
-        """Send a server an encoded read; `within` is how many seconds it may wait for a change."""
-        client = self._store_client()
-        return await client.read(question, kind=kind, timeout=within + client.timeout)
+    @abstractmethod
+    async def changes(
+        self, selection: Range, after: Position, timeout: float
+    ) -> tuple[Sequence[Event], Position]:
+        """Wait for changes of the keys from `selection.start` to `selection.end`.
 
-    async def change(self, request: bytes) -> bytes:
-        """Have an encoded command executed, once, and return the encoded result."""
-        return await self._store_client().write(request)
+        Returns:
+            The next changes, in whole revisions, and the position after them. After about `timeout`
+            seconds without a change: no events, and the server's current position.
+
+        Raises:
+            NoAnswer: No server responded in time.
+            WatchLost: The changes are compacted, or the store was replaced.
+        """
+
+    @abstractmethod
+    async def open_session(self, ttl: float, name: str) -> str:
+        """Open a session that lasts at least `ttl` seconds after each renewal; return its ID."""
+
+    @abstractmethod
+    async def renew_session(self, session: str) -> bool:
+        """Renew a session; return whether it exists."""
+
+    # --- what a backend may override
+
+    def line_prefix(self, kind: str, name: str) -> str:
+        """Return the prefix of the keys by which clients wait for a recipe of this kind."""
+        del kind
+        return f"{name}/"
+
+    def position(self, revision: int) -> Position:
+        """Return the position after a revision that was just read."""
+        return Position(revision)
+
+    async def append(self, prefix: str, value: bytes) -> None:
+        """Create a key that sorts after all keys that completed calls created under a prefix."""
+        key = f"{prefix}{await self.revision():020d}-{uuid4().hex}"
+        expect(await self.write(Put(key, value)), PutOk)
+
+    async def wait(self, command: Get | Range | Count | Keys, index: int, timeout: float) -> Result:
+        """Execute a blocking query."""
+        del command, index, timeout
+        raise Refused("this store has no blocking queries: use `watch`")
+
+    async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
+        """Run a coroutine on the event loop of the recipes."""
+        return await work
+
+    # --- shared by all backends
+
+    def spawn(self, work: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]:
+        """Start a background task that `end` cancels. Call this on the loop of the recipes."""
+        task = asyncio.create_task(work)
+        self._tasks[task] = None
+        task.add_done_callback(self._forget)
+        return task
+
+    def _forget(self, task: asyncio.Task[Any]) -> None:
+        del self._tasks[task]
+        if not task.cancelled() and isinstance(task.exception(), AssertionError | TypeError):
+            task.result()  # a bug: let the event loop log it
+
+    def end(self, reason: str) -> None:
+        """Lose every hold and stop the background tasks. Call this when the client closes."""
+        self.sessions.end(reason)
+        for task in self._tasks:
+            task.cancel()
+
+    async def revision(self) -> int:
+        """Return the store's current revision, by a linearizable read."""
+        return expect(await self.read(Get("shoal")), GetOk).revision
 
     async def select(self, selection: Range, *, stale: bool = False) -> tuple[Sequence[Entry], int]:
-        """Return all selected entries, and the revision that they were read at."""
+        """Return the selected entries and the revision at which all of them were read."""
+        is_paged = selection.sort == "key" and selection.max_bytes is None
+        if is_paged:
+            selection = evolve(selection, max_bytes=PAGE_BYTES)
         entries: list[Entry] = []
         while True:
-            command = evolve(selection, max_bytes=PAGE_BYTES)
-            found = expect(await self.read(command, stale=stale), RangeOk)
+            found = expect(await self.read(selection, stale=stale), RangeOk)
             entries += found.entries
-            if not found.more:
+            limit = None if selection.limit is None else selection.limit - len(found.records)
+            if not is_paged or not found.more or limit == 0:
                 return entries, found.revision
-            selection = evolve(selection, after=found.next, revision=found.revision)
+            selection = evolve(selection, after=found.next, revision=found.revision, limit=limit)
+
+    async def wait_for_change(
+        self,
+        selection: Range,
+        after: int,
+        timeout: float,
+        matches: Callable[[Event], bool] = lambda _: True,
+    ) -> int | None:
+        """Return the revision of the next matching change; None if the caller must read to know."""
+        position = self.position(after)
+        with suppress(TimeoutError, WatchLost):
+            async with asyncio.timeout(timeout):
+                while True:
+                    events, position = await self.changes(selection, position, WATCH_TIME)
+                    for event in filter(matches, events):
+                        return event.revision
+        return None
+
+
+def one_key(key: str) -> Range:
+    """Return the selection of one key, for a watch."""
+    return Range(start=key, end=f"{key}\0")
+
+
+def under(prefix: str) -> Range:
+    """Return the selection of all keys with a prefix, for a watch."""
+    return Range(start=prefix, end=prefix_end(prefix))
+
+
+def refusals(result: Result) -> list[object]:
+    """Return the refusals of a failed transaction's operations, or else the result itself."""
+    return [each.refusal for each in result.errors] if isinstance(result, TxnFailed) else [result]
 
 
 def expect(result: Result, kind: type[_T]) -> _T:
-    """Return a result of the expected kind; raise what the store refuses."""
+    """Return a result of the expected type, and raise a refusal as an exception."""
     if isinstance(result, kind):
         return result
-    refusals = (
-        [each.refusal for each in result.errors] if isinstance(result, TxnFailed) else [result]
-    )
-    if any(isinstance(each, CasMismatch | VersionMismatch) for each in refusals):
+    if any(isinstance(each, CasMismatch | VersionMismatch) for each in refusals(result)):
         raise Conflict(str(result), result)
     if isinstance(result, Refusal):
         raise StoreRefused(str(result), result)

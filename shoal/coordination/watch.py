@@ -1,71 +1,120 @@
-"""The changes of keys as a stream for `async for`; any server can continue it."""
+"""Watches: every change of some keys, once and in order. Any server can continue a watch."""
 
 from __future__ import annotations
 
+import threading
 from collections import deque
-from typing import Self
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Generic, Self, TypeVar
 
 from kvstore.change import Cause, Event
 from kvstore.commands import Range
 from shoal.coordination.errors import NoAnswer, WatchLost
-from shoal.coordination.store import StoreAccess
+from shoal.coordination.store import WATCH_TIME, Position, Store
+from shoal.engine.latch import Latch
+from shoal.engine.public import PublicObject
 from shoal.member.options import check_count
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.watch_messages import Cursor, decode_watch_response, encode_watch
 
-#: Seconds that one request for changes waits at a server.
-WATCH_TIME = 60.0
+_Item = TypeVar("_Item")
+_State = TypeVar("_State")
 
 
-class Watch:
-    """Every change of some keys, once and in order: see `Node.watch`.
+class Feed(PublicObject, Generic[_Item, _State]):
+    """An asynchronous iterator that fetches its items on demand.
 
-    A reader can stop at any time. If it is cancelled while it waits for the next change, it loses
-    none: `anext` can be called again.
-
-    Args:
-        store: The store's methods.
-        selection: The keys, by their start and their end.
-        after: Return the changes after this revision; None to begin with the present entries.
+    It has no background task, so abandoning it costs nothing. A cancelled read loses no item, and
+    tasks that share it receive each item once between them.
     """
 
-    def __init__(self, store: StoreAccess, selection: Range, after: int | None) -> None:
-        self._store = store
-        self._selection = selection
-        self._place = None if after is None else Cursor(check_count("after", after, 0) + 1)
-        self._events: deque[Event] = deque()
+    def __init__(self, state: _State) -> None:
+        self._state = state
+        self._items: deque[_Item] = deque()
+        self._guard = threading.Lock()
+        self._closed = Latch()
+        self._fetches = 0
+
+    async def _fetch(self, state: _State) -> tuple[Sequence[_Item], _State]:
+        """Return the next items and the state after them, without changing anything."""
+        raise NotImplementedError
 
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> Event:
-        while not self._events:
-            if self._place is None:
-                await self._begin()
-            else:
-                await self._go_on(self._place)
-        return self._events.popleft()
+    async def __anext__(self) -> _Item:
+        while not self._closed.is_set:
+            with self._guard:
+                if self._items:
+                    return self._pop()
+                state, fetches = self._state, self._fetches
+            async with self._closed.interrupting():
+                items, state = await self._fetch(state)
+                with self._guard:
+                    if self._fetches == fetches:  # else another reader was first
+                        self._items.extend(items)
+                        self._state, self._fetches = state, fetches + 1
+        raise StopAsyncIteration
 
-    async def _begin(self) -> None:
-        """Return the present entries as the first changes."""
-        entries, revision = await self._store.select(self._selection)
-        self._events.extend(
-            Event("put", entry.key, entry.mod_revision, entry, None, Cause.COMMAND)
-            for entry in entries
-        )
-        self._place = Cursor(revision + 1)
+    def _pop(self) -> _Item:
+        return self._items.popleft()
 
-    async def _go_on(self, place: Cursor) -> None:
-        """Wait for changes; if no server answers, the caller asks again."""
-        start = self._selection.start
-        assert start is not None
-        question = encode_watch(start, self._selection.end, place, WATCH_TIME)
-        try:
-            answer = await self._store.ask(question, kind=RequestKind.WATCH, within=WATCH_TIME)
-        except NoAnswer:
-            return
-        news = decode_watch_response(answer)
-        if news.place is None:
-            raise WatchLost(f"changes after revision {place.revision - 1} are no longer kept")
-        self._events.extend(news.events)
-        self._place = news.place
+    def close(self) -> None:
+        """End the iteration, also for a reader that is waiting. Any thread may call this."""
+        self._closed.set()
+
+    async def aclose(self) -> None:
+        """Call `close`; this supports `contextlib.aclosing`."""
+        self.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+
+class Watch(Feed[Event, Position | None]):
+    """Every change of some keys, once and in order: see `Node.watch`."""
+
+    def __init__(self, store: Store, selection: Range, after: int | None) -> None:
+        super().__init__(None)
+        self._store = store
+        self._selection = selection
+        self._after = self._revision = None if after is None else check_count("after", after, 0)
+
+    @property
+    def revision(self) -> int | None:
+        """The last revision whose events were all returned: pass it as `after=` to resume.
+
+        A transaction produces several events with one revision. None before the first is complete.
+        """
+        return self._revision
+
+    def _pop(self) -> Event:
+        event = self._items.popleft()
+        if not self._items:
+            assert self._state is not None
+            self._revision = self._state.revision
+        elif self._items[0].revision != event.revision:
+            self._revision = event.revision
+        return event
+
+    async def _fetch(self, state: Position | None) -> tuple[Sequence[Event], Position | None]:
+        store = self._store
+        if state is None and self._after is None:
+            entries, revision = await store.select(self._selection)
+            # In the order of revisions, so that each of these events is a point to resume from.
+            events = [
+                Event("put", entry.key, entry.mod_revision, entry, None, Cause.COMMAND)
+                for entry in sorted(entries, key=lambda entry: entry.mod_revision)
+            ]
+            return events, store.position(revision)
+        with suppress(NoAnswer):  # a watch outlasts an outage
+            if state is not None:
+                return await store.changes(self._selection, state, WATCH_TIME)
+            assert self._after is not None
+            if (revision := await store.revision()) < self._after:
+                text = f"revision {self._after} is not from this store, which is at {revision}"
+                raise WatchLost(text)
+            return (), store.position(self._after)
+        return (), state

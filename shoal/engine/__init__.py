@@ -1,14 +1,14 @@
-"""Where members and nodes run: on a thread of their own, whatever the application does.
+"""The background thread on which members and nodes run, whatever the application does.
 
-| module | what it owns |
+| module | purpose |
 |---|---|
-| thread.py | the thread, its event loop, and the ways to call it from other loops and threads |
-| calls.py | calls that are under way there, and their answers |
-| selector.py | how its loop waits |
-| mailbox.py | what one thread hands to another, many things with one wake-up |
-| choice.py | which engine a member or node starts on |
-| patience.py | how long calls wait, without the time in which their event loop was held up |
-| methods.py | methods that run there, with the arguments of the originals |
-| threads.py | threads for single calls that block |
-| forks.py | what a forked process must let go |
+| `thread` | the thread, its event loop, and the ways to call it from other loops and threads |
+| `calls` | calls that are in flight there, and their results |
+| `mailbox` | hands many functions to another thread with one wake-up |
+| `latch` | a one-time signal between threads and event loops |
+| `backend` | which engine a member or node starts on |
+| `deadlines` | timeouts that exclude the time in which their event loop was blocked |
+| `executor` | threads for single blocking calls |
+| `fork` | what a forked process must close |
+| `public` | hides former names from `help()` and editors |
 """

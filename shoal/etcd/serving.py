@@ -170,11 +170,12 @@ class Server(FrontendServer):
             },
             key=key,
             tls=settings.peer_tls,
-            patience=PATIENCE,
+            timeout=PATIENCE,
             profile=settings.profile,
             consensus=raft.Config(
                 election_timeout=settings.election_timeout / 1000,
                 heartbeat_interval=settings.heartbeat_interval / 1000,
+                payload_size_max=(8 << 20) + 1024,  # --max-request-bytes may exceed a node's limit
             ),
         )
         node.compact_every = settings.snapshot_count

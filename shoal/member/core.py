@@ -54,7 +54,7 @@ from shoal.member.options import (
     read_directory,
     read_key,
 )
-from shoal.member.seeds import parse_seeds, resolve
+from shoal.member.seeds import Seeds, parse_seeds, resolve
 from shoal.member.streams import Events, QueryResponses
 from shoal.metrics import render
 from shoal.net.addresses import format_address
@@ -88,7 +88,7 @@ class MemberCore(Running):
         *,
         bind: str = "127.0.0.1:7946",
         advertise: str | None = None,
-        join: Iterable[str] = (),
+        join: Seeds = (),
         tags: Mapping[str, str] | None = None,
         key: str | bytes | None = None,
         directory: str | PathLike[str] | None = None,
@@ -349,7 +349,7 @@ class MemberCore(Running):
 
     # --- actions -----------------------------------------------------------------------------
 
-    async def join(self, seeds: Iterable[str]) -> int:
+    async def join(self, seeds: Seeds) -> int:
         """Join the cluster of one or more members; return how many were reached.
 
         Raises:

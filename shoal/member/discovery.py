@@ -57,6 +57,7 @@ class Discovery:
     Attributes:
         seeds: The addresses given as `join=`; hosts may be names.
         advertised: The address that the program chose to announce; None for the host's own.
+        failure: Why the last search found no other member; "" if it found one.
     """
 
     def __init__(
@@ -68,6 +69,7 @@ class Discovery:
     ) -> None:
         self.seeds = seeds
         self.advertised = advertised
+        self.failure = ""
         self._member = member
         self._log = log
         self._tasks: list[asyncio.Task[None]] = []
@@ -195,8 +197,9 @@ class Discovery:
                 reasons = {"not tried": str(refusal)}
             self._first_search.set()
             alone = len(member.members) == 1
+            why = "; ".join(f"{where}: {reason}" for where, reason in reasons.items())
+            self.failure = why if alone else ""
             if alone and reasons and not is_logged:
-                why = "; ".join(f"{where}: {reason}" for where, reason in reasons.items())
                 self._log.log(logging.WARNING, f"no other member found, still trying ({why})")
                 is_logged = True
             await asyncio.sleep(pause if alone else SEARCH_INTERVAL)

@@ -6,64 +6,95 @@ Hands calls to a `MemberCore`, which runs on the engine (`shoal.engine`).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable, Mapping
+from os import PathLike
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
+import memberlist
+import serfevents
 from memberlist import Address
 from serfevents import Member as Peer
+from serfevents import QueryReceived
+from serfevents.queries import NO_FILTER
 from shoal.engine import backend
 from shoal.engine.backend import Engine
-from shoal.engine.fork import ProcessBound
 from shoal.engine.mailbox import own_loop
-from shoal.engine.proxies import proxy_async, proxy_call, proxy_read, same_signature
-from shoal.member.core import MemberCore
+from shoal.engine.public import PublicObject, add_aliases
+from shoal.errors import NotRunning
+from shoal.member.core import EVENTS_MAX, MemberCore
+from shoal.member.options import Profile, check_tags
+from shoal.member.ring import Ring
+from shoal.member.seeds import Seeds
+from shoal.member.streams import REFUSAL_PAUSE, Events, QueryResponses
 from shoal.serf.agent import SerfAgent
 
 __all__ = ["Member", "Peer"]
 
-#: Seconds that a call takes to say that the member has ended. Programs that try again after each
-#: error would let nothing else run on their event loop.
-REFUSAL_PAUSE = 0.05
-
 _T = TypeVar("_T")
+_Stream = TypeVar("_Stream", Events, QueryResponses)
 
 
-class Member(ProcessBound):
+class Member(PublicObject):
     """A member of a cluster: `async with Member("web1", join=["db.internal"]) as member: ...`.
 
-    Methods that change something are awaited, those that only read are not. The protocols run on a
-    thread of their own, so that a busy application stays a member; any event loop may make calls.
-    `shoal.sync` is for programs without one. Leaving the block leaves the cluster.
+    The protocols run on a background thread, so that a busy application remains a member. Any event
+    loop may make calls; `shoal.sync` is for programs without one. Leaving the block leaves the
+    cluster.
 
     Args:
         name: Unique in the cluster.
-        bind: `HOST:PORT` to listen at, for UDP and TCP; 0 stands for a free port.
-        advertise: The address that others reach us at, if it is not `bind`. By default a member
-            that listens at all addresses (`0.0.0.0`) announces the host's own, and the new one
-            when that changes.
-        join: Addresses of members as `HOST` or `HOST:PORT`; our own may be among them. Names are
-            resolved again and again, to all their addresses. While no member answers we are a
-            cluster of one, and keep trying.
-        tags: Names and values that describe us to others, at most 512 bytes together.
-        key: Encrypts everything: 16, 24 or 32 bytes, or their base64 as `serf keygen` prints it.
+        bind: `HOST:PORT` to listen on, for UDP and TCP; port 0 selects a free port.
+        advertise: The address at which others reach this member, if it is not `bind`. By default a
+            member that listens on `0.0.0.0` announces the host's address, and follows its changes.
+        join: Members to contact, as `HOST`, `HOST:PORT` or the `address` of a member; this member
+            may be among them. Names are resolved repeatedly, to all their addresses. Until a member
+            responds, this one is a cluster of one and keeps trying.
+        tags: Names and values that describe this member to others, at most 512 bytes together.
+        key: Encrypts all traffic: 16, 24 or 32 bytes, or their base64 as `serf keygen` prints it.
             All members need the same key.
         directory: Where to save the members' addresses, to find the cluster after a restart.
         profile: The timing: `lan`, `wan`, `local` (all on one machine), or a configuration.
-        limits: Limits of events and queries; by default Serf's, at the pace of the profile.
+        limits: Limits of events and queries; by default Serf's, scaled to the profile.
 
     Raises:
-        ValueError, TypeError: An argument is wrong; the message names it.
+        ValueError, TypeError: An argument is invalid; the message names it.
     """
 
-    @same_signature(MemberCore)
-    def __init__(self, *args: Any, **options: Any) -> None:
-        self.core = self._make_core(*args, **options)
-        self.name = self.core.name
-        self._engine: Engine | None = None
+    if TYPE_CHECKING:
+        _engine: Engine | None
+    _engine = None
+    _was_started = False
 
-    def _make_core(self, *args: Any, **options: Any) -> MemberCore:
-        return backend.core(MemberCore)(*args, **options)
+    def __init__(
+        self,
+        name: str,
+        *,
+        bind: str = "127.0.0.1:7946",
+        advertise: str | None = None,
+        join: Seeds = (),
+        tags: Mapping[str, str] | None = None,
+        key: str | bytes | None = None,
+        directory: str | PathLike[str] | None = None,
+        profile: Profile | memberlist.Config = "lan",
+        limits: serfevents.Config | None = None,
+    ) -> None:
+        self._core = backend.core(MemberCore)(
+            name,
+            bind=bind,
+            advertise=advertise,
+            join=join,
+            tags=tags,
+            key=key,
+            directory=directory,
+            profile=profile,
+            limits=limits,
+        )
+
+    @property
+    def name(self) -> str:
+        """The name of this member."""
+        return self._core.name
 
     # --- life
 
@@ -77,7 +108,7 @@ class Member(ProcessBound):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await (self.leave() if self.core.leaves_at_end else self.close())
+        await self.stop()
 
     async def start(self) -> None:
         """Listen, and search for the cluster; return after the first search, found or not.
@@ -89,7 +120,15 @@ class Member(ProcessBound):
         own_loop()  # else the engine would begin for nothing
         if self._engine is None:
             self._engine = backend.acquire()
-        await self._live(self.core.start(), begins=True)
+        await self._live(self._core.start(), begins=True)
+        self._was_started = True
+
+    async def stop(self) -> None:
+        """Do what the end of a `with` block does: `leave`, or `close` for a server.
+
+        A server keeps its place in the cluster, because it is expected to return.
+        """
+        await (self.leave() if self._core.leaves_at_end else self.close())
 
     async def leave(self) -> None:
         """Finish sending the accepted events, announce the leave, then close.
@@ -97,11 +136,11 @@ class Member(ProcessBound):
         The other members report a member that closes without leaving as failed. A long burst of
         events delays the leave; cancelling this call, or calling `close`, abandons the rest.
         """
-        await self._live(self.core.leave())
+        await self._live(self._core.leave())
 
     async def close(self) -> None:
         """Close everything at once, without notice to the others. A second call does nothing."""
-        await self._live(self.core.close())
+        await self._live(self._core.close())
 
     async def _live(self, work: Coroutine[Any, Any, None], *, begins: bool = False) -> None:
         """Begin or end the core, and let go of the engine if nothing is open then."""
@@ -112,15 +151,15 @@ class Member(ProcessBound):
         try:
             await engine.run(work)
         finally:
-            if not self.core.is_open and self._engine is engine:
+            if not self._core.is_open and self._engine is engine:
                 self._engine = None
                 await backend.release(engine)
 
     # --- calls
 
-    async def run_core(self, work: Coroutine[Any, Any, _T]) -> _T:
+    async def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
         """Run a coroutine of the core where the core runs."""
-        if self.core.has_ended:
+        if self._core.has_ended:
             try:
                 await asyncio.sleep(REFUSAL_PAUSE)
             except BaseException:
@@ -128,54 +167,191 @@ class Member(ProcessBound):
                 raise
         return await (work if self._engine is None else self._engine.run(work))
 
-    def ask_core(self, question: Callable[[], _T]) -> _T:
-        """Call a function where the core runs."""
-        return question() if self._engine is None else self._engine.ask(question)
+    def _call(self, function: Callable[[], _T]) -> _T:
+        """Call a function on the thread of the core."""
+        return function() if self._engine is None else self._engine.ask(function)
 
-    def look(self, question: Callable[[Any], _T]) -> _T:
-        """Call a function with us while nothing changes, and return its result.
+    def _open_stream(self, open_: Callable[[], _Stream], empty: Callable[[], _Stream]) -> _Stream:
+        """Open a stream. That of an ended member raises when it is read, which can yield."""
+        try:
+            return self._call(open_)
+        except NotRunning as error:
+            if not self._was_started or not self._core.has_ended:
+                raise
+            stream = empty()
+            stream.end(error)
+            return stream
 
-        `machine` belongs to another thread: ask it more than one thing by this.
+    def inspect(self, function: Callable[[Any], _T]) -> _T:
+        """Call `function(core)` while the background thread is paused, and return its result.
+
+        Use this to read several attributes of `core.machine` consistently. The function must not
+        block or modify anything.
         """
         if self._engine is None:
-            return question(self.core)
-        return self._engine.look(lambda: question(self.core))
+            return function(self._core)
+        return self._engine.look(lambda: function(self._core))
 
     @property
     def machine(self) -> SerfAgent:
-        """The machine itself, for queries that have no method here; see `look`.
+        """The state machine, for queries that have no method here; see `inspect`.
 
         Raises:
             NotRunning: The member was not started, or has ended.
         """
-        return self.core.machine
+        return self._core.machine
 
     @property
     def address(self) -> Address:
         """The address at which others reach us."""
-        address: Address = self.look(lambda core: core.address)
+        address: Address = self.inspect(lambda core: core.address)
         return address
 
     @property
     def members(self) -> tuple[Peer, ...]:
         """All members that are alive, ourselves included."""
-        found: tuple[Peer, ...] = self.look(lambda core: core.members)
+        found: tuple[Peer, ...] = self.inspect(lambda core: core.members)
         return found
 
     @property
     def known(self) -> tuple[Peer, ...]:
         """All members, including those that failed or left not long ago: see `Peer.status`."""
-        found: tuple[Peer, ...] = self.look(lambda core: core.known)
+        found: tuple[Peer, ...] = self.inspect(lambda core: core.known)
         return found
 
-    nearest = proxy_read(MemberCore.nearest)
-    distance = proxy_read(MemberCore.distance)
-    metrics = proxy_read(MemberCore.metrics)
-    wait_for = proxy_async(MemberCore.wait_for)
-    join = proxy_async(MemberCore.join)
-    set_tags = proxy_async(MemberCore.set_tags)
-    update_address = proxy_async(MemberCore.update_address)
-    fire = proxy_async(MemberCore.fire)
-    respond = proxy_async(MemberCore.respond)
-    events = proxy_call(MemberCore.events)
-    query = proxy_call(MemberCore.query)
+    def nearest(self, count: int) -> tuple[Peer, ...]:
+        """Return at most `count` of the other members, the nearest first.
+
+        Members without an estimated round trip come last; see `distance`.
+        """
+        return self.inspect(lambda _: self._core.nearest(count))
+
+    def distance(self, name: str | Peer) -> float:
+        """Return the estimated round-trip time to a member in seconds; `inf` without an estimate.
+
+        Args:
+            name: The member's name, or its `Peer` record.
+        """
+        return self.inspect(lambda _: self._core.distance(name))
+
+    def metrics(self) -> str:
+        """Return our figures in the format that Prometheus reads; see `shoal.metrics.serve`."""
+        return self.inspect(lambda _: self._core.metrics())
+
+    async def wait_for(self, count: int) -> None:
+        """Wait until at least `count` members are alive, ourselves included.
+
+        Use `asyncio.timeout` to limit the wait.
+        """
+        await self._run(self._core.wait_for(count))
+
+    async def join(self, seeds: Seeds) -> int:
+        """Join the cluster of one or more members; return how many were reached.
+
+        Raises:
+            CannotJoin: No member was reached.
+        """
+        return await self._run(self._core.join(seeds))
+
+    async def set_tags(self, tags: Mapping[str, str]) -> None:
+        """Replace all tags of this member; a restart keeps them.
+
+        Raises:
+            Refused: The tags take more than 512 bytes.
+        """
+        await self._run(self._core.set_tags(tags))
+
+    async def update_address(self, advertise: str | None = None) -> None:
+        """Announce a new address, keeping the member list and events.
+
+        Serf and Consul agents accept a new address only from a member that has left. In a pool
+        with such agents, leave and start a new member instead.
+
+        Args:
+            advertise: `HOST` or `HOST:PORT`; None for the host's current address.
+
+        Raises:
+            Refused: The tags leave no room for a longer address.
+        """
+        await self._run(self._core.update_address(advertise))
+
+    async def fire(self, name: str, payload: bytes = b"", *, coalesce: bool = False) -> None:
+        """Send an event to all members, including this one; wait while too many are in flight.
+
+        Args:
+            name: The event's name.
+            payload: Its data; with the name at most 512 bytes, unless `limits` allow more.
+            coalesce: Whether a slow reader needs only the newest event of this name.
+
+        Raises:
+            Refused: The event is too large, or the member is leaving.
+        """
+        await self._run(self._core.fire(name, payload, coalesce=coalesce))
+
+    async def respond(self, query: QueryReceived, payload: bytes) -> None:
+        """Respond to a query from this member's `events`, once.
+
+        Raises:
+            Refused: The query has expired, has been answered or was received by another member, or
+                the response is too large.
+        """
+        await self._run(self._core.respond(query, payload))
+
+    def events(self, *, limit: int = EVENTS_MAX) -> Events:
+        """Return the events from now on, for `async for`: see `Events`.
+
+        The stream ends when we have left. It raises `NameTaken` if another member has our name.
+
+        Args:
+            limit: The most events that wait for the reader. Beyond them the oldest are dropped, and
+                the reader gets `EventsLost`.
+        """
+        return self._open_stream(lambda: self._core.events(limit=limit), lambda: Events(1))
+
+    def query(
+        self,
+        name: str,
+        payload: bytes = b"",
+        *,
+        nodes: Iterable[str] | None = NO_FILTER,
+        tags: Mapping[str, str] | None = None,
+        timeout: float | None = None,
+    ) -> QueryResponses:
+        """Query all members, including this one; read the responses with `async for`.
+
+        Args:
+            name: The query's name.
+            payload: Its data; at most 1024 bytes, unless `limits` allow more.
+            nodes: Query only the members with these names; None for all members.
+            tags: Query only members whose tags match these regular expressions.
+            timeout: Seconds to wait for responses; by default more in a larger cluster.
+
+        Raises:
+            Refused: The query is too large, or too many queries are open or in flight.
+            ValueError: `nodes` is empty.
+        """
+        return self._open_stream(
+            lambda: self._core.query(name, payload, nodes=nodes, tags=tags, timeout=timeout),
+            QueryResponses,
+        )
+
+    def ring(self, *, tags: Mapping[str, str] | None = None) -> Ring:
+        """Return a consistent hash ring that follows the live members, with `owner` and `owners`.
+
+        Ownership is not mutual exclusion: processes disagree while their member lists differ.
+
+        Args:
+            tags: Include only members that have exactly these values for these tags.
+        """
+        return Ring(lambda: self.members, check_tags({} if tags is None else tags))
+
+
+def _look(member: Member, question: Callable[[Any], _T]) -> _T:
+    return member.inspect(question)
+
+
+def _core_of(member: Member) -> Any:
+    return member._core  # noqa: SLF001 - a property of `Member`
+
+
+add_aliases(Member, look=_look, core=property(_core_of))

@@ -124,12 +124,12 @@ def check_port(argument: str, port: int) -> int:
     return port
 
 
-def check_patience(seconds: float) -> float:
+def check_request_timeout(seconds: float) -> float:
     """Return a valid number of seconds to wait."""
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
-        raise TypeError(f"patience must be a number of seconds, not {seconds!r}")
+        raise TypeError(f"timeout must be a number of seconds, not {seconds!r}")
     if not seconds > 0:
-        raise ValueError(f"patience must be more than 0 seconds, not {seconds}")
+        raise ValueError(f"timeout must be more than 0 seconds, not {seconds}")
     return seconds
 
 

@@ -9,6 +9,7 @@ import threading
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from socket import getaddrinfo
+from typing import TypeAlias, TypeGuard
 
 from memberlist import Address, parse_address
 from memberlist.node import canonical
@@ -24,7 +25,11 @@ SEARCHES = 2
 ADDRESSES_MAX = 64
 
 
-def parse_seeds(seeds: Iterable[str]) -> tuple[Address, ...]:
+#: Addresses of members: texts such as `HOST:PORT`, or the `address` of a member.
+Seeds: TypeAlias = Iterable[str | Address] | Address
+
+
+def parse_seeds(seeds: Seeds) -> tuple[Address, ...]:
     """Read seeds as `HOST` or `HOST:PORT`; a host may be a name.
 
     Raises:
@@ -38,10 +43,16 @@ def parse_seeds(seeds: Iterable[str]) -> tuple[Address, ...]:
         raise TypeError(f"join takes a list of addresses, such as [{seeds!r}], not one text")
     if not isinstance(seeds, Iterable):
         raise TypeError(f"join takes a list of addresses, not {seeds!r}")
-    return tuple(map(_parse_seed, seeds))
+    return tuple(map(_parse_seed, [seeds] if _is_address(seeds) else seeds))
 
 
-def _parse_seed(seed: str) -> Address:
+def _is_address(seed: object) -> TypeGuard[Address]:
+    return isinstance(seed, tuple) and tuple(map(type, seed)) == (str, int)
+
+
+def _parse_seed(seed: object) -> Address:
+    if _is_address(seed):
+        seed = format_address(seed)
     if not isinstance(seed, str):
         raise TypeError(f"join takes texts such as 'db.internal:7946', not {seed!r}")
     return parse_address(seed, DEFAULT_PORT)

@@ -37,6 +37,10 @@ class EventsLost:
 
 Event: TypeAlias = MembersChanged | UserEventReceived | QueryReceived | EventsLost
 
+#: Seconds that a call takes to report that the member has ended. A program that retries after each
+#: error would otherwise starve its event loop.
+REFUSAL_PAUSE = 0.05
+
 _T = TypeVar("_T")
 
 
@@ -62,7 +66,7 @@ class Stream(ProcessBound, Generic[_T]):
                 if self._items:
                     return self._next()
                 if self._error is not None:
-                    raise again(self._error)
+                    break
                 if self._over:
                     self._is_exhausted = True
                     raise StopAsyncIteration
@@ -75,6 +79,8 @@ class Stream(ProcessBound, Generic[_T]):
                 with self._guard:
                     self._waiting = [each for each in self._waiting if each[1] is not ready]
                 raise
+        await asyncio.sleep(REFUSAL_PAUSE)
+        raise again(self._error)
 
     def close(self) -> None:
         """Stop receiving items, from any thread. Readers get the buffered items, then the end."""

@@ -27,18 +27,21 @@ from memberlist import Address
 from raft import Persist, RaftError, SendMessage
 from serfevents import Member as Peer
 from serfevents import MembersChanged
-from shoal.coordination.kv import KeyValueAPI
+from shoal.coordination.api import CoordinationAPI
 from shoal.drivers.shared import find_own
 from shoal.engine.executor import in_thread
+from shoal.engine.public import renamed_argument
 from shoal.errors import CannotStart, NotRunning, ShoalError, describe_os_error
 from shoal.member.core import MemberCore
-from shoal.member.options import Profile, check_count, check_patience, check_port
+from shoal.member.options import Profile, check_count, check_port, check_request_timeout
+from shoal.member.seeds import Seeds
 from shoal.metrics import render
 from shoal.net.addresses import format_address
 from shoal.net.local_address import reachable
 from shoal.net.sockets import tcp_listener
 from shoal.node.client.client import StoreClient
 from shoal.node.client.local import LocalClient
+from shoal.node.client.store import ShoalStore
 from shoal.node.cluster.machine import NodeMachine, ServerOptions
 from shoal.node.cluster.outputs import (
     BootstrapStuck,
@@ -75,7 +78,7 @@ FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
 ROOM_INTERVAL = 2.0
 
 
-class NodeCore(KeyValueAPI, MemberCore):
+class NodeCore(CoordinationAPI, MemberCore):
     """A node, for programs that run on its event loop.
 
     Arguments and methods are those of `shoal.Node`.
@@ -98,6 +101,9 @@ class NodeCore(KeyValueAPI, MemberCore):
     roster: Roster | None = None
     majority_after: float | None = None
 
+    _backend: ShoalStore
+
+    @renamed_argument("patience", "timeout")
     def __init__(
         self,
         name: str,
@@ -105,11 +111,11 @@ class NodeCore(KeyValueAPI, MemberCore):
         directory: str | PathLike[str] | None = None,
         expect: int | None = None,
         store_port: int = 0,
-        patience: float = REQUEST_TIMEOUT,
+        timeout: float = REQUEST_TIMEOUT,
         consensus: raft.Config | None = None,
         bind: str = "127.0.0.1:7946",
         advertise: str | None = None,
-        join: Iterable[str] = (),
+        join: Seeds = (),
         tags: Mapping[str, str] | None = None,
         key: str | bytes | None = None,
         profile: Profile | memberlist.Config = "lan",
@@ -133,7 +139,8 @@ class NodeCore(KeyValueAPI, MemberCore):
         self._expect = check_count("expect", expect, 0)
         self._store_port = check_port("store_port", store_port)
         self._announced_port = check_port("advertise_store_port", advertise_store_port)
-        self._patience = check_patience(patience)
+        self._timeout = check_request_timeout(timeout)
+        self._backend = ShoalStore(name, self._store_client)
         if consensus is not None and not isinstance(consensus, raft.Config):
             raise TypeError(f"consensus must be a raft.Config, not {type(consensus).__name__}")
         self._consensus = clamp_to_frame_size(consensus)
@@ -170,6 +177,7 @@ class NodeCore(KeyValueAPI, MemberCore):
         self._client = self.make_client(local)
         if self._service is not None:
             self._local_client = LocalClient(self._client, self._service, self.machine)
+            self._backend.server_started()
 
     def make_client(self, local: tuple[str, StoreServer] | None = None) -> StoreClient:
         """Return an object that asks the servers, for the event loop that uses it.
@@ -178,15 +186,25 @@ class NodeCore(KeyValueAPI, MemberCore):
             local: The id and the service of our own server, on its own event loop.
         """
         machine = self.machine  # not `self.machine` below, which raises once we have left
-        return StoreClient(
+        client = StoreClient(
             self.name,
             lambda: machine.servers,
             local,
             rng=Random(SystemRandom().getrandbits(64)),
-            timeout=self._patience,
+            timeout=self._timeout,
             entry_size_max=self._consensus.payload_size_max,
             encrypt=self._security.connecting,
         )
+        client.why_alone = self._why_alone
+        return client
+
+    def _why_alone(self) -> str:
+        """Return why the addresses in `join=` led to no member."""
+        failure = self._discovery.failure
+        if not failure:
+            return ""
+        key = "with the same key=" if self._key else "or does the cluster encrypt and need key="
+        return f"{failure}; is a member running there, {key}?"
 
     @property
     def _expects_others(self) -> bool:
@@ -389,6 +407,7 @@ class NodeCore(KeyValueAPI, MemberCore):
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
         """End all waiting calls with `describe_os_error`, and the connections to other servers."""
         super()._end(reason, wanted=wanted)
+        self._backend.end(f"the node has stopped: {reason}")
         if self._local_client is not None:
             self._local_client.end(str(reason))
         if not wanted:

@@ -1,158 +1,264 @@
-"""`Node`: a member that also uses the replicated store, as an asyncio application uses it."""
+"""`Node`: a member that also uses the replicated store, for asyncio applications."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
+import ssl
+from collections.abc import Coroutine, Mapping
 from contextlib import suppress
-from typing import Any, cast
+from os import PathLike
+from typing import Any, Final, TypeVar, cast
 
-from shoal.coordination.kv import KeyValueAPI
+import memberlist
+import raft
+import serfevents
+from shoal.coordination.api import CoordinationAPI
+from shoal.coordination.barrier import sweep_barriers
+from shoal.coordination.key_lock import sweep_lock_keys
 from shoal.engine import backend
 from shoal.engine.calls import Pending
 from shoal.engine.mailbox import Mailbox, own_mailbox
-from shoal.engine.proxies import same_signature
+from shoal.engine.public import add_aliases, renamed_argument
 from shoal.engine.thread import ThreadEngine
-from shoal.errors import NotRunning
+from shoal.errors import NotRunning, ShoalError
 from shoal.member.member import Member
+from shoal.member.options import Profile, check_request_timeout
+from shoal.member.seeds import Seeds
 from shoal.node.client.client import StoreClient
 from shoal.node.client.pending import plain
+from shoal.node.client.store import ShoalStore
 from shoal.node.cluster.machine import NodeMachine
-from shoal.node.core import NodeCore
+from shoal.node.core import REQUEST_TIMEOUT, NodeCore
 from shoal.node.state.replica import Replica
+from shoal.node.wire.certificates import Files
 from shoal.node.wire.messages import RequestKind
+from shoal.node.wire.status import ClusterStatus
 
 __all__ = ["Node"]
 
-#: The reads that our own server answers at once.
-_QUICK = frozenset({RequestKind.READ, RequestKind.STALE})
+#: The reads that the local server answers immediately.
+_QUICK: Final = frozenset({RequestKind.READ, RequestKind.STALE})
+
+#: Seconds between two searches of the leader for keys that dead clients have left behind.
+SWEEP_INTERVAL: Final = 2.0
+
+_T = TypeVar("_T")
 
 
-class Node(Member, KeyValueAPI):
+class Node(Member, CoordinationAPI):
     """A member of a cluster with a replicated store.
 
     `async with Node("n1", directory="data", join=["10.0.0.2"], expect=3) as node: ...`
 
     Args:
         name: Unique in the cluster.
-        directory: Where to keep a copy of the store, and what is known of the cluster. Without
-            a directory the node uses the store of the other servers.
-        expect: How many servers found the cluster together, once so many have met; the same at
-            all of them, and more than half of all that are started. By default a node without
-            `join` founds a cluster alone, and a node with `join` waits until it is added.
+        directory: Where to keep a replica of the store, which makes this node a server. A node
+            without a directory is a client of the servers.
+        expect: Number of servers needed to bootstrap a new cluster. Use the same value on every
+            server, and more than half of the servers you start. By default a node without `join`
+            bootstraps alone, and a node with `join` waits until it is added.
         store_port: The port that serves the store; 0 for a free port. Others learn it by gossip.
-        patience: Seconds after which a call to the store fails.
+        timeout: Seconds after which a request to the store fails.
         consensus: The configuration of Raft.
         bind: As for `Member`.
         advertise: As for `Member`.
         join: As for `Member`.
         tags: As for `Member`, except that the name `shoal` is reserved.
-        key: As for `Member`. Connections to the store are encrypted by it as well, and nobody
-            without it can use the store.
+        key: As for `Member`. It also encrypts and authenticates the connections to the store.
         profile: As for `Member`.
         limits: As for `Member`.
-        tls: Certificates for connections to the store, in place of those that `key` makes by
-            itself: an `ssl.SSLContext`, or three files in PEM, which are read again when they
-            change: the authority, our certificate, and its private key.
-        advertise_store_port: The port that others reach the store at, if it is not `store_port`, as
-            behind a router or for a container; 0 if it is.
+        tls: Certificates for connections to the store, instead of those derived from `key`: an
+            `ssl.SSLContext`, or three PEM files, which are reloaded when they change: the
+            certificate authority, this node's certificate, and its private key.
+        advertise_store_port: The port at which others reach the store, if it is not `store_port`,
+            as behind NAT; 0 if it is.
 
     Attributes:
         replica: The class of a server's state; a subclass of `Node` may set its own.
     """
 
-    core: NodeCore
     replica: type[Replica] = Replica
+    _core: NodeCore
+    _backend: _NodeStore
 
-    @same_signature(NodeCore)
-    def __init__(self, *args: Any, **options: Any) -> None:
-        super().__init__(*args, **options)
-        # Asks the servers from the event loop that started us, if we keep no store: that costs no
-        # change of threads. Other loops may end without a word, and would leave connections open.
-        self._own: tuple[Mailbox, StoreClient] | None = None
-        self.core.when_ended = self._end_own
-
-    def _make_core(self, *args: Any, **options: Any) -> NodeCore:
-        core = backend.core(NodeCore)(*args, **options)
+    @renamed_argument("patience", "timeout")
+    def __init__(
+        self,
+        name: str,
+        *,
+        directory: str | PathLike[str] | None = None,
+        expect: int | None = None,
+        store_port: int = 0,
+        timeout: float = REQUEST_TIMEOUT,
+        consensus: raft.Config | None = None,
+        bind: str = "127.0.0.1:7946",
+        advertise: str | None = None,
+        join: Seeds = (),
+        tags: Mapping[str, str] | None = None,
+        key: str | bytes | None = None,
+        profile: Profile | memberlist.Config = "lan",
+        limits: serfevents.Config | None = None,
+        tls: ssl.SSLContext | Files | None = None,
+        advertise_store_port: int = 0,
+    ) -> None:
+        self._core = core = backend.core(NodeCore)(
+            name,
+            directory=directory,
+            expect=expect,
+            store_port=store_port,
+            timeout=timeout,
+            consensus=consensus,
+            bind=bind,
+            advertise=advertise,
+            join=join,
+            tags=tags,
+            key=key,
+            profile=profile,
+            limits=limits,
+            tls=tls,
+            advertise_store_port=advertise_store_port,
+        )
         core.replica = self.replica
-        return core
+        core._backend = self._backend = _NodeStore(self)
+        core.when_ended = self._backend.end_own_client
 
     @property
     def machine(self) -> NodeMachine:
-        """The machine itself, for queries that have no method here; see `look`."""
+        """The state machine, for queries that have no method here; see `inspect`.
+
+        Raises:
+            NotRunning: The node was not started, or has ended.
+        """
         return cast("NodeMachine", super().machine)
 
-    # --- the store: all other methods are made of these two, and encode and decode where they are
-    # called
+    async def status(self, *, timeout: float = 3.0) -> ClusterStatus:
+        """Return the cluster's `leader`, `voters` and `learners`, and whether it `has_quorum`.
 
-    async def ask(self, question: bytes, *, kind: RequestKind, within: float = 0.0) -> bytes:
-        """Send a server an encoded read; `within` is how many seconds it may wait for a change."""
-        if (own := self._own_client()) is not None:
-            return await own.read(question, kind=kind, timeout=within + own.timeout)
-        if not within and kind in _QUICK and (engine := self._serving()) is not None:
-            local = self.core.local_client
-            if local.can_read_now(kind):
-                await asyncio.sleep(0)  # who asks again and again must let others run
-                if engine.pause():
-                    try:
-                        if local.can_read_now(kind):  # still
-                            return local.read_now(question)
-                    finally:
-                        engine.resume()
-            return await engine.call(self._begin_read, question, kind)
-        return await self.run_core(self.core.ask(question, kind=kind, within=within))
-
-    async def change(self, request: bytes) -> bytes:
-        """Have an encoded command executed, once, and return the encoded result."""
-        if (own := self._own_client()) is not None:
-            return await own.write(request)
-        if (engine := self._serving()) is not None:
-            return await engine.call(self._begin_write, request)
-        return await self.run_core(self.core.change(request))
-
-    def _serving(self) -> ThreadEngine | None:
-        """Return the thread of our server; None if there is none, or it has ended."""
-        engine = self._engine
-        has_server = self.core.keeps_store and not self.core.has_ended
-        return engine if has_server and isinstance(engine, ThreadEngine) else None
-
-    def _begin_read(self, question: bytes, kind: RequestKind) -> Pending[bytes]:
-        return self.core.local_client.read(question, plain, kind)
-
-    def _begin_write(self, request: bytes) -> Pending[bytes]:
-        return self.core.local_client.write(request, plain)
-
-    def _own_client(self) -> StoreClient | None:
-        """Return what asks the servers from the running event loop; None if the engine does."""
-        if self._own is None or self._engine is None or self._engine.is_forked:
-            return None
-        mailbox, requests = self._own
-        is_here = mailbox.loop is asyncio.get_running_loop()
-        return requests if is_here and not self.core.has_ended else None
-
-    def _end_own(self, reason: NotRunning) -> None:
-        """End the requests under way on the loop that started us; any thread may call this."""
-        if self._own is not None:
-            mailbox, requests = self._own
-            with suppress(RuntimeError):  # the loop is closed
-                mailbox.post(requests.end, str(reason))
+        Args:
+            timeout: Seconds to wait for a quorum, and again for a server's response.
+        """
+        return await self._run(self._backend.status(check_request_timeout(timeout)))
 
     async def start(self) -> None:
-        """Listen, and search for the cluster; see `Member.start`."""
+        """Listen, and search for the cluster; return after the first search, successful or not.
+
+        Raises:
+            CannotStart: The address or the directory can't be used, or the tags are too large.
+            NotRunning: The node has ended meanwhile: `NameTaken`, or its disk failed.
+        """
         await super().start()
         assert self._engine is not None
-        if not self.core.keeps_store and not self._engine.is_here:
-            self._own = own_mailbox(), self.core.make_client()
+        if not self._core.keeps_store and not self._engine.is_here:
+            self._backend.own_client = own_mailbox(), self._core.make_client()
 
     async def _live(self, work: Coroutine[Any, Any, None], *, begins: bool = False) -> None:
         try:
             await super()._live(work, begins=begins)
         finally:
-            if self.core.has_ended and self._own is not None:
-                (mailbox, requests), self._own = self._own, None
-                if mailbox.loop is asyncio.get_running_loop():
-                    await requests.close()
-                    await asyncio.sleep(0)  # the connections close in the next turn of the loop
-                else:
-                    with suppress(RuntimeError):  # the loop is closed
-                        mailbox.post(requests.end, "the node has left")
+            if self._core.has_ended:
+                await self._backend.close_own_client()
+
+
+class _NodeStore(ShoalStore):
+    """Sends a request by the route that needs the fewest switches between threads.
+
+    Attributes:
+        own_client: On a node that is not a server, a client on the event loop that started the
+            node. Other loops get none, because they may end without closing its connections.
+    """
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(node.name, node._core._store_client)
+        self.own_client: tuple[Mailbox, StoreClient] | None = None
+        self._node = node
+        self._core = node._core
+
+    async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
+        """Run a coroutine on the background thread."""
+        return await self._node._run(work)
+
+    async def send_read(self, request: bytes, kind: RequestKind, wait: float = 0.0) -> bytes:
+        """Send an encoded read."""
+        if (own := self._client_here()) is not None:
+            return await own.read(request, kind=kind, timeout=wait + own.timeout)
+        if not wait and kind in _QUICK and (engine := self._serving()) is not None:
+            local = self._core.local_client
+            if local.can_read_now(kind):
+                await asyncio.sleep(0)  # a polling loop must let other tasks run
+                if engine.pause():
+                    try:
+                        if local.can_read_now(kind):  # still
+                            return local.read_now(request)
+                    finally:
+                        engine.resume()
+            return await engine.call(self._begin_read, request, kind)
+        return await self.run(super().send_read(request, kind, wait))
+
+    async def send_write(self, request: bytes) -> bytes:
+        """Send an encoded command."""
+        if (own := self._client_here()) is not None:
+            return await own.write(request)
+        if (engine := self._serving()) is not None:
+            return await engine.call(self._begin_write, request)
+        return await self.run(super().send_write(request))
+
+    def _serving(self) -> ThreadEngine | None:
+        """Return the thread of the local server; None if there is none, or it has ended."""
+        engine = self._node._engine
+        has_server = self._core.keeps_store and not self._core.has_ended
+        return engine if has_server and isinstance(engine, ThreadEngine) else None
+
+    def _begin_read(self, request: bytes, kind: RequestKind) -> Pending[bytes]:
+        return self._core.local_client.read(request, plain, kind)
+
+    def _begin_write(self, request: bytes) -> Pending[bytes]:
+        return self._core.local_client.write(request, plain)
+
+    def _client_here(self) -> StoreClient | None:
+        """Return the client of the running event loop, if it has one."""
+        engine = self._node._engine
+        if self.own_client is None or engine is None or engine.is_forked:
+            return None
+        mailbox, client = self.own_client
+        is_here = mailbox.loop is asyncio.get_running_loop()
+        return client if is_here and not self._core.has_ended else None
+
+    def end_own_client(self, reason: NotRunning) -> None:
+        """Fail the requests in flight on the application's loop; any thread may call this."""
+        if self.own_client is not None:
+            mailbox, client = self.own_client
+            with suppress(RuntimeError):  # the loop is closed
+                mailbox.post(client.end, str(reason))
+
+    async def close_own_client(self) -> None:
+        """Close the client on the application's loop."""
+        if self.own_client is not None and self.own_client[0].loop is asyncio.get_running_loop():
+            (_, client), self.own_client = self.own_client, None
+            await client.close()
+            await asyncio.sleep(0)  # the connections close in the next iteration of the loop
+        self.end_own_client(NotRunning("the node has left"))
+        self.own_client = None
+
+    def server_started(self) -> None:
+        """Start to delete the keys that dead clients leave behind."""
+        self.spawn(self._sweep())
+
+    async def _sweep(self) -> None:
+        while True:
+            await asyncio.sleep(SWEEP_INTERVAL)
+            store = self._core.machine.store
+            if store is not None and store.raft.role is raft.Role.LEADER:
+                with suppress(ShoalError):
+                    await sweep_lock_keys(self)
+                    await sweep_barriers(self)
+
+
+async def _ask(node: Node, question: bytes, *, kind: RequestKind, within: float = 0.0) -> bytes:
+    return await node._backend.send_read(question, kind, within)
+
+
+async def _change(node: Node, request: bytes) -> bytes:
+    return await node._backend.send_write(request)
+
+
+add_aliases(Node, ask=_ask, change=_change)

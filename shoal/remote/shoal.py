@@ -13,12 +13,13 @@ from typing import Self
 
 from memberlist import Address, Node
 from serfevents.status import Status
-from shoal.coordination.kv import KeyValueAPI
+from shoal.coordination.api import CoordinationAPI
 from shoal.errors import Unreachable
 from shoal.member.list_remote import list_remote_members
 from shoal.member.remote_member import decode_member
 from shoal.net.addresses import format_address
 from shoal.node.client.client import StoreClient
+from shoal.node.client.store import ShoalStore
 from shoal.node.cluster.server_tag import ServerInfo, known_servers
 from shoal.node.revisions import above_lost_numbers
 from shoal.node.wire.responses import Done
@@ -36,7 +37,7 @@ START, AGAIN = 10.0, 0.1
 REFRESH = 5.0
 
 
-class RemoteStore(KeyValueAPI):
+class RemoteStore(CoordinationAPI):
     """The store for `async with`, without joining the cluster.
 
     Args:
@@ -58,6 +59,7 @@ class RemoteStore(KeyValueAPI):
             timeout=REQUEST_TIMEOUT,
             encrypt=encrypting_by(key),
         )
+        self._backend = ShoalStore(self.name, lambda: self._client)
         self._refreshing: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
@@ -78,6 +80,7 @@ class RemoteStore(KeyValueAPI):
     ) -> None:
         assert self._refreshing is not None
         self._refreshing.cancel()
+        self._backend.end("the client was closed")
         await self._client.close()
 
     async def skip_lost_revisions(self) -> list[str]:
@@ -110,9 +113,6 @@ class RemoteStore(KeyValueAPI):
                 if now() > until or not isinstance(error.__cause__, ConnectionRefusedError):
                     raise
             await asyncio.sleep(AGAIN)
-
-    def _store_client(self) -> StoreClient:
-        return self._client
 
     def _update(self, nodes: tuple[Node, ...]) -> None:
         members = [decode_member(node) for node in nodes]

@@ -2,20 +2,35 @@
 
     with shoal.sync.Member("web1", join=["db.internal"]) as member:
         member.fire("deploy", b"v1.2")
-        for answer in member.query("uptime"):
-            print(answer.source, answer.payload)
+        for response in member.query("uptime"):
+            print(response.source, response.payload)
 
     with shoal.sync.Node("n1", directory="data") as node:
         node.put("config", b"v2")
-        with node.lock("cron") as lock:
-            print(lock.fencing)
+        with node.lock("cron") as hold:
+            print(hold.fencing)
 
-Everything is called as on the asyncio classes, without `await`, from any thread, also under gevent;
-`timeout` limits what blocks.
+The methods are those of the asyncio classes, without `await`. Any thread may call them, also under
+gevent. `timeout` limits the calls that block.
 """
 
 from shoal.sync.blocking import timeout
+from shoal.sync.lock import Hold, Lock, Semaphore
 from shoal.sync.member import Member
 from shoal.sync.node import Node
+from shoal.sync.recipes import Barrier, Election, Job, Queue, Registration, View
 
-__all__ = ["Member", "Node", "timeout"]
+__all__ = [
+    "Barrier",
+    "Election",
+    "Hold",
+    "Job",
+    "Lock",
+    "Member",
+    "Node",
+    "Queue",
+    "Registration",
+    "Semaphore",
+    "View",
+    "timeout",
+]

@@ -1,23 +1,29 @@
-"""The blocking twin of `shoal.Member`, and the part that `shoal.sync.Node` shares."""
+"""`Member` for programs without asyncio."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import wraps
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+from collections.abc import Callable, Iterable, Mapping
+from os import PathLike
+from typing import Any, Self, TypeVar
 
+import memberlist
+import serfevents
 from memberlist import Address
 from serfevents import Member as Peer
-from serfevents import QueryAnswered, QueryFinished
-from shoal.engine.backend import core
-from shoal.engine.proxies import same_docstring, same_signature
+from serfevents import QueryAnswered, QueryFinished, QueryReceived
+from serfevents.queries import NO_FILTER
+from shoal.engine.public import add_aliases
 from shoal.member import member
-from shoal.member.core import MemberCore
-from shoal.member.streams import QueryResponses
-from shoal.sync.blocking import BlockingWrapper, Items, awaited, called, iterated
+from shoal.member.core import EVENTS_MAX
+from shoal.member.options import Profile, check_tags
+from shoal.member.ring import Ring
+from shoal.member.seeds import Seeds
+from shoal.member.streams import Event, QueryResponses
+from shoal.serf.agent import SerfAgent
+from shoal.sync.blocking import BlockingWrapper, Items, forwarded
 
-_Original = TypeVar("_Original", bound=MemberCore)
-_P = ParamSpec("_P")
+_T = TypeVar("_T")
+_Original = TypeVar("_Original", bound=member.Member)
 
 
 class Responses(Items[QueryAnswered]):
@@ -37,58 +43,235 @@ class Responses(Items[QueryAnswered]):
         return self._responses.outcome
 
 
-def _responses(
-    method: Callable[Concatenate[Any, _P], QueryResponses],
-) -> Callable[Concatenate[Any, _P], Responses]:
-    """Return the blocking form of `query`, with the same arguments."""
-
-    @wraps(method)
-    def query(wrapper: BlockingWrapper[Any], /, *args: _P.args, **options: _P.kwargs) -> Responses:
-        return Responses(wrapper, wrapper.look(lambda core: core.query(*args, **options)))
-
-    return query
-
-
-class Members(BlockingWrapper[_Original]):
-    """The methods of members and nodes."""
-
-    join = awaited(MemberCore.join)
-    wait_for = awaited(MemberCore.wait_for)
-    set_tags = awaited(MemberCore.set_tags)
-    update_address = awaited(MemberCore.update_address)
-    fire = awaited(MemberCore.fire)
-    respond = awaited(MemberCore.respond)
-    nearest = called(MemberCore.nearest)
-    distance = called(MemberCore.distance)
-    metrics = called(MemberCore.metrics)
-    events = iterated(MemberCore.events)
-    query = _responses(MemberCore.query)
+class MemberMethods(BlockingWrapper[_Original]):
+    """The methods that members and nodes share."""
 
     @property
     def name(self) -> str:
-        """Our own name."""
-        return self.original.name
+        """The name of this member."""
+        return self._original.name
+
+    @property
+    def machine(self) -> SerfAgent:
+        """The state machine, for queries that have no method here; see `inspect`.
+
+        Raises:
+            NotRunning: The member was not started, or has ended.
+        """
+        return self._call(lambda: self._original.machine)
 
     @property
     def address(self) -> Address:
         """The address at which others reach us."""
-        return self.look(lambda original: original.address)
+        return self._call(lambda: self._original.address)
 
     @property
     def members(self) -> tuple[Peer, ...]:
         """All members that are alive, ourselves included."""
-        return self.look(lambda original: original.members)
+        return self._call(lambda: self._original.members)
 
     @property
     def known(self) -> tuple[Peer, ...]:
-        """All members, including those that failed or left not long ago."""
-        return self.look(lambda original: original.known)
+        """All members, including those that failed or left not long ago: see `Peer.status`."""
+        return self._call(lambda: self._original.known)
+
+    def leave(self) -> None:
+        """Finish sending the accepted events, announce the leave, then close.
+
+        The other members report a member that closes without leaving as failed. A long burst of
+        events delays the leave; cancelling this call, or calling `close`, abandons the rest.
+        """
+        self._finish(self._original.leave)
+
+    def close(self) -> None:
+        """Close everything at once, without notice to the others. A second call does nothing."""
+        self._finish(self._original.close)
+
+    def inspect(self, function: Callable[[Any], _T]) -> _T:
+        """Call `function(core)` while the background thread is paused, and return its result.
+
+        Use this to read several attributes of `core.machine` consistently. The function must not
+        block or modify anything.
+        """
+        return self._call(lambda: self._original.inspect(function))
+
+    def nearest(self, count: int) -> tuple[Peer, ...]:
+        """Return at most `count` of the other members, the nearest first.
+
+        Members without an estimated round trip come last; see `distance`.
+        """
+        return self._call(lambda: self._original.nearest(count))
+
+    def distance(self, name: str | Peer) -> float:
+        """Return the estimated round-trip time to a member in seconds; `inf` without an estimate.
+
+        Args:
+            name: The member's name, or its `Peer` record.
+        """
+        return self._call(lambda: self._original.distance(name))
+
+    def metrics(self) -> str:
+        """Return our figures in the format that Prometheus reads; see `shoal.metrics.serve`."""
+        return self._call(self._original.metrics)
+
+    def wait_for(self, count: int) -> None:
+        """Wait until at least `count` members are alive, ourselves included.
+
+        Use `shoal.sync.timeout` to limit the wait.
+        """
+        self._run(self._original.wait_for(count))
+
+    def join(self, seeds: Seeds) -> int:
+        """Join the cluster of one or more members; return how many were reached.
+
+        Raises:
+            CannotJoin: No member was reached.
+        """
+        return self._run(self._original.join(seeds))
+
+    def set_tags(self, tags: Mapping[str, str]) -> None:
+        """Replace all tags of this member; a restart keeps them.
+
+        Raises:
+            Refused: The tags take more than 512 bytes.
+        """
+        self._run(self._original.set_tags(tags))
+
+    def update_address(self, advertise: str | None = None) -> None:
+        """Announce a new address, keeping the member list and events.
+
+        Serf and Consul agents accept a new address only from a member that has left. In a pool
+        with such agents, leave and start a new member instead.
+
+        Args:
+            advertise: `HOST` or `HOST:PORT`; None for the host's current address.
+
+        Raises:
+            Refused: The tags leave no room for a longer address.
+        """
+        self._run(self._original.update_address(advertise))
+
+    def fire(self, name: str, payload: bytes = b"", *, coalesce: bool = False) -> None:
+        """Send an event to all members, including this one; wait while too many are in flight.
+
+        Args:
+            name: The event's name.
+            payload: Its data; with the name at most 512 bytes, unless `limits` allow more.
+            coalesce: Whether a slow reader needs only the newest event of this name.
+
+        Raises:
+            Refused: The event is too large, or the member is leaving.
+        """
+        self._run(self._original.fire(name, payload, coalesce=coalesce))
+
+    def respond(self, query: QueryReceived, payload: bytes) -> None:
+        """Respond to a query from this member's `events`, once.
+
+        Raises:
+            Refused: The query has expired, has been answered or was received by another member, or
+                the response is too large.
+        """
+        self._run(self._original.respond(query, payload))
+
+    def events(self, *, limit: int = EVENTS_MAX) -> Items[Event]:
+        """Return the events from now on, for `for`: see `Events`.
+
+        The stream ends when we have left. It raises `NameTaken` if another member has our name.
+
+        Args:
+            limit: The most events that wait for the reader. Beyond them the oldest are dropped, and
+                the reader gets `EventsLost`.
+        """
+        return Items(self, self._call(lambda: self._original.events(limit=limit)))
+
+    def query(
+        self,
+        name: str,
+        payload: bytes = b"",
+        *,
+        nodes: Iterable[str] | None = NO_FILTER,
+        tags: Mapping[str, str] | None = None,
+        timeout: float | None = None,
+    ) -> Responses:
+        """Query all members, including this one; read the responses with `for`.
+
+        Args:
+            name: The query's name.
+            payload: Its data; at most 1024 bytes, unless `limits` allow more.
+            nodes: Query only the members with these names; None for all members.
+            tags: Query only members whose tags match these regular expressions.
+            timeout: Seconds to wait for responses; by default more in a larger cluster.
+
+        Raises:
+            Refused: The query is too large, or too many queries are open or in flight.
+            ValueError: `nodes` is empty.
+        """
+        return Responses(
+            self,
+            self._call(
+                lambda: self._original.query(name, payload, nodes=nodes, tags=tags, timeout=timeout)
+            ),
+        )
+
+    def ring(self, *, tags: Mapping[str, str] | None = None) -> Ring:
+        """Return a consistent hash ring that follows the live members, with `owner` and `owners`.
+
+        Ownership is not mutual exclusion: processes disagree while their member lists differ.
+
+        Args:
+            tags: Include only members that have exactly these values for these tags.
+        """
+        return Ring(lambda: self.members, check_tags({} if tags is None else tags))
 
 
-@same_docstring(member.Member)
-class Member(Members[MemberCore]):
-    """A member for programs without asyncio, with the methods of `shoal.Member`."""
+class Member(MemberMethods[member.Member]):
+    """A member for programs without asyncio, with the methods of `shoal.Member`.
 
-    @same_signature(MemberCore)
-    def __init__(self, *args: Any, **options: Any) -> None:
-        super().__init__(core(MemberCore)(*args, **options))
+    Args:
+        name: Unique in the cluster.
+        bind: `HOST:PORT` to listen on, for UDP and TCP; port 0 selects a free port.
+        advertise: The address at which others reach this member, if it is not `bind`. By default a
+            member that listens on `0.0.0.0` announces the host's address, and follows its changes.
+        join: Members to contact, as `HOST`, `HOST:PORT` or the `address` of a member; this member
+            may be among them. Names are resolved repeatedly, to all their addresses. Until a member
+            responds, this one is a cluster of one and keeps trying.
+        tags: Names and values that describe this member to others, at most 512 bytes together.
+        key: Encrypts all traffic: 16, 24 or 32 bytes, or their base64 as `serf keygen` prints it.
+            All members need the same key.
+        directory: Where to save the members' addresses, to find the cluster after a restart.
+        profile: The timing: `lan`, `wan`, `local` (all on one machine), or a configuration.
+        limits: Limits of events and queries; by default Serf's, scaled to the profile.
+
+    Raises:
+        ValueError, TypeError: An argument is invalid; the message names it.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        *,
+        bind: str = "127.0.0.1:7946",
+        advertise: str | None = None,
+        join: Seeds = (),
+        tags: Mapping[str, str] | None = None,
+        key: str | bytes | None = None,
+        directory: str | PathLike[str] | None = None,
+        profile: Profile | memberlist.Config = "lan",
+        limits: serfevents.Config | None = None,
+    ) -> None:
+        super().__init__(
+            member.Member(
+                name,
+                bind=bind,
+                advertise=advertise,
+                join=join,
+                tags=tags,
+                key=key,
+                directory=directory,
+                profile=profile,
+                limits=limits,
+            )
+        )
+
+
+add_aliases(Responses, finish=forwarded("finish"))

@@ -1,39 +1,109 @@
-"""The blocking twin of `shoal.Node`."""
+"""`Node` for programs without asyncio."""
 
 from __future__ import annotations
 
-from typing import Any
+import ssl
+from collections.abc import Mapping
+from os import PathLike
 
-from shoal.engine.backend import core
-from shoal.engine.proxies import same_docstring, same_signature
+import memberlist
+import raft
+import serfevents
+from shoal.engine.public import renamed_argument
+from shoal.member.options import Profile
+from shoal.member.seeds import Seeds
 from shoal.node import node
-from shoal.node.core import NodeCore
-from shoal.sync.blocking import awaited, entered, iterated
-from shoal.sync.member import Members
+from shoal.node.cluster.machine import NodeMachine
+from shoal.node.core import REQUEST_TIMEOUT
+from shoal.node.wire.certificates import Files
+from shoal.node.wire.status import ClusterStatus
+from shoal.sync.member import MemberMethods
+from shoal.sync.store import StoreMethods
 
 
-@same_docstring(node.Node)
-class Node(Members[NodeCore]):
+class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
     """A node for programs without asyncio, with the methods of `shoal.Node`.
 
-    A `with node.lock(...)` block can't be interrupted when its lock is lost: check
-    `lock.is_held` before each step that only the holder may do. Its end raises `LockLost`.
+    A `with node.lock(...)` block cannot be interrupted when its lock is lost: check `is_held`
+    before each step that only the holder may take. The end of the block raises `LockLost`.
+
+    Args:
+        name: Unique in the cluster.
+        directory: Where to keep a replica of the store, which makes this node a server. A node
+            without a directory is a client of the servers.
+        expect: Number of servers needed to bootstrap a new cluster. Use the same value on every
+            server, and more than half of the servers you start. By default a node without `join`
+            bootstraps alone, and a node with `join` waits until it is added.
+        store_port: The port that serves the store; 0 for a free port. Others learn it by gossip.
+        timeout: Seconds after which a request to the store fails.
+        consensus: The configuration of Raft.
+        bind: As for `Member`.
+        advertise: As for `Member`.
+        join: As for `Member`.
+        tags: As for `Member`, except that the name `shoal` is reserved.
+        key: As for `Member`. It also encrypts and authenticates the connections to the store.
+        profile: As for `Member`.
+        limits: As for `Member`.
+        tls: Certificates for connections to the store, instead of those derived from `key`: an
+            `ssl.SSLContext`, or three PEM files, which are reloaded when they change: the
+            certificate authority, this node's certificate, and its private key.
+        advertise_store_port: The port at which others reach the store, if it is not `store_port`,
+            as behind NAT; 0 if it is.
     """
 
-    @same_signature(NodeCore)
-    def __init__(self, *args: Any, **options: Any) -> None:
-        super().__init__(core(NodeCore)(*args, **options))
+    @renamed_argument("patience", "timeout")
+    def __init__(
+        self,
+        name: str,
+        *,
+        directory: str | PathLike[str] | None = None,
+        expect: int | None = None,
+        store_port: int = 0,
+        timeout: float = REQUEST_TIMEOUT,
+        consensus: raft.Config | None = None,
+        bind: str = "127.0.0.1:7946",
+        advertise: str | None = None,
+        join: Seeds = (),
+        tags: Mapping[str, str] | None = None,
+        key: str | bytes | None = None,
+        profile: Profile | memberlist.Config = "lan",
+        limits: serfevents.Config | None = None,
+        tls: ssl.SSLContext | Files | None = None,
+        advertise_store_port: int = 0,
+    ) -> None:
+        super().__init__(
+            node.Node(
+                name,
+                directory=directory,
+                expect=expect,
+                store_port=store_port,
+                timeout=timeout,
+                consensus=consensus,
+                bind=bind,
+                advertise=advertise,
+                join=join,
+                tags=tags,
+                key=key,
+                profile=profile,
+                limits=limits,
+                tls=tls,
+                advertise_store_port=advertise_store_port,
+            )
+        )
 
-    execute = awaited(NodeCore.execute)
-    read = awaited(NodeCore.read)
-    wait = awaited(NodeCore.wait)
-    get = awaited(NodeCore.get)
-    put = awaited(NodeCore.put)
-    delete = awaited(NodeCore.delete)
-    delete_all = awaited(NodeCore.delete_all)
-    list = awaited(NodeCore.list)
-    keys = awaited(NodeCore.keys)
-    transact = awaited(NodeCore.transact)
-    watch = iterated(NodeCore.watch)
-    watch_all = iterated(NodeCore.watch_all)
-    lock = entered(NodeCore.lock)
+    @property
+    def machine(self) -> NodeMachine:
+        """The state machine, for queries that have no method here; see `inspect`.
+
+        Raises:
+            NotRunning: The node was not started, or has ended.
+        """
+        return self._call(lambda: self._original.machine)
+
+    def status(self, *, timeout: float = 3.0) -> ClusterStatus:
+        """Return the cluster's `leader`, `voters` and `learners`, and whether it `has_quorum`.
+
+        Args:
+            timeout: Seconds to wait for a quorum, and again for a server's response.
+        """
+        return self._run(self._original.status(timeout=timeout))

@@ -58,11 +58,11 @@ def recorded(node: Member, path: str | PathLike[str]) -> Iterator[None]:
     """
     with Path(path).open("a", encoding="utf-8", buffering=1) as file:
         write = partial(write_record, file)
-        recorder = node.look(lambda core: _Recorder(core.machine, write))
+        recorder = node.inspect(lambda core: _Recorder(core.machine, write))
         try:
             yield
         finally:
-            node.look(lambda _: recorder.stop())
+            node.inspect(lambda _: recorder.stop())
 
 
 class _Recorder:

@@ -99,7 +99,7 @@ class Server(FrontendServer):
                 store_port=0 if own is None else own.store,
                 join=[format_address((each.host, each.gossip)) for each in others],
                 expect=voters if others else None,
-                patience=PATIENCE,
+                timeout=PATIENCE,
                 tls=settings.peers_tls,
                 profile=self._profile,  # type: ignore[arg-type]  # it checks names by itself
             )

@@ -358,7 +358,7 @@ def test_readers_come_to_the_end_when_the_member_leaves() -> None:
             await reading
         assert [each async for each in answers] == []
         with pytest.raises(shoal.NotRunning, match="has left"):
-            a.events()
+            await anext(a.events())
 
     play(story)
 
@@ -384,7 +384,7 @@ def test_a_taken_port_is_an_error_that_names_it_and_its_cause() -> None:
         ({"join": "db.internal"}, r"join takes a list.*\['db.internal'\]"),
         ({"join": None}, "join takes a list of addresses, not None"),
         ({"join": ["db:port"]}, "not a port"),
-        ({"join": [("db", 7946)]}, r"join takes texts such as .*, not \('db', 7946\)"),
+        ({"join": [("db", "7946")]}, r"join takes texts such as .*, not \('db', '7946'\)"),
         ({"tags": ["web"]}, "tags must be texts by name"),
         ({"tags": {"port": 80}}, "tags must be texts by name, not 'port': 80"),
         ({"limits": QUICK}, "limits must be a serfevents.Config, not Config"),

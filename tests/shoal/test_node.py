@@ -179,7 +179,7 @@ def test_a_member_without_a_directory_uses_the_store_of_the_others(tmp_path: Pat
             done = await member.transact(Delete("a/b"), Put("d", b"3"), when=[Check("a/c")])
             assert done.branch
             assert await member.delete("a/b") is False
-            assert await server.delete_all("") == 2
+            assert await server.delete_all(everything=True) == 2
 
     play(story)
 

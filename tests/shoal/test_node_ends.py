@@ -314,11 +314,11 @@ def test_a_lock_ends_its_body_whatever_keeps_it_from_being_renewed(
                 await hold(one)
 
     async def hold(one: Node) -> None:
-        async with one.lock("job", ttl=1.0) as lock:
-            monkeypatch.setattr(lock, "_renew", fail)
+        async with one.lock("job", ttl=1.0):
+            monkeypatch.setattr(one._backend, "renew_session", fail)
             await asyncio.sleep(PATIENCE)
 
-    async def fail() -> bool:
+    async def fail(_session) -> bool:
         raise LookupError("nobody has thought of this")
 
     play(story)
@@ -346,8 +346,8 @@ def test_who_gives_up_waiting_for_a_lock_is_not_kept_by_a_store_without_a_leader
         ({"store_port": "8300"}, "store_port must be a whole number"),
         ({"expect": -1}, "expect must be 0 or more"),
         ({"expect": "3"}, "expect must be a whole number"),
-        ({"patience": 0}, "patience must be more than 0"),
-        ({"patience": "1"}, "patience must be a number"),
+        ({"timeout": 0}, "timeout must be more than 0"),
+        ({"timeout": "1"}, "timeout must be a number"),
         ({"consensus": 3}, "consensus must be a raft.Config"),
     ],
 )

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from shoal import LockLost
-from shoal.coordination import lock as locks
-from shoal.coordination.lock import boot_time
+from shoal.coordination import session as locks
+from shoal.coordination.session import boot_time
 from tests.shoal.test_node import node, play
 
 

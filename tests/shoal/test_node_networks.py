@@ -17,6 +17,7 @@ from serfevents import Status
 from shoal.coordination.kv import KeyValueAPI
 from shoal.net.addresses import format_address
 from shoal.node.client.client import StoreClient
+from shoal.node.client.store import ShoalStore
 from shoal.node.client.watch_failover import NO_HISTORY
 from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
 from shoal.node.server.peers import PeerConnection
@@ -112,9 +113,7 @@ class Caller(KeyValueAPI):
 
     def __init__(self, asker: StoreClient) -> None:
         self.asker = asker
-
-    def _store_client(self) -> StoreClient:
-        return self.asker
+        self._backend = ShoalStore("caller", lambda: asker)
 
 
 class Forgetful:

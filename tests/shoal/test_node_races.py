@@ -20,11 +20,12 @@ from kvstore.codec.codec import encode_command
 from kvstore.commands import Put, Tick
 from kvstore.watches.watches import Watches
 from serfevents.members import Status
+from shoal.coordination.api import CoordinationAPI
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
-from shoal.coordination.kv import KeyValueAPI
 from shoal.coordination.lock import Lock
 from shoal.errors import ShoalError
 from shoal.node.client.client import StoreClient
+from shoal.node.client.store import ShoalStore
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
 from shoal.node.server.inbound import InboundConnection
@@ -122,8 +123,10 @@ class Backend:
         self.limiter.left(served)
 
     def submit(self, kind: int, data: bytes, reply: Reply) -> int:
-        if kind == RequestKind.WAIT:
-            return -self._news.wait(data, reply)
+        if kind in {RequestKind.WAIT, RequestKind.WATCH}:
+            self._loop.call_soon(self._news.answer)
+            begin = self._news.wait if kind == RequestKind.WAIT else self._news.watch
+            return -begin(data, reply)
         self._count += 1
         self.waiting[self._count] = reply
         self._loop.call_later(0.001, self._answer, self._count, kind, data)
@@ -145,15 +148,13 @@ class Backend:
             self.waiting.pop(number)(answer)
 
 
-class Store(KeyValueAPI):
+class Store(CoordinationAPI):
     """The store as an application uses it, from a host of its own."""
 
     def __init__(self, name: str, *, patience: float = 5.0) -> None:
         self.name = name
         self.asker = StoreClient(name, lambda: SERVERS, None, rng=Random(1), timeout=patience)
-
-    def _store_client(self) -> StoreClient:
-        return self.asker
+        self._backend = ShoalStore(name, lambda: self.asker)
 
 
 def explore(story: Callable[[Backend], Awaitable[None]], runs: int) -> None:

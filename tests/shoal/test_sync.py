@@ -6,47 +6,33 @@ import asyncio
 import signal
 import threading
 import time
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
-from inspect import signature
-from typing import Any, Self
+from typing import Any
 
 import pytest
 
 import memberlist
 import shoal
-from shoal.engine.proxies import same_signature
 from shoal.sync.blocking import (
     BlockingWrapper,
-    awaited,
-    called,
-    entered,
-    iterated,
     timeout,
 )
 
 
 class AsyncToy:
-    """Remember what happens to it."""
+    """Records what happens to it."""
 
-    def __init__(self, name: str, *, fails: bool = False) -> None:
-        self.name = name
+    def __init__(self, *, fails=False):
         self.fails = fails
-        self.told: list[str] = []
-        self.holder: asyncio.Task[Any] | None = None
+        self.told = []
 
-    async def __aenter__(self) -> Self:
+    async def start(self):
         if self.fails:
             raise OSError("no toy")
-        return self
 
-    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        self.told.append(f"left after {kind and kind.__name__}")
+    async def stop(self):
+        self.told.append("stopped")
 
-    def greet(self, whom: str) -> str:
-        return f"{self.name} greets {whom} in {threading.current_thread().name}"
-
-    async def wait(self) -> None:
+    async def wait(self):
         self.told.append("waits")
         try:
             await asyncio.Event().wait()
@@ -54,62 +40,42 @@ class AsyncToy:
             self.told.append("cancelled")
             raise
 
-    async def fail(self) -> None:
+    async def fail(self):
         raise ValueError("as asked")
-
-    async def count(self, to: int) -> AsyncIterator[int]:
-        for number in range(to):
-            yield number
-
-    @asynccontextmanager
-    async def lock(self) -> AsyncIterator[str]:
-        """Hold something whose loss cancels the holder."""
-        self.holder = asyncio.current_task()
-        try:
-            yield "held"
-        except asyncio.CancelledError:
-            raise OSError("lost") from None
-        finally:
-            self.told.append("freed")
-
-    def lose(self) -> None:
-        assert self.holder is not None
-        self.holder.cancel()
 
 
 class Toy(BlockingWrapper[AsyncToy]):
-    @same_signature(AsyncToy)
-    def __init__(self, *args: Any, **options: Any) -> None:
-        super().__init__(AsyncToy(*args, **options))
+    def __init__(self, *, fails=False):
+        super().__init__(AsyncToy(fails=fails))
+        self.told = self._original.told
 
-    greet = called(AsyncToy.greet)
-    wait = awaited(AsyncToy.wait)
-    fail = awaited(AsyncToy.fail)
-    count = iterated(AsyncToy.count)
-    lock = entered(AsyncToy.lock)
-    lose = called(AsyncToy.lose)
+    def thread(self):
+        return self._call(lambda: threading.current_thread().name)
+
+    def wait(self):
+        self._run(self._original.wait())
+
+    def fail(self):
+        self._run(self._original.fail())
 
 
 @pytest.fixture(autouse=True)
-def _no_thread_is_left() -> Iterator[None]:
+def _no_thread_is_left():
     before = threading.enumerate()
     yield
     assert threading.enumerate() == before
 
 
-def test_methods_block_and_run_in_the_thread_of_the_loop() -> None:
-    with Toy("a") as toy:
-        assert toy.greet("b") == "a greets b in shoal"
-        assert list(toy.count(3)) == [0, 1, 2]
+def test_methods_block_and_run_in_the_thread_of_the_loop():
+    with Toy() as toy:
+        assert toy.thread() == "shoal"
         with pytest.raises(ValueError, match="as asked"):
             toy.fail()
-    assert toy.original.told == ["left after None"]
-    assert str(signature(Toy.greet)) == "(self, whom: 'str') -> 'str'"
-    assert "fails" in signature(Toy).parameters
+    assert toy.told == ["stopped"]
 
 
-def test_a_call_outside_of_the_block_is_refused() -> None:
-    toy = Toy("a")
+def test_a_call_outside_of_the_block_is_refused():
+    toy = Toy()
     with pytest.raises(RuntimeError, match="between `start` and `stop`"):
         toy.fail()
     toy.start()
@@ -118,50 +84,59 @@ def test_a_call_outside_of_the_block_is_refused() -> None:
     toy.stop()
     toy.stop()
     with pytest.raises(RuntimeError, match="does not run"):
-        toy.greet("b")
+        toy.thread()
 
 
-def test_what_fails_to_begin_leaves_no_thread() -> None:
-    with pytest.raises(OSError, match="no toy"), Toy("a", fails=True):
+def test_a_failed_start_leaves_no_thread():
+    with pytest.raises(OSError, match="no toy"), Toy(fails=True):
         raise AssertionError("it can't be inside")
 
 
-def test_a_timeout_cancels_what_was_called_and_counts_for_all_calls_together() -> None:
-    with Toy("a") as toy:
-        with timeout(0.05), timeout(60.0):
+def test_a_timeout_cancels_the_call_and_refuses_later_calls():
+    with Toy() as toy:
+        with timeout(0.2), timeout(60.0), timeout(None):
             with pytest.raises(TimeoutError):
                 toy.wait()
             with pytest.raises(TimeoutError):
-                toy.wait()
-        assert toy.original.told == ["waits", "cancelled"] * 2
-        assert next(toy.count(3)) == 0
+                toy.fail()  # which would not have to wait
+        assert toy.told == ["waits", "cancelled"]
+        with pytest.raises(ValueError, match="as asked"):
+            toy.fail()
 
 
-def test_an_interrupt_cancels_what_was_called_and_leaves_properly() -> None:
-    def interrupt() -> None:
-        while toy.original.told != ["waits"]:
+@pytest.mark.parametrize("seconds", ["1", float("nan"), True])
+def test_a_timeout_must_be_a_number(seconds):
+    with pytest.raises((TypeError, ValueError), match="timeout must be"), timeout(seconds):
+        pass
+
+
+def test_an_interrupt_cancels_the_call_and_stops_the_object():
+    def interrupt():
+        while toy.told != ["waits"]:
             time.sleep(0.001)
         signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
 
-    toy = Toy("a")
+    toy = Toy()
     interrupting = threading.Thread(target=interrupt)
     interrupting.start()
     with pytest.raises(KeyboardInterrupt), toy:
         toy.wait()
     interrupting.join()
 
-    assert toy.original.told == ["waits", "cancelled", "left after CancelledError"]
+    assert toy.told == ["waits", "cancelled", "stopped"]
 
 
-def test_a_block_is_told_at_its_end_that_it_was_cancelled() -> None:
-    with Toy("a") as toy:
-        with toy.lock() as lock:
-            assert lock == "held"
-        with pytest.raises(OSError, match="lost"), toy.lock():
-            toy.lose()
-        with pytest.raises(KeyError), toy.lock():
-            raise KeyError
-        assert toy.original.told == ["freed"] * 3
+def test_a_member_runs_in_a_second_block_and_swallows_no_exception():
+    member = shoal.sync.Member("web1", bind="127.0.0.1:0")
+
+    def use():
+        with member:
+            assert len(member.members) == 1
+            raise ZeroDivisionError
+
+    for _ in range(2):
+        with pytest.raises(ZeroDivisionError):
+            use()
 
 
 def test_a_member_without_asyncio() -> None:

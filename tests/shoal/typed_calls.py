@@ -27,7 +27,7 @@ if TYPE_CHECKING:
             assert_type(member.members, tuple[shoal.Peer, ...])
             assert_type(member.nearest(3), tuple[shoal.Peer, ...])
             await member.fire("deploy", "v1.2")  # type: ignore[arg-type]
-            await member.join([("db", 7946)])  # type: ignore[list-item]
+            await member.join([("db", "7946")])  # type: ignore[list-item]
             member.fire("deploy")  # type: ignore[unused-coroutine]
             async for event in member.events():
                 assert_type(event, shoal.Event)
@@ -70,4 +70,4 @@ if TYPE_CHECKING:
             for event in node.watch("config"):
                 assert_type(event, Event)
             with node.lock("cron") as lock:
-                assert_type(lock, shoal.Lock)
+                assert_type(lock, shoal.sync.Hold)

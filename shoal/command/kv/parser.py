@@ -120,7 +120,7 @@ def add_lock(parser: Parser) -> None:
 
 def life(text: str) -> float:
     """Read the ttl of a lock."""
-    from shoal.coordination.lock import TTL_MIN  # noqa: PLC0415 - only for locks
+    from shoal.coordination.arguments import TTL_MIN  # noqa: PLC0415 - only for locks
 
     if (value := seconds(text)) < TTL_MIN:
         raise argparse.ArgumentTypeError(f"must be at least {TTL_MIN:g} second, not {text}")

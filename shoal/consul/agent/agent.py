@@ -169,7 +169,7 @@ class Agent:
             directory=self._directory(),
             expect=settings.bootstrap_expect if settings.server else None,
             store_port=max(0, settings.server_port),
-            patience=settings.rpc_hold_timeout,
+            timeout=settings.rpc_hold_timeout,
             consensus=consensus(settings),
             bind=format_address((gossip_host(settings), max(0, settings.serf_lan_port))),
             advertise=settings.advertise_addr or None,

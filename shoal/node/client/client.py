@@ -28,7 +28,7 @@ from shoal.net.addresses import format_address
 from shoal.node.client.connection import ConnectionPool, Unsent, resolve
 from shoal.node.client.leader import LeaderTracker
 from shoal.node.client.watch_failover import NO_HISTORY, find_history
-from shoal.node.cluster.server_tag import ServerInfo
+from shoal.node.cluster.server_tag import ServerInfo, Stage
 from shoal.node.wire.framing import ENTRY_BYTES_MAX, ENTRY_HEAD_MAX, WireError
 from shoal.node.wire.messages import Hello, RequestKind, encode_hello
 from shoal.node.wire.responses import (
@@ -51,7 +51,13 @@ PAUSE: Final = (0.01, 0.1)
 #: Seconds after which the log tells what a request waits for, and seconds between two such lines.
 TOLD_AFTER, TOLD_EVERY = 3.0, 30.0
 
+_BOOTSTRAPPING: Final = frozenset({Stage.NEW, Stage.PLEDGED})
+
 LOGGER = logging.getLogger("shoal.node")
+
+
+class OversizedResponse(StoreRefused):
+    """The server executed the request, but could not return the result."""
 
 
 class StoreClient:
@@ -70,6 +76,7 @@ class StoreClient:
         timeout: The same.
         clock: Says until when requests wait.
         repeated: How often a request was sent again.
+        why_alone: Returns why no other member was found; "" if that is unknown.
     """
 
     def __init__(
@@ -91,6 +98,7 @@ class StoreClient:
         self.clock = DeadlineClock()
         self.timeout = timeout
         self.repeated = 0
+        self.why_alone: Callable[[], str] = str
         self._size_max = entry_size_max - ENTRY_HEAD_MAX
         self._leader_tracker = LeaderTracker(servers, self._local_id, rng, self.clock)
         self._connections = ConnectionPool(encode_hello(Hello("client", name)), encrypt, self.clock)
@@ -102,6 +110,12 @@ class StoreClient:
         self._pending_local: set[asyncio.Future[Answer]] = set()
         # Why every request fails from now on; "" until then.
         self._over = ""
+
+    @property
+    def clusters(self) -> frozenset[str]:
+        """The IDs of the bootstrapped clusters to which the live servers belong."""
+        tags = (known.server for known in self._servers().values() if known.is_alive)
+        return frozenset(tag.cluster for tag in tags if tag.stage not in _BOOTSTRAPPING) - {""}
 
     async def write(self, request: bytes, *, timeout: float | None = None) -> bytes:
         """Have a request applied exactly once, and return the answer.
@@ -291,7 +305,18 @@ class StoreClient:
                 self._tell(why, since)
                 await asyncio.sleep(self._rng.uniform(*PAUSE))
                 self.repeated += 1
-        raise NoAnswer(self._over or why, sent=was_lost or bool(server))
+        raise NoAnswer(self._over or self._explained(why), sent=was_lost or bool(server))
+
+    def _explained(self, why: str) -> str:
+        """Return the last failure of a request, with what gossip reveals about its cause."""
+        live = [known.server for known in self._servers().values() if known.is_alive]
+        if not live:
+            return f"{why} ({cause})" if (cause := self.why_alone()) else why
+        expect = max(tag.expect for tag in live)
+        if len(live) < expect and not self.clusters:
+            missing = expect - len(live)
+            return f"the cluster waits for {missing} more of {expect} servers to bootstrap"
+        return why
 
     def _unreached(self, server: str, reason: str) -> str:
         known = self._servers().get(server)
@@ -303,7 +328,7 @@ class StoreClient:
         now = self.clock.time()
         if now - since > TOLD_AFTER and now - self._told_at > TOLD_EVERY:
             self._told_at = now
-            LOGGER.warning("%s: a call waits for the store: %s", self._name, why)
+            LOGGER.warning("%s: a call waits for the store: %s", self._name, self._explained(why))
 
     def _choose(self, kind: RequestKind, last: str) -> str:
         """Return the server to ask; "" if none is known."""
@@ -344,7 +369,7 @@ def data_of(answer: Answer) -> bytes:
         case Done(data):
             return data
         case Oversized():
-            raise StoreRefused("it was executed, but the answer is too large: ask for less")
+            raise OversizedResponse("it was executed, but the answer is too large: ask for less")
         case Refused(reason):
             raise StoreRefused(reason)
         case _:

@@ -18,8 +18,10 @@ from raft import EntriesCommitted, LeaderChanged, Persist, SendMessage
 from raft.codec import DecodeError, decode, encode
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.outputs import SaveBootstrapState
+from shoal.node.cluster.server_tag import name_in
 from shoal.node.server.bootstrap_file import BootstrapFile
 from shoal.node.server.inbound import InboundConnection
+from shoal.node.server.increments import IncrementPredictor
 from shoal.node.server.limiter import ConnectionLimiter
 from shoal.node.server.log_messages import RateLimitedLog, narrate
 from shoal.node.server.log_writer import LogWriter
@@ -32,6 +34,7 @@ from shoal.node.wire.connection import BACKLOG
 from shoal.node.wire.framing import WireError, frame
 from shoal.node.wire.messages import Hello, RequestKind
 from shoal.node.wire.responses import Answer, Answered, Done, Refused, Retry
+from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, encode_status
 from shoal.storage.log_directory import LogDirectory
 
 #: Where the numbers of relayed requests begin: no other request gets there.
@@ -105,7 +108,10 @@ class StoreServer:
         self._waiting: dict[int, Reply] = {}
         self._relayed: dict[int, asyncio.Task[None]] = {}
         self._relay_numbers = count(_RELAYED)
-        self._watches = PendingWatches(self._store.watches, self.schedule_flush)
+        self._increments = IncrementPredictor(self._store)
+        self._watches = PendingWatches(
+            self._store.watches, self.schedule_flush, lambda: self._store.raft.applied_index
+        )
         self._server: asyncio.Server | None = None
 
     async def listen(self, listener: socket.socket) -> None:
@@ -152,7 +158,7 @@ class StoreServer:
             return 0
         self.schedule_flush()
         if kind == RequestKind.WRITE:
-            number = store.execute(data, now)
+            number = store.execute(self._increments.rebase(data), now)
             self.timings.requested(number, now)
         elif kind == RequestKind.READ:
             number = store.query(data, now)
@@ -166,11 +172,32 @@ class StoreServer:
             task.add_done_callback(lambda _: self._relayed.pop(number))
             return number
         else:
-            answer = store.replica.query(data) if kind == RequestKind.STALE else Done(b"")
+            answer = self._read_stale(data) if kind == RequestKind.STALE else Done(b"")
             self._loop.call_soon(reply, answer)
             return 0
         self._waiting[number] = reply
         return number
+
+    def _read_stale(self, data: bytes) -> Answer:
+        if data == STATUS_REQUEST:
+            return Done(encode_status(self._status()))
+        return self._store.replica.query(data)
+
+    def _status(self) -> ClusterStatus:
+        """Return the cluster as this server knows it; the client checks the quorum."""
+        raft, servers = self._store.raft, self._machine.servers
+
+        def name(server: str) -> str:
+            return servers[server].name if server in servers else name_in(server)
+
+        members = raft.configuration
+        voters = {*members.voters, *members.voters_outgoing}
+        return ClusterStatus(
+            None if raft.leader is None else name(raft.leader),
+            tuple(sorted(map(name, voters))),
+            tuple(sorted(map(name, members.learners))),
+            has_quorum=False,
+        )
 
     def _absence(self) -> Answer:
         """Return why our server doesn't take part in the store."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Final, TypeAlias
 
 from kvstore.change import Event
@@ -29,6 +30,10 @@ from shoal.node.wire.watch_messages import (
 
 #: The most bytes that an event has beside its key and its value.
 _EVENT_BYTES: Final = 128
+
+#: Maximum seconds that a watch waits at a server that has not reached its position. The client
+#: then checks whether the store was replaced.
+AHEAD_TIME: Final = 1.0
 
 Reply: TypeAlias = Callable[[Answer], None]
 
@@ -84,10 +89,17 @@ class PendingWatches:
 
     Args:
         watches: The watches of the copy.
-        schedule: Has `answer` called soon.
+        schedule: Schedules a call of `answer`.
+        revision: Returns the current revision of the copy.
     """
 
-    def __init__(self, watches: Watches, schedule: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        watches: Watches,
+        schedule: Callable[[], None],
+        revision: Callable[[], float] = lambda: inf,
+    ) -> None:
+        self._revision = revision
         self._watches = watches
         self._schedule = schedule
         self._loop = asyncio.get_running_loop()
@@ -119,6 +131,8 @@ class PendingWatches:
     def watch(self, data: bytes, reply: Reply) -> int:
         """Begin to wait for the changes after a place; return its number, or 0 if it is refused."""
         start, end, place, timeout = decode_watch(data)
+        if place.revision > self._revision() + 1:
+            timeout = min(timeout, AHEAD_TIME)
         try:
             spec = WatchSpec(
                 start=start,

@@ -111,10 +111,12 @@ def clamp_to_frame_size(config: Config | None) -> Config:
     >>> clamp_to_frame_size(Config(payload_size_max=1 << 30)).payload_size_max < FRAME_BYTES_MAX
     True
     """
-    if config is None:
-        from raft import Config  # noqa: PLC0415 - only servers need it, clients need the limits
+    from raft import Config  # noqa: PLC0415 - only servers need it, clients need the limits
 
+    if config is None:
         return Config(payload_size_max=ENTRY_BYTES_MAX)
+    if config.payload_size_max == Config().payload_size_max:  # the caller has chosen no limit
+        config = evolve(config, payload_size_max=ENTRY_BYTES_MAX)
     largest = FRAME_BYTES_MAX - _ROOM
     return evolve(
         config,

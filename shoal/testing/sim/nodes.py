@@ -252,7 +252,7 @@ class SimulatedNode(NodeCore, Simulated):
             lambda: machine.servers,
             local,
             rng=Random(SystemRandom().getrandbits(64)),
-            timeout=self._patience if host.process.is_test else min(self._patience, PATIENCE),
+            timeout=self._timeout if host.process.is_test else min(self._timeout, PATIENCE),
             entry_size_max=self._consensus.payload_size_max,
         )
 

@@ -1,0 +1,282 @@
+"""One hold of a lock, permit, leadership or job, from the request to its release or loss.
+
+The asyncio and the blocking API share these classes. The coroutines run on the event loop of the
+recipes, so a hold is renewed while the application's loop is busy. Any thread may read the state.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Hashable
+from typing import Final
+
+from shoal.coordination.claim import Claim, TicketLost
+from shoal.coordination.errors import LockLost, LockTimeout
+from shoal.coordination.session import Session
+from shoal.coordination.store import Store
+from shoal.engine.latch import Latch
+
+LOGGER = logging.getLogger("shoal.node")
+
+#: Seconds for which a cancelled caller waits for its release, which continues in the background.
+RELEASE_TIMEOUT: Final = 1.0
+
+#: Seconds that the first attempt may take even if the caller's timeout is shorter.
+FIRST_ATTEMPT: Final = 1.0
+
+#: Seconds after which a holder starts to watch its key, so that a short hold needs no watch.
+#: Meanwhile its ticket keeps the next contender waiting.
+MONITOR_DELAY: Final = 0.1
+
+
+class Deadline:
+    """The timeout of a call whose first attempt is made even if the timeout is very short.
+
+    With a timeout of 0, only the client's request timeout limits that attempt.
+
+    Attributes:
+        scope: Enter it around the call.
+    """
+
+    def __init__(self, timeout: float | None) -> None:
+        self.scope = asyncio.timeout(max(timeout, FIRST_ATTEMPT) if timeout else None)
+        self._when = None if timeout is None else asyncio.get_running_loop().time() + timeout
+        self._is_waiting = False
+
+    def start_waiting(self) -> bool:
+        """Apply the exact timeout from now on; return whether this is the first wait."""
+        if self._is_waiting or self.scope.expired():
+            return False
+        self._is_waiting = True
+        self.scope.reschedule(self._when)
+        return True
+
+
+class Resource:
+    """Something to acquire, and the holds that one lock object has on it.
+
+    Args:
+        store: The store.
+        kind: What it is, for messages.
+        name: Its name.
+        make_claim: Returns a new contender that uses a borrowed session.
+        ttl: The TTL of the sessions.
+        timeout: Seconds that a `with` block waits for it; None for no limit.
+        is_exclusive: Whether a holder that waits for a second hold waits forever.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        kind: str,
+        name: str,
+        make_claim: Callable[[Session], Claim],
+        *,
+        ttl: float,
+        timeout: float | None,
+        is_exclusive: bool,
+    ) -> None:
+        self.store = store
+        self.name = name
+        self.label = f"{kind} {name!r}"
+        self.make_claim = make_claim
+        self.ttl = ttl
+        self.timeout = timeout
+        self._is_exclusive = is_exclusive
+        # Oldest first. Each access is one atomic operation, because threads share the dictionary.
+        self._holds: dict[Acquisition, bool] = {}
+        self._last: Acquisition | None = None
+
+    def request(self, owner: Hashable, *, is_block: bool) -> Acquisition:
+        """Return a new acquisition for a task or a thread."""
+        if is_block and self._is_exclusive and self.timeout is None:
+            for each in tuple(self._holds):
+                if each.owner == owner and each.is_block and each.is_held:
+                    raise RuntimeError(f"{self.label} is not reentrant: this would wait forever")
+        return Acquisition(self, owner, is_block=is_block)
+
+    def add(self, acquisition: Acquisition) -> None:
+        """Record a granted hold."""
+        if self._is_exclusive:  # an owner that acquires again has given up its lost hold
+            for each in tuple(self._holds):
+                if each.owner == acquisition.owner and not each.is_block and not each.is_held:
+                    self._holds.pop(each, None)
+        self._holds[acquisition] = True
+        self._last = acquisition
+
+    def _candidates(self, owner: Hashable) -> list[Acquisition]:
+        """Return the owner's holds, newest first, and then the other holds, oldest first."""
+        holds = tuple(self._holds)
+        own = [each for each in reversed(holds) if each.owner == owner]
+        return own + [each for each in holds if each.owner != owner]
+
+    def current(self, owner: Hashable) -> Acquisition | None:
+        """Return the hold that a task or a thread means; the last one if there is none now."""
+        return next(iter(self._candidates(owner)), self._last)
+
+    def remove(self, owner: Hashable, *, is_block: bool) -> Acquisition:
+        """Return and forget the hold that a task or a thread releases."""
+        for each in self._candidates(owner):
+            if each.is_block == is_block and self._holds.pop(each, False):
+                return each
+        how = "entered" if is_block else "acquired by `acquire`"
+        raise RuntimeError(f"{self.label} was not {how}, or is released already")
+
+    def timed_out(self) -> LockTimeout:
+        """Return the error of a `with` block that was not entered."""
+        return LockTimeout(f"{self.label}: nothing was granted within {self.timeout:g} s")
+
+
+class Acquisition:
+    """One hold.
+
+    Attributes:
+        claim: The granted claim; None before.
+        ended: Set when the hold is released or lost.
+        loss: Why it was lost; None if it was not.
+    """
+
+    def __init__(self, resource: Resource, owner: Hashable, *, is_block: bool) -> None:
+        self.resource = resource
+        self.owner = owner
+        self.is_block = is_block
+        self.claim: Claim | None = None
+        self.ended = Latch()
+        self.loss: str | None = None
+        self._is_released = False
+        self._abandoned = Latch()
+        self._monitor: asyncio.TimerHandle | asyncio.Task[None] | None = None
+        self._cleanup: asyncio.Task[bool | None] | None = None
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the hold is certain to be valid now."""
+        claim = self.claim
+        if claim is None or self.ended.is_set or self._abandoned.is_set:
+            return False
+        return all(session.is_alive for session in claim.sessions)
+
+    @property
+    def fencing(self) -> int:
+        """The fencing token; 0 from a loss until the release."""
+        claim = self.claim
+        return claim.fencing if claim is not None and (self._is_released or self.is_held) else 0
+
+    async def acquire(self, timeout: float | None) -> bool:
+        """Wait for the hold; return False after `timeout` seconds."""
+        resource, limit = self.resource, Deadline(timeout)
+
+        def on_wait() -> None:
+            if limit.start_waiting():
+                LOGGER.info("%s: waits for the %s", resource.store.name, resource.label)
+
+        try:
+            async with limit.scope:
+                while (granted := await self._contend(None if timeout == 0 else on_wait)) is None:
+                    pass
+        except TimeoutError:
+            if not limit.scope.expired():
+                raise
+            granted = False
+        finally:
+            if self.claim is None and self._cleanup is not None and not self._cleanup.done():
+                await asyncio.wait([self._cleanup], timeout=RELEASE_TIMEOUT)
+        return granted
+
+    async def _contend(self, on_wait: Callable[[], None] | None) -> bool | None:
+        """Contend with one ticket; return whether it was granted, None to start again."""
+        store = self.resource.store
+        session = await store.sessions.borrow(self.resource.ttl)
+        claim, granted = self.resource.make_claim(session), None
+        try:
+            async with session.lost.interrupting():
+                granted = await claim.acquire(on_wait)
+            if granted and not all(each.is_alive for each in claim.sessions):
+                granted = None
+        except TicketLost:
+            pass
+        finally:
+            if not granted:
+                self._start_cleanup(claim)
+        if granted:
+            self.claim, self._cleanup = claim, None
+            for latch in (self._abandoned, *(each.lost for each in claim.sessions)):
+                latch.subscribe(self._end)
+            delay = MONITOR_DELAY if claim.held is None or claim.held.ttl is None else 0.0
+            self._monitor = asyncio.get_running_loop().call_later(delay, self._start_monitor)
+        return granted
+
+    def _start_cleanup(self, claim: Claim) -> None:
+        if claim.session.is_alive:
+            self._cleanup = self.resource.store.spawn(claim.release())
+        else:  # the expiry of the session removes its keys
+            for session in claim.sessions:
+                session.remove_user()
+
+    def _start_monitor(self) -> None:
+        if self.is_held:
+            self._monitor = self.resource.store.spawn(self._watch())
+
+    async def _watch(self) -> None:
+        assert self.claim is not None
+        try:
+            await self.claim.monitor()
+            reason = "another client has deleted or taken it"
+        except Exception as error:  # noqa: BLE001 - a hold that is not watched must not be trusted
+            reason = str(error) or repr(error)
+        self._monitor = None
+        self._end(reason)
+
+    def _end(self, loss: str | None = None) -> None:
+        """End the hold and start to remove its keys. It is lost if a session is not alive."""
+        claim = self.claim
+        if claim is None or self.ended.is_set:
+            return
+        self.loss = next((each.reason for each in claim.sessions if not each.is_alive), loss)
+        self.ended.set()  # before the store can grant the next hold
+        for latch in (self._abandoned, *(each.lost for each in claim.sessions)):
+            latch.unsubscribe(self._end)
+        if self._monitor is not None:
+            self._monitor.cancel()
+        self._start_cleanup(claim)
+
+    def abandon(self) -> None:
+        """Release the hold in the background, now or once it is granted; from any thread."""
+        self._abandoned.set()
+
+    async def release(self, timeout: float, *, has_succeeded: bool = False) -> None:
+        """End the hold, and wait up to `timeout` seconds for the store to acknowledge that."""
+        if self.claim is None:
+            return
+        self.claim.has_succeeded = has_succeeded and self.is_held
+        self._end()
+        self._is_released = True
+        cleanup = self._cleanup
+        if cleanup is None or cleanup.get_loop() is not asyncio.get_running_loop():
+            return  # the node has stopped
+        await asyncio.wait([cleanup], timeout=timeout)
+        was_held = cleanup.result() if cleanup.done() and not cleanup.cancelled() else None
+        if self.loss is None and was_held is False:
+            self.loss = "another client has deleted or taken it"
+        elif self.loss is None and was_held is None:
+            text = "%s: the store has not acknowledged the release of the %s"
+            LOGGER.warning(text, self.resource.store.name, self.resource.label)
+
+    def release_stopped(self) -> None:
+        """Record the release of a hold whose node has stopped."""
+        self._is_released = True
+        self.loss = self.loss or "the node has stopped"
+
+    def error(self) -> LockLost:
+        """Return the error for a lost hold."""
+        return LockLost(f"{self.resource.label}: {self.loss}")
+
+    async def wait_lost(self, timeout: float | None) -> bool:
+        """Wait until the hold ends; return whether it was lost."""
+        try:
+            async with asyncio.timeout(timeout):
+                await self.ended.wait()
+        except TimeoutError:
+            return False
+        return self.loss is not None

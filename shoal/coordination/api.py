@@ -1,0 +1,183 @@
+"""The methods that return locks and the other recipes, on a node and on a remote client."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeVar, overload
+
+from shoal.coordination.acquisition import Resource
+from shoal.coordination.arguments import (
+    check_name,
+    check_text,
+    check_timeout,
+    check_ttl,
+    check_value,
+)
+from shoal.coordination.barrier import Barrier
+from shoal.coordination.claim import Claim
+from shoal.coordination.counter import increment
+from shoal.coordination.election import Election
+from shoal.coordination.key_lock import ExclusiveKeyLock, SharedKeyLock
+from shoal.coordination.kv import KeyValueAPI
+from shoal.coordination.lock import Lock, Semaphore, make_lock
+from shoal.coordination.queue import Queue
+from shoal.coordination.registration import Registration
+from shoal.coordination.session import Session
+from shoal.coordination.view import View
+from shoal.member.options import check_count
+
+#: The most permits of a semaphore or parties of a barrier: one response lists their tickets.
+PERMITS_MAX = 2000
+
+_T = TypeVar("_T")
+
+
+class CoordinationAPI(KeyValueAPI):
+    """The keys of a replicated store, and the recipes that are built on them."""
+
+    def lock(
+        self,
+        name: str,
+        *,
+        ttl: float = 5.0,
+        value: bytes | None = None,
+        timeout: float | None = None,
+        shared: bool = False,
+    ) -> Lock:
+        """Return a lock that has one holder in the whole cluster, granted in order of arrival.
+
+        The lock is reusable and can be shared by tasks or threads; it is not reentrant. If it is
+        lost, an `async with` block is cancelled and raises `LockLost`. A `with` block of
+        `shoal.sync` cannot be interrupted: `is_held` turns false, and its end raises `LockLost`.
+
+        Args:
+            name: The key that is locked.
+            ttl: Seconds after which the lock of a dead holder is freed; at least 1.
+            value: The key's value while it is locked. By default a stored value stays, and a key
+                that the lock creates has this node's name.
+            timeout: Seconds after which entering a block raises `LockTimeout`; 0 for one attempt.
+            shared: Admit other shared holders at the same time, as for the readers of a resource.
+        """
+        store = self._backend
+        prefix = store.line_prefix("lock", check_name("lock", name))
+        if value is not None and check_value(value) is not None and shared:
+            raise ValueError("a shared lock has several holders, so it takes no value")
+
+        def make_claim(session: Session) -> Claim:
+            if not store.has_key_locks:
+                return Claim(store, session, prefix, value or b"", is_shared=shared)
+            if shared:
+                return SharedKeyLock(store, session, name)
+            return ExclusiveKeyLock(store, session, name, value)
+
+        ttl, timeout = check_ttl(ttl), check_timeout(timeout)
+        return make_lock(
+            Lock,
+            Resource(
+                store, "lock", name, make_claim, ttl=ttl, timeout=timeout, is_exclusive=not shared
+            ),
+        )
+
+    def semaphore(
+        self, name: str, limit: int, *, ttl: float = 5.0, timeout: float | None = None
+    ) -> Semaphore:
+        """Return a semaphore that admits `limit` holders, in order of arrival; see `lock`.
+
+        Args:
+            name: The name of the semaphore.
+            limit: The number of permits. A contender that finds another limit in use gets
+                `ValueError`.
+            ttl: Seconds after which the permit of a dead holder is freed; at least 1.
+            timeout: Seconds after which entering a block raises `LockTimeout`; 0 for one attempt.
+        """
+        store = self._backend
+        prefix = store.line_prefix("semaphore", check_name("semaphore", name))
+        if check_count("limit", limit, 1) > PERMITS_MAX:
+            raise ValueError(f"limit must be at most {PERMITS_MAX}, not {limit}")
+        return make_lock(
+            Semaphore,
+            Resource(
+                store,
+                "semaphore",
+                name,
+                lambda session: Claim(store, session, prefix, permits=limit),
+                ttl=check_ttl(ttl),
+                timeout=check_timeout(timeout),
+                is_exclusive=limit == 1,
+            ),
+        )
+
+    def election(self, name: str, *, ttl: float = 5.0) -> Election:
+        """Return a leader election, with `lead`, `leader` and `observe`.
+
+        Args:
+            name: The name of the election.
+            ttl: Seconds after which a dead leader is replaced; at least 1.
+        """
+        return Election(self._backend, check_name("election", name), check_ttl(ttl))
+
+    def barrier(self, name: str, parties: int, *, ttl: float = 5.0) -> Barrier:
+        """Return a reusable barrier, whose `wait` returns when `parties` callers are waiting.
+
+        Args:
+            name: The name of the barrier.
+            parties: How many callers pass together. A caller that finds another number in use gets
+                `ValueError`.
+            ttl: Seconds after which a dead caller no longer counts; at least 1.
+        """
+        if check_count("parties", parties, 1) > PERMITS_MAX:
+            raise ValueError(f"parties must be at most {PERMITS_MAX}, not {parties}")
+        return Barrier(self._backend, check_name("barrier", name), parties, check_ttl(ttl))
+
+    def queue(self, name: str, *, ttl: float = 5.0) -> Queue:
+        """Return a work queue that delivers each job at least once, with `put` and `take`.
+
+        Args:
+            name: The name of the queue. It uses the keys under `NAME/jobs/` and `NAME/claims/`.
+            ttl: Seconds after which the job of a dead worker is available again; at least 1.
+        """
+        return Queue(self._backend, check_name("queue", name), check_ttl(ttl))
+
+    def register(self, key: str, value: bytes, *, ttl: float = 5.0) -> Registration:
+        """Return a context manager that keeps a key in the store while this process lives.
+
+        The key is renewed in the background, and written again after an outage or a deletion.
+
+        Args:
+            key: The key.
+            value: Its value.
+            ttl: Seconds after which the key of a dead process is deleted; at least 1.
+        """
+        key = check_name("registration", key)
+        return Registration(self._backend, key, check_value(value), check_ttl(ttl))
+
+    @overload
+    def view(self, prefix: str, *, decode: None = None) -> View[bytes]: ...
+    @overload
+    def view(self, prefix: str, *, decode: Callable[[bytes], _T]) -> View[_T]: ...
+    def view(self, prefix: str, *, decode: Callable[[bytes], Any] | None = None) -> View[Any]:
+        """Return a context manager for a read-only, cached mapping of the keys with a prefix.
+
+        The mapping is complete on entry, and is kept current in the background.
+
+        Args:
+            prefix: The prefix. The mapping's keys include it.
+            decode: Converts a value, such as `json.loads`. A key whose value it rejects is left
+                out, logged, and listed in `errors`.
+        """
+        if decode is not None and not callable(decode):
+            raise TypeError(f"decode must be a function of bytes, not {decode!r}")
+        return View(self._backend, check_text("prefix", prefix), decode or bytes)
+
+    async def increment(self, key: str, by: int = 1) -> int:
+        """Atomically add to a counter, and return its new value.
+
+        The key holds a decimal number; an absent key counts as 0.
+
+        Raises:
+            ValueError: The key's value is not a number, or the sum needs more than 64 bits.
+            OutcomeUnknown: The counter may or may not have been incremented.
+        """
+        if type(by) is not int:
+            raise TypeError(f"by must be a whole number, not {by!r}")
+        return await increment(self._backend, check_name("counter", key), by)

@@ -1,0 +1,62 @@
+"""Checks of the arguments that the public methods share."""
+
+from __future__ import annotations
+
+import warnings
+from typing import Final
+
+from shoal.parsing.durations import milliseconds
+
+#: The shortest `ttl` of a session, in seconds.
+TTL_MIN: Final = 1.0
+
+
+def check_text(argument: str, text: object) -> str:
+    """Return a key or a prefix."""
+    if not isinstance(text, str):
+        raise TypeError(f"{argument} must be text, not {type(text).__name__}")
+    return text
+
+
+def check_name(kind: str, name: str) -> str:
+    """Return the name of a recipe."""
+    if not check_text(f"the name of a {kind}", name) or "\0" in name[1:]:
+        raise ValueError(f"the name of a {kind} must not be empty or contain NUL: {name!r}")
+    return name
+
+
+def check_value(value: bytes) -> bytes:
+    """Return a value to store."""
+    if type(value) is not bytes:
+        raise TypeError(f"a value must be bytes, not {type(value).__name__}: encode it")
+    return value
+
+
+def check_ttl(ttl: float) -> float:
+    """Return the TTL of a session."""
+    milliseconds("ttl", ttl)
+    if ttl < TTL_MIN:
+        raise ValueError(f"ttl must be at least {TTL_MIN:g} second, not {ttl}")
+    return ttl
+
+
+def check_timeout(timeout: float | None) -> float | None:
+    """Return seconds to wait; None for no limit."""
+    if timeout is None:
+        return None
+    if isinstance(timeout, bool) or not isinstance(timeout, int | float):
+        raise TypeError(f"timeout must be a number of seconds or None, not {timeout!r}")
+    if not timeout >= 0:
+        raise ValueError(f"timeout must be 0 or more seconds, or None for no limit, not {timeout}")
+    return None if timeout == float("inf") else timeout
+
+
+def check_deletion(prefix: str | None, *, everything: bool) -> bool:
+    """Return whether the arguments of `delete_all` select every key."""
+    if everything:
+        if prefix:
+            raise ValueError("pass either a prefix or everything=True")
+    elif not check_text("prefix", prefix):
+        text = "an empty prefix deletes every key: pass everything=True if that is intended"
+        warnings.warn(text, FutureWarning, stacklevel=3)
+    return not prefix

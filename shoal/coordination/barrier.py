@@ -1,0 +1,174 @@
+"""A reusable barrier.
+
+Each party writes a ticket that its session owns, so a dead party stops counting. One more key holds
+a revision: every ticket created up to that revision may pass. A party that sees enough waiting
+tickets advances that key, and the last party to leave deletes it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+
+from kvstore.commands import Check, Delete, Get, Put, Range, Txn
+from kvstore.entry import Entry
+from kvstore.results import GetOk, PutOk, RangeOk, TxnOk
+from shoal.coordination.acquisition import RELEASE_TIMEOUT, Deadline
+from shoal.coordination.arguments import check_timeout
+from shoal.coordination.claim import Ticket, TicketLost, is_only_key
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown, WatchLost
+from shoal.coordination.session import Session
+from shoal.coordination.store import Position, Store, expect, one_key
+from shoal.engine.public import PublicObject
+
+
+class _Party(Ticket):
+    """One arrival at a barrier."""
+
+    def __init__(self, store: Store, session: Session, name: str, parties: int) -> None:
+        root = store.line_prefix("barrier", name)
+        super().__init__(store, session, f"{root}parties/")
+        self.has_passed = False
+        self._gate = f"{root}passed"
+        self._parties = parties
+        self._created = 0
+
+    async def wait(self, on_wait: Callable[[], object]) -> None:
+        """Arrive, and wait for the other parties.
+
+        Raises:
+            TicketLost: The session expired before the barrier opened.
+        """
+        reads = Get(self._gate), Range(self.prefix, sort="create")
+        written, *found = expect(await self.create(b"%d" % self._parties, *reads), TxnOk).results
+        self._created = revision = expect(written, PutOk).entry.create_revision
+        position = self.store.position(revision)
+        while True:
+            gate, tickets = expect(found[0], GetOk).entry, expect(found[1], RangeOk).entries
+            if self._admits(gate):
+                break
+            with suppress(NoAnswer, OutcomeUnknown):
+                if all(ticket.key != self.key for ticket in tickets):
+                    if await self._was_admitted(position, revision):
+                        break
+                    raise TicketLost
+                if not await self._open(gate, tickets):
+                    on_wait()
+                    is_admitted, position = await self._follow(position, self.recheck)
+                    if is_admitted:
+                        break
+                found = list(expect(await self.store.read(Txn(then=reads)), TxnOk).results)
+                revision = expect(found[1], RangeOk).revision
+        self.has_passed = True
+
+    def _admits(self, gate: Entry | None) -> bool:
+        return gate is not None and int(gate.value) >= self._created
+
+    async def _open(self, gate: Entry | None, tickets: tuple[Entry, ...]) -> bool:
+        """Try to open the barrier if this party completes a group; return whether it tried."""
+        passed = 0 if gate is None else int(gate.value)
+        waiting = [ticket for ticket in tickets if ticket.create_revision > passed]
+        if (theirs := int(waiting[0].value)) != self._parties:
+            raise ValueError(f"the barrier is in use with {theirs} parties, not {self._parties}")
+        admitted = waiting[: len(waiting) - len(waiting) % self._parties]
+        if not admitted or admitted[-1].create_revision < self._created:
+            return False
+        is_unchanged = Check(self._gate, "mod", "=", 0 if gate is None else gate.mod_revision)
+        advance = Put(self._gate, b"%d" % admitted[-1].create_revision)
+        expect(await self.store.write(Txn((is_unchanged, Check(self.key)), (advance,))), TxnOk)
+        return True
+
+    async def _follow(self, position: Position, timeout: float) -> tuple[bool, Position]:
+        """Return whether the next changes of the gate admit this party, and the new position."""
+        try:
+            events, position = await self.store.changes(one_key(self._gate), position, timeout)
+        except WatchLost:
+            return False, self.store.position(await self.store.revision())
+        return any(self._admits(event.entry) for event in events), position
+
+    async def _was_admitted(self, position: Position, revision: int) -> bool:
+        """Search the history: the other parties may have passed and deleted the gate."""
+        while position.revision < revision:
+            is_admitted, position = await self._follow(position, 0.1)
+            if is_admitted:
+                return True
+        return False
+
+    def _released(self, result: TxnOk) -> bool:
+        if result.branch and self._created:  # the gate may have opened while the party gave up
+            self.has_passed |= self._admits(expect(result.results[0], GetOk).entry)
+        return result.branch
+
+    def cleanup(self) -> Txn:
+        """Return the transaction that leaves the barrier; its first result is the gate."""
+        gate = self._gate
+        # A party that gives up invalidates the count of any party that is about to open the gate.
+        touch = Txn((Check(gate),), (Put(gate, keep_value=True, force=True),), (Put(gate, b"0"),))
+        others = () if self.has_passed else (touch,)
+        leave = Txn(is_only_key(self.key, self.prefix), (Delete(gate),), others)
+        return Txn((Check(self.key),), (Get(gate), leave, Delete(self.key)))
+
+
+class Barrier(PublicObject):
+    """A reusable barrier: see `Node.barrier`."""
+
+    def __init__(self, store: Store, name: str, parties: int, ttl: float) -> None:
+        self._store = store
+        self._name = name
+        self._parties = parties
+        self._ttl = ttl
+
+    @property
+    def name(self) -> str:
+        """The name of the barrier."""
+        return self._name
+
+    @property
+    def parties(self) -> int:
+        """How many parties pass the barrier together."""
+        return self._parties
+
+    async def wait(self, timeout: float | None = None) -> None:
+        """Wait until `parties` callers are waiting, including this one.
+
+        A caller that times out, is cancelled or dies no longer counts; the others keep waiting.
+
+        Raises:
+            TimeoutError: Too few parties arrived within `timeout` seconds.
+        """
+        await self._store.run(self._wait(check_timeout(timeout)))
+
+    async def _wait(self, timeout: float | None) -> None:
+        store, limit = self._store, Deadline(timeout)
+        party = None
+        try:
+            async with limit.scope:
+                while party is None:
+                    session = await store.sessions.borrow(self._ttl)
+                    party = _Party(store, session, self._name, self._parties)
+                    try:
+                        await party.wait(limit.start_waiting)
+                    except TicketLost:
+                        store.spawn(party.release())
+                        party = None
+        except TimeoutError:
+            if not limit.scope.expired():
+                raise
+        finally:
+            if party is not None and party.session.is_alive:
+                await asyncio.wait([store.spawn(party.release())], timeout=RELEASE_TIMEOUT)
+        if party is None or not party.has_passed:
+            text = f"barrier {self._name!r}: {self._parties} parties did not arrive in {timeout} s"
+            raise TimeoutError(text)
+
+
+async def sweep_barriers(store: Store) -> None:
+    """Delete the gates whose last party has died, in a store with hidden keys."""
+    entries, _ = await store.select(Range("\0shoal/barrier/", keys_only=True), stale=True)
+    in_use = {entry.key.rpartition("/parties/")[0] for entry in entries}
+    for entry in entries:
+        root, _, last = entry.key.rpartition("/")
+        if last == "passed" and root not in in_use:
+            is_unused = Check(prefix=f"{root}/parties/", operand=False)
+            await store.write(Txn((is_unused,), (Delete(entry.key),)))

@@ -1,0 +1,250 @@
+"""The waiting line behind locks, semaphores, elections and queues.
+
+Each contender writes one ticket, a key that its session owns. Tickets are served in the order of
+their creation. A contender watches only the ticket that blocks it, so a release wakes only the next
+contenders. Earlier tickets can only disappear, so a stale read that shows none is proof enough.
+
+Source: the lock recipes of ZooKeeper and of etcd's `concurrency` package.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Final, TypeAlias
+from uuid import uuid4
+
+from kvstore.commands import Check, Delete, Get, Operation, Put, Range, Txn
+from kvstore.entry import Entry
+from kvstore.keys import prefix_end
+from kvstore.refusals import NoSession
+from kvstore.results import GetOk, PutOk, RangeOk, Result, TxnOk
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown
+from shoal.coordination.session import Session
+from shoal.coordination.store import Store, expect, one_key, refusals, under
+
+#: Maximum seconds between two linearizable reads of a contender. Its watch may be attached to a
+#: server that is cut off from the leader.
+RECHECK_MAX: Final = 10.0
+
+#: The suffix of the ticket of a shared lock.
+_SHARED: Final = ".shared"
+
+#: Called before each wait for another contender; None for a single attempt.
+OnWait: TypeAlias = Callable[[], None] | None
+
+
+class TicketLost(Exception):
+    """The ticket or its session has disappeared, so the contender must start again."""
+
+
+class Ticket:
+    """A key under a prefix that a session owns.
+
+    Attributes:
+        key: The key.
+        is_written: Whether a write of the key was sent.
+        is_in_doubt: Whether that write may still be applied.
+    """
+
+    def __init__(self, store: Store, session: Session, prefix: str, suffix: str = "") -> None:
+        self.store = store
+        self.session = session
+        self.prefix = prefix
+        self.key = f"{prefix}{uuid4().hex}{suffix}"
+        self.is_written = self.is_in_doubt = False
+        self.recheck = min(session.ttl, RECHECK_MAX)
+
+    async def create(self, value: bytes, *more: Operation) -> Result:
+        """Write the key, and run further operations in the same transaction."""
+        self.is_written = self.is_in_doubt = True
+        put = Put(self.key, value, owner=self.session.id)
+        result = await self.store.write(Txn(then=(put, *more)))
+        self.is_in_doubt = False
+        return self._checked(result)
+
+    async def update(self, *operations: Operation) -> Result:
+        """Run operations if the key exists.
+
+        Raises:
+            TicketLost: The key does not exist, or the outcome is unknown.
+        """
+        try:
+            result = await self.store.write(Txn((Check(self.key),), operations))
+        except (NoAnswer, OutcomeUnknown) as error:
+            raise TicketLost from error
+        if isinstance(result, TxnOk) and not result.branch:
+            raise TicketLost
+        return self._checked(result)
+
+    def _checked(self, result: Result) -> Result:
+        for refusal in refusals(result):
+            if isinstance(refusal, NoSession):
+                if refusal == NoSession(self.session.id):
+                    self.session.lose("its session has ended")
+                raise TicketLost
+        return result
+
+    def cleanup(self) -> Txn:
+        """Return a repeatable transaction that removes the key; its condition is "still held"."""
+        return Txn((Check(self.key),), (Delete(self.key),))
+
+    async def release(self) -> bool | None:
+        """Remove the key and return the session; return whether it was held, None if unknown."""
+        if not self.is_written:
+            self.session.remove_user()
+            return None
+        result = await self.session.release(self.key, self.cleanup(), is_in_doubt=self.is_in_doubt)
+        return None if result is None else self._released(result)
+
+    def _released(self, result: TxnOk) -> bool:
+        return result.branch
+
+
+class Claim(Ticket):
+    """One contender in a line.
+
+    Args:
+        store: The store.
+        session: A borrowed session; `release` returns it.
+        prefix: The prefix of the line's tickets.
+        value: The ticket's value.
+        permits: The limit of a semaphore; None for a lock.
+        is_shared: Whether only exclusive tickets block this one.
+
+    Attributes:
+        fencing: The fencing token, once granted.
+        held: The entry that proves the hold, as last seen.
+        has_succeeded: Whether the holder finished its work without an error.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        session: Session,
+        prefix: str,
+        value: bytes = b"",
+        *,
+        permits: int | None = None,
+        is_shared: bool = False,
+    ) -> None:
+        super().__init__(store, session, prefix, _SHARED if is_shared else "")
+        self.fencing = 0
+        self.held: Entry | None = None
+        self.has_succeeded = False
+        self._value = value if permits is None else b"%d" % permits
+        self._is_semaphore = permits is not None
+        self._permits = permits or 1
+        self._is_shared = is_shared
+        self._created = 0
+
+    @property
+    def sessions(self) -> Sequence[Session]:
+        """The sessions on which the hold depends."""
+        return (self.session,)
+
+    async def acquire(self, on_wait: OnWait) -> bool:
+        """Wait for this contender's turn; return False if that takes a wait and `on_wait` is None.
+
+        Raises:
+            TicketLost: Release the claim, and start again with a new one.
+        """
+        if on_wait is None:  # tickets of failing attempts would make other attempts fail
+            found = expect(await self.store.read(self._line()), RangeOk)
+            if self._blocker(found.entries) is not None:
+                return False
+        written, line, *_ = (await self._enqueue()).results
+        self.held = expect(written, PutOk).entry
+        self._created = self.fencing = revision = self.held.create_revision
+        ahead: Sequence[Entry] = expect(line, RangeOk).entries[1:]
+        has_waited = False
+        while (blocker := self._blocker(ahead)) is not None:
+            if on_wait is None:
+                return False
+            on_wait()
+            has_waited = True
+            with suppress(NoAnswer):  # the ticket keeps its place for as long as its session lasts
+                ahead, revision = await self._advance(blocker, len(ahead), revision)
+        if has_waited and self._permits > 1:  # the next contender is first now: wake it
+            expect(await self.update(Put(self.key, keep_value=True, force=True)), TxnOk)
+        return await self._take(on_wait)
+
+    async def _enqueue(self) -> TxnOk:
+        """Write the ticket; the first two results are the ticket and the line."""
+        return expect(await self.create(self._value, self._line()), TxnOk)
+
+    async def _take(self, on_wait: OnWait) -> bool:
+        """Finish the acquisition at the head of the line."""
+        del on_wait
+        return True
+
+    def _line(self) -> Range:
+        """Return the read of this ticket and those that may block it, newest first."""
+        return Range(
+            self.prefix,
+            sort="create",
+            descending=True,
+            limit=None if self._is_shared else self._permits + 2,
+            max_create_revision=self._created or None,
+            keys_only=not self._is_semaphore,
+        )
+
+    def _blocker(self, ahead: Sequence[Entry]) -> Entry | None:
+        """Return the nearest ticket to wait for; None if it is this contender's turn."""
+        if self._is_shared:
+            return next((each for each in ahead if not each.key.endswith(_SHARED)), None)
+        if self._is_semaphore and ahead and ahead[0].value != self._value:
+            theirs = ahead[0].value.decode(errors="replace")
+            raise ValueError(f"the semaphore is in use with limit {theirs}, not {self._permits}")
+        return ahead[0] if len(ahead) >= self._permits else None
+
+    async def _advance(
+        self, blocker: Entry, count: int, revision: int
+    ) -> tuple[Sequence[Entry], int]:
+        """Wait for a change of the `count` tickets ahead; return them, and their revision."""
+        store = self.store
+        if count == self._permits > 1:  # the first waiter of a semaphore follows any holder
+            changed = await store.wait_for_change(
+                under(self.prefix), revision, self.recheck, lambda event: event.entry is None
+            )
+        else:
+            changed = await store.wait_for_change(one_key(blocker.key), revision, self.recheck)
+        found = expect(await store.read(self._line(), stale=changed is not None), RangeOk)
+        if changed is not None and found.revision < changed:
+            found = expect(await store.read(self._line()), RangeOk)
+        if self.key not in found.keys[:1]:
+            raise TicketLost
+        return found.entries[1:], found.revision
+
+    async def monitor(self) -> None:
+        """Return when another client has deleted or taken the key that proves the hold."""
+        assert self.held is not None
+        key, revision = self.held.key, self.held.mod_revision
+        entry: Entry | None = self.held
+        while entry is not None and self._proves_hold(entry):
+            with suppress(NoAnswer, OutcomeUnknown):
+                await self.store.wait_for_change(one_key(key), revision, await self._tend(entry))
+                found = expect(await self.store.read(Get(key)), GetOk)
+                entry, revision = found.entry, found.revision
+
+    def proof(self) -> Check:
+        """Return a condition that fails once the next contender can be admitted."""
+        assert self.held is not None
+        return Check(self.held.key, "create", "=", self.held.create_revision)
+
+    def _proves_hold(self, entry: Entry) -> bool:
+        assert self.held is not None
+        return entry.create_revision == self.held.create_revision
+
+    async def _tend(self, entry: Entry) -> float:
+        """Maintain the held entry; return the seconds until the next call."""
+        del entry
+        return self.recheck
+
+
+def is_only_key(key: str, prefix: str) -> tuple[Check, Check]:
+    """Return the conditions that no key other than `key` has a prefix."""
+    return (
+        Check(start=prefix, end=key, operand=False),
+        Check(start=f"{key}\0", end=prefix_end(prefix), operand=False),
+    )

@@ -1,0 +1,132 @@
+"""Leader election: the candidates form a line, and the first in line is the leader."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from itertools import groupby
+from typing import NamedTuple
+
+from attrs import frozen
+
+from kvstore.commands import Range
+from kvstore.entry import Entry
+from kvstore.results import RangeOk
+from shoal.coordination.acquisition import Resource
+from shoal.coordination.arguments import check_timeout, check_value
+from shoal.coordination.claim import RECHECK_MAX, Claim
+from shoal.coordination.errors import NoAnswer, WatchLost
+from shoal.coordination.lock import Lock, make_lock
+from shoal.coordination.store import Position, Store, expect, under
+from shoal.coordination.watch import Feed
+from shoal.engine.public import PublicObject
+
+
+@frozen
+class Leader:
+    """The leader of an election.
+
+    Attributes:
+        value: The value that the leader passed to `lead`.
+        fencing: The fencing token of its leadership; greater for each later leader.
+    """
+
+    value: bytes
+    fencing: int
+
+
+class Election(PublicObject):
+    """A leader election: see `Node.election`."""
+
+    def __init__(self, store: Store, name: str, ttl: float) -> None:
+        self._store = store
+        self._name = name
+        self._prefix = store.line_prefix("election", name)
+        self._ttl = ttl
+
+    @property
+    def name(self) -> str:
+        """The name of the election."""
+        return self._name
+
+    def lead(self, value: bytes | None = None, *, timeout: float | None = None) -> Lock:
+        """Return a lock whose holder is the leader. Candidates are elected in order of arrival.
+
+        Args:
+            value: What observers see, such as the leader's address; by default this node's name.
+            timeout: Seconds after which entering a block raises `LockTimeout`; 0 for one attempt.
+        """
+        store, prefix = self._store, self._prefix
+        announced = store.name.encode() if value is None else check_value(value)
+        return make_lock(
+            Lock,
+            Resource(
+                store,
+                "election",
+                self._name,
+                lambda session: Claim(store, session, prefix, announced),
+                ttl=self._ttl,
+                timeout=check_timeout(timeout),
+                is_exclusive=True,
+            ),
+        )
+
+    async def leader(self) -> Leader | None:
+        """Return the current leader, or None. A dead leader is reported for up to its `ttl`."""
+        first = await self._store.read(Range(self._prefix, sort="create", limit=1))
+        return _leader({entry.key: entry for entry in expect(first, RangeOk).entries})
+
+    def observe(self) -> Leaders:
+        """Return an iterator over the current leader and then each new one; None for no leader."""
+        return Leaders(self._store, self._prefix)
+
+
+class _Observed(NamedTuple):
+    candidates: Mapping[str, Entry]
+    position: Position
+
+
+class Leaders(Feed[Leader | None, _Observed | None]):
+    """The leaders of an election: see `Election.observe`."""
+
+    def __init__(self, store: Store, prefix: str) -> None:
+        super().__init__(None)
+        self._store = store
+        self._selection = under(prefix)
+
+    async def _fetch(
+        self, state: _Observed | None
+    ) -> tuple[Sequence[Leader | None], _Observed | None]:
+        if state is None:
+            state = await self._load()
+            return [_leader(state.candidates)], state
+        leaders = [_leader(state.candidates)]
+        with suppress(NoAnswer):  # an observer outlasts an outage
+            try:
+                events, position = await self._store.changes(
+                    self._selection, state.position, RECHECK_MAX
+                )
+            except WatchLost:
+                events = ()
+            if events:
+                candidates = dict(state.candidates)
+                for _, revision in groupby(events, lambda event: event.revision):
+                    for event in revision:
+                        candidates.pop(event.key, None)
+                        if event.entry is not None:
+                            candidates[event.key] = event.entry
+                    leaders.append(_leader(candidates))
+                state = _Observed(candidates, position)
+            else:  # the history is compacted, or the server may be cut off from the cluster
+                state = await self._load()
+                leaders.append(_leader(state.candidates))
+        return [leader for leader, _ in groupby(leaders)][1:], state
+
+    async def _load(self) -> _Observed:
+        entries, revision = await self._store.select(self._selection)
+        return _Observed({entry.key: entry for entry in entries}, self._store.position(revision))
+
+
+def _leader(candidates: Mapping[str, Entry]) -> Leader | None:
+    first = min(candidates.values(), key=lambda entry: entry.create_revision, default=None)
+    return None if first is None else Leader(first.value, first.create_revision)

@@ -1,0 +1,318 @@
+"""Locks that also lock the key of their name, so that they exclude clients of version 0.1.
+
+Those clients know nothing of the waiting line: they lock the key whenever it is free. So the head
+of the line locks the key too. If the line is empty, the same write enters the line and locks the
+key.
+
+A key has only one lock session. Shared holders therefore lock it with a group session that each of
+them renews, and the last one to leave unlocks it.
+
+A key that exists only because it is locked is deleted with the lock. The session cannot own that
+key, because its expiry would also delete a value that the holder has stored there. The key is
+listed under `_CREATED` instead, and `sweep_lock_keys` deletes it after its holder dies.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from kvstore.commands import (
+    Check,
+    Delete,
+    Get,
+    Lock,
+    Operation,
+    Put,
+    Range,
+    Touch,
+    Txn,
+    Unlock,
+)
+from kvstore.entry import Entry
+from kvstore.refusals import Delayed
+from kvstore.results import GetOk, PutOk, Result, TxnOk
+from shoal.coordination.claim import Claim, OnWait, TicketLost, is_only_key
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown
+from shoal.coordination.session import RENEWALS, Session
+from shoal.coordination.store import Store, expect, one_key, refusals
+
+LOGGER = logging.getLogger("shoal.node")
+
+#: The flags of a key that a lock has created. Any plain write resets them.
+LOCK_ONLY: Final = 0x73686F616C4C
+
+#: The prefix under which the keys that locks have created are listed.
+_CREATED: Final = "\0shoal/lock-key/"
+
+#: The value of an exclusive ticket at the head of the line. Contenders share sessions, so the
+#: key's lock session alone does not identify the holder.
+_FIRST: Final = b"first"
+
+#: How the ID of a group session begins. Its TTL in milliseconds follows.
+_GROUP: Final = "shoal readers "
+
+
+class _KeyLock(Claim):
+    """What exclusive and shared locks have in common."""
+
+    def __init__(self, store: Store, session: Session, name: str, *, is_shared: bool) -> None:
+        super().__init__(store, session, store.line_prefix("lock", name), is_shared=is_shared)
+        self._name = name
+        self._marker = store.line_prefix("lock-key", name)
+        self._holder = session.id  # the session that locks the key
+        self._is_logged = False
+
+    def proof(self) -> Check:
+        """Return a condition that fails once the next contender can be admitted."""
+        return Check(self.key)
+
+    def _proves_hold(self, entry: Entry) -> bool:
+        return entry.lock_session == self._holder
+
+    async def _tend(self, entry: Entry) -> float:
+        """Keep a key with a TTL from expiring under its holder."""
+        if entry.ttl is None:
+            return self.recheck
+        await self.store.write(Touch((self._name,)))
+        return min(self.recheck, entry.ttl / 1000 / RENEWALS)
+
+    def _create(self, value: bytes) -> tuple[Operation, ...]:
+        """Return the operations that lock a key which has no value of its own."""
+        return Lock(self._name, self._holder, value, LOCK_ONLY), Put(
+            self._marker, self._name.encode()
+        )
+
+    def _unlock(self, is_disposable: Check, restore: Operation | None = None) -> Txn:
+        """Return the operation that unlocks the key, and deletes it under a condition."""
+        delete = Unlock(self._name, self._holder, delete=True)
+        keep = restore or Unlock(self._name, self._holder)
+        unlock = Txn((is_disposable,), (delete,), (keep,))
+        return Txn((self._is_locked(),), (unlock, Delete(self._marker)))
+
+    def _is_locked(self) -> Check:
+        return Check(self._name, "lock", "=", self._holder)
+
+    async def _read_key(self) -> GetOk:
+        while True:
+            with suppress(NoAnswer):  # the loss of the session ends this loop
+                return expect(await self.store.read(Get(self._name)), GetOk)
+
+    async def _wait_until_free(self, found: GetOk) -> None:
+        """Wait for a change of a key that a client outside the line has locked."""
+        assert found.entry is not None
+        if not self._is_logged:
+            self._is_logged = True
+            holder = found.entry.lock_session.rpartition("-")[0] or "another client"
+            text = "%s: waits for the lock %r, which %s holds"
+            LOGGER.info(text, self.store.name, self._name, holder)
+        await self.store.wait_for_change(one_key(self._name), found.revision, self.recheck)
+
+
+class ExclusiveKeyLock(_KeyLock):
+    """A contender for an exclusive lock."""
+
+    def __init__(self, store: Store, session: Session, name: str, value: bytes | None) -> None:
+        super().__init__(store, session, name, is_shared=False)
+        self._key_value = value
+        self._first_try: Entry | None = None
+        self._displaced: bytes | None = None  # the stored value that `value` replaces
+
+    def _try_unseen(self) -> tuple[Operation, ...]:
+        """Return the operations that lock the key in the usual cases, without a read before."""
+        name, value = self._name, self._key_value
+        is_stored = Check(name, "lock", "=", ""), Check(name, "flags", "!=", LOCK_ONLY)
+        keep = (Txn(is_stored, (Lock(name, self._holder),)),) if value is None else ()
+        create = self._create(self.store.name.encode() if value is None else value)
+        return Put(self.key, _FIRST), Txn((Check(name, operand=False),), create, keep)
+
+    def _try_seen(self, entry: Entry) -> tuple[Operation, ...]:
+        """Return the operations that lock the key if it is unchanged."""
+        name, value = self._name, self._key_value
+        is_unchanged = Check(name, "mod", "=", entry.mod_revision)
+        if entry.lock_session:
+            # No reader is ahead in the line, so this group is left over from a dead one. Unlock in
+            # a revision of its own, which `_only_locks_wrote` counts on.
+            return (Txn((is_unchanged,), (Unlock(name, entry.lock_session),)),)
+        if entry.flags == LOCK_ONLY or _only_locks_wrote(entry):
+            take = self._create(self.store.name.encode() if value is None else value)
+        elif value is None:
+            take = (Lock(name, self._holder),)
+        else:
+            self._displaced = entry.value
+            take = (Lock(name, self._holder, value),)
+        return Put(self.key, _FIRST), Txn((is_unchanged,), take)
+
+    async def _enqueue(self) -> TxnOk:
+        if_first = Txn((Check(prefix=self.prefix, operand=False),), self._try_unseen())
+        result = await self.create(b"", self._line(), if_first, Get(self._name))
+        if _delay(result) is not None:
+            return await super()._enqueue()
+        done = expect(result, TxnOk)
+        if expect(done.results[2], TxnOk).branch:
+            self._first_try = expect(done.results[3], GetOk).entry
+        return done
+
+    async def _take(self, on_wait: OnWait) -> bool:
+        entry = self._first_try
+        while entry is None or not self._proves_hold(entry):
+            if entry is not None and entry.lock_session and not _group_ttl(entry.lock_session):
+                if on_wait is None:
+                    return False
+                on_wait()
+                found = await self._read_key()
+                if (entry := found.entry) is not None and entry.lock_session:
+                    await self._wait_until_free(found)
+                continue
+            self._displaced = None
+            attempt = self._try_unseen() if entry is None else self._try_seen(entry)
+            result = await self.update(*attempt, Get(self._name))
+            if (delay := _delay(result)) is None:
+                entry = expect(expect(result, TxnOk).results[-1], GetOk).entry
+            elif on_wait is None:
+                return False
+            else:
+                on_wait()
+                await asyncio.sleep(delay)
+        self.held, self.fencing = entry, entry.lock_revision
+        return True
+
+    def cleanup(self) -> Txn:
+        """Return the transaction that leaves the line, and unlocks the key if it is held."""
+        name, held, restore = self._name, self.held, None
+        is_disposable = Check(name, "flags", "=", LOCK_ONLY)
+        if held is not None and held.key == name and _only_locks_wrote(held):
+            is_disposable = Check(name, "mod", "=", held.mod_revision)
+        if self._displaced is not None and self._key_value is not None:
+            restore = Txn(
+                (Check(name, "value", "=", self._key_value),),
+                (Unlock(name, self._holder, self._displaced),),
+                (Unlock(name, self._holder),),
+            )
+        is_held = Check(self.key, "value", "=", _FIRST), self._is_locked()
+        leave = Delete(self.key)
+        return Txn(is_held, (self._unlock(is_disposable, restore), leave), (leave,))
+
+
+class SharedKeyLock(_KeyLock):
+    """A contender for a shared lock."""
+
+    def __init__(self, store: Store, session: Session, name: str) -> None:
+        super().__init__(store, session, name, is_shared=True)
+        self._group: Session | None = None
+
+    @property
+    def sessions(self) -> Sequence[Session]:
+        """The holder's session and the group session."""
+        return (self.session,) if self._group is None else (self.session, self._group)
+
+    def _reader(self) -> tuple[str, str]:
+        """Return the key that lists this holder in its group, and the prefix of all such keys."""
+        prefix = self.store.line_prefix("reader", self._holder)
+        return prefix + self.key.removeprefix(self.prefix), prefix
+
+    async def _take(self, on_wait: OnWait) -> bool:
+        while True:
+            found = await self._read_key()
+            holder = "" if found.entry is None else found.entry.lock_session
+            if holder and not _group_ttl(holder):
+                if on_wait is None:
+                    return False
+                on_wait()
+                await self._wait_until_free(found)
+                continue
+            try:
+                result = await (self._join(holder) if holder else self._lead(found.entry))
+            except (NoAnswer, OutcomeUnknown) as error:
+                raise TicketLost from error
+            if (delay := _delay(result)) is not None:
+                if on_wait is None:
+                    return False
+                on_wait()
+                await asyncio.sleep(delay)
+            elif (joined := expect(expect(result, TxnOk).results[0], TxnOk)).branch:
+                self.held = expect(joined.results[-1], GetOk).entry
+                return True
+
+    def _use_group(self, group: Session) -> None:
+        if self._group is not None:
+            self._group.remove_user()
+        group.add_user()
+        self._group, self._holder = group, group.id
+
+    async def _join(self, holder: str) -> Result:
+        """Become a member of the group that has locked the key."""
+        group = self.store.sessions.create(_group_ttl(holder))
+        group.id = holder
+        await group.renew()
+        self._use_group(group)
+        return await self._enter(self._is_locked())
+
+    async def _lead(self, entry: Entry | None) -> Result:
+        """Lock the free key for a new group."""
+        group = self.store.sessions.create(self.session.ttl)
+        await group.open(f"{_GROUP}{round(group.ttl * 1000)}")
+        self._use_group(group)
+        take: tuple[Operation, ...] = (Lock(self._name, group.id),)
+        if entry is None or entry.flags == LOCK_ONLY or _only_locks_wrote(entry):
+            take = self._create(self.store.name.encode())
+        seen = 0 if entry is None else entry.mod_revision
+        return await self._enter(Check(self._name, "mod", "=", seen), *take)
+
+    async def _enter(self, condition: Check, *take: Operation) -> Result:
+        enter = Put(self._reader()[0], owner=self.session.id)
+        result = await self.update(Txn((condition,), (enter, *take, Get(self._name))))
+        if isinstance(result, TxnOk) and (done := expect(result.results[0], TxnOk)).branch:
+            self.fencing = expect(done.results[0], PutOk).entry.mod_revision
+        return result
+
+    def cleanup(self) -> Txn:
+        """Return the transaction that leaves the line; the last holder also unlocks the key."""
+        if self._group is None:
+            return super().cleanup()
+        reader, readers = self._reader()
+        unlock = self._unlock(Check(self._name, "flags", "=", LOCK_ONLY))
+        leave = Delete(self.key), Delete(reader)
+        if_last = Txn(is_only_key(reader, readers), (unlock,))
+        return Txn((Check(reader), self._is_locked()), (if_last, *leave), leave)
+
+    async def release(self) -> bool | None:
+        """Leave the line and the group; return whether the lock was held, None if unknown."""
+        try:
+            return await super().release()
+        finally:
+            if self._group is not None:
+                self._group.remove_user()  # it expires when no holder renews it
+
+
+async def sweep_lock_keys(store: Store) -> None:
+    """Delete the keys that locks created and that their dead holders left behind."""
+    markers, _ = await store.select(Range(_CREATED), stale=True)
+    for marker in markers:
+        name = marker.value.decode()
+        entry = expect(await store.read(Get(name), stale=True), GetOk).entry
+        if entry is None or not entry.lock_session:
+            delete = Txn((Check(name, "flags", "=", LOCK_ONLY),), (Delete(name),))
+            await store.write(Txn((Check(name, "lock", "=", ""),), (delete, Delete(marker.key))))
+
+
+def _only_locks_wrote(entry: Entry) -> bool:
+    """Return whether a key was written by locks alone: locking and unlocking are a version each."""
+    return entry.version == 2 * entry.lock_count - bool(entry.lock_session)
+
+
+def _group_ttl(session: str) -> float:
+    """Return the TTL of a group session; 0 for any other session."""
+    number = session.removeprefix(_GROUP).partition("-")[0]
+    return int(number) / 1000 if session.startswith(_GROUP) and number.isdecimal() else 0.0
+
+
+def _delay(result: Result) -> float | None:
+    """Return the seconds of lock delay that made a transaction fail; None for any other result."""
+    for refusal in refusals(result):
+        if isinstance(refusal, Delayed):
+            return (refusal.until - refusal.now) / 1000 + 0.01
+    return None

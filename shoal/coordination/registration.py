@@ -1,0 +1,194 @@
+"""A key that exists for as long as its process lives."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import Self
+
+from kvstore.commands import Check, Delete, Get, Put, Txn
+from kvstore.entry import Entry
+from kvstore.refusals import NoSession
+from kvstore.results import GetOk, PutOk
+from shoal.coordination.acquisition import RELEASE_TIMEOUT
+from shoal.coordination.arguments import check_value
+from shoal.coordination.claim import RECHECK_MAX
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown, StoreRefused
+from shoal.coordination.session import RETRY_PAUSE, Session
+from shoal.coordination.store import Store, expect, one_key
+from shoal.engine.latch import Latch
+from shoal.engine.public import PublicObject
+
+LOGGER = logging.getLogger("shoal.node")
+
+
+class _Keeper:
+    """Maintains the key during one `with` block, on the event loop of the recipes."""
+
+    def __init__(self, store: Store, key: str, value: bytes, ttl: float) -> None:
+        self.stopped = Latch()
+        self._store, self._key, self._value, self._ttl = store, key, value, ttl
+        self._session: Session | None = None
+        self._owner = ""  # the session with which the key was last written
+        self._is_present = self._is_in_doubt = False
+        self._writing = asyncio.Lock()
+        self._task: asyncio.Task[None] | None = None
+        self._cleanup: asyncio.Task[object] | None = None
+
+    @property
+    def is_registered(self) -> bool:
+        session = self._session
+        return self._is_present and session is not None and session.is_alive
+
+    async def start(self) -> None:
+        try:
+            await self.write()
+        except BaseException:
+            self._leave()
+            await self.stop(RELEASE_TIMEOUT)
+            raise
+        self._task = self._store.spawn(self._keep())
+
+    async def write(self, value: bytes | None = None) -> None:
+        """Write the key, with a new session if the last one is gone."""
+        async with self._writing:
+            while not self.stopped.is_set:
+                session = self._session
+                if session is None or not session.is_alive:
+                    self._leave()
+                    session = self._session = await self._store.sessions.borrow(self._ttl)
+                previous, self._value = self._value, self._value if value is None else value
+                was_in_doubt, self._is_in_doubt = self._is_in_doubt, True
+                put = Put(self._key, self._value, owner=session.id, ttl=None)
+                result = await self._store.write(put)
+                self._is_in_doubt = was_in_doubt
+                if isinstance(result, PutOk):
+                    self._owner, self._is_present = session.id, True
+                    return
+                self._value = previous
+                if not isinstance(result, NoSession):
+                    expect(result, PutOk)
+                session.lose()
+            self._leave()
+
+    async def _keep(self) -> None:
+        try:
+            async with self.stopped.interrupting():
+                while True:
+                    try:
+                        await self._check()
+                    except (NoAnswer, OutcomeUnknown):
+                        await asyncio.sleep(RETRY_PAUSE)
+                    except StoreRefused as error:
+                        text = "%s: cannot register %r again: %s"
+                        LOGGER.warning(text, self._store.name, self._key, error)
+                        await asyncio.sleep(self._ttl)
+        finally:
+            self._leave()
+            if not self.stopped.is_set:
+                text = "%s: the node has stopped, so %r is no longer registered"
+                LOGGER.warning(text, self._store.name, self._key)
+
+    async def _check(self) -> None:
+        """Write the key if it is missing; else wait for its next change."""
+        store, session = self._store, self._session
+        found = expect(await store.read(Get(self._key)), GetOk)
+        entry = found.entry
+        ours = self._owner, self._owner if session is None else session.id
+        self._is_present = entry is not None and entry.owner in ours
+        if entry is None or (self._is_present and self._is_outdated(entry)):
+            await self.write()
+        elif session is not None and session.is_alive:
+            # A key that another process has taken over is left alone until it is deleted.
+            async with session.lost.interrupting():
+                await store.wait_for_change(one_key(self._key), found.revision, self._recheck)
+        else:
+            await store.wait_for_change(one_key(self._key), found.revision, self._recheck)
+
+    @property
+    def _recheck(self) -> float:
+        return min(self._ttl, RECHECK_MAX)
+
+    def _is_outdated(self, entry: Entry) -> bool:
+        session = self._session
+        if session is None or not session.is_alive or session.id != entry.owner:
+            return True
+        return self._is_in_doubt and entry.value != self._value
+
+    def _leave(self) -> None:
+        """Return the session, and start to delete the key if the session owns it."""
+        session, self._session, self._is_present = self._session, None, False
+        if session is not None and session.is_alive:
+            delete = Txn((Check(self._key, "owner", "=", session.id),), (Delete(self._key),))
+            release = session.release(self._key, delete, is_in_doubt=self._is_in_doubt)
+            self._cleanup = self._store.spawn(release)
+        self._is_in_doubt = False
+
+    async def stop(self, timeout: float) -> None:
+        """Delete the key, and wait up to `timeout` seconds for the acknowledgement."""
+        self.stopped.set()
+        loop = asyncio.get_running_loop()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                if self._task is not None and self._task.get_loop() is loop:
+                    await asyncio.wait([self._task])
+                if self._cleanup is not None and self._cleanup.get_loop() is loop:
+                    await asyncio.wait([self._cleanup])
+
+
+class Registration(PublicObject):
+    """A key that exists during an `async with` block: see `Node.register`."""
+
+    def __init__(self, store: Store, key: str, value: bytes, ttl: float) -> None:
+        self._store = store
+        self._key = key
+        self._value = value
+        self._ttl = ttl
+        self._keepers: dict[None, _Keeper] = {}  # at most one; `setdefault` is atomic
+
+    @property
+    def key(self) -> str:
+        """The key."""
+        return self._key
+
+    @property
+    def is_registered(self) -> bool:
+        """Whether the key is in the store for this process now. It is false during an outage."""
+        keeper = self._keepers.get(None)
+        return keeper is not None and keeper.is_registered
+
+    async def update(self, value: bytes) -> None:
+        """Replace the key's value, also for later writes after an outage.
+
+        Raises:
+            RuntimeError: The registration is not entered.
+        """
+        keeper = self._keepers.get(None)
+        if keeper is None:
+            raise RuntimeError(f"the registration of {self._key!r} is not entered")
+        await self._store.run(keeper.write(check_value(value)))
+        self._value = value
+
+    async def __aenter__(self) -> Self:
+        keeper = _Keeper(self._store, self._key, self._value, self._ttl)
+        if self._keepers.setdefault(None, keeper) is not keeper:
+            raise RuntimeError(f"the registration of {self._key!r} is entered already")
+        try:
+            await self._store.run(keeper.start())
+        except BaseException:
+            self._abandon()
+            raise
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        keeper = self._abandon()
+        if keeper is not None and kind is not GeneratorExit:
+            timeout = RELEASE_TIMEOUT if kind is asyncio.CancelledError else self._ttl
+            await self._store.run(keeper.stop(timeout))
+
+    def _abandon(self) -> _Keeper | None:
+        """Delete the key in the background; any thread may call this."""
+        if (keeper := self._keepers.pop(None, None)) is not None:
+            keeper.stopped.set()
+        return keeper

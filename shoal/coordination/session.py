@@ -1,0 +1,240 @@
+"""Sessions: they own the keys of locks and registrations, and expire unless they are renewed.
+
+The client counts a session's TTL from the moment it sent the last acknowledged renewal, so the
+session expires by the client's clock before the store gives its locks to another client.
+
+Everything with the same TTL shares one session, which stays open briefly after its last use. A free
+lock therefore costs one write to acquire and one to release. In return, each key must be removed
+reliably, because the session may live on: see `Session.release`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Coroutine
+from contextlib import suppress
+from math import inf
+from typing import Any, Final, Protocol, TypeVar
+
+from kvstore.commands import Command, Get, Operation, Txn
+from kvstore.results import GetOk, Result, TxnOk
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown
+from shoal.engine.latch import Latch
+from shoal.errors import ShoalError
+
+#: Renewals per TTL; all but one of them may fail.
+RENEWALS: Final = 4
+
+#: Maximum seconds between two checks of the clock that keeps running during system suspend.
+CLOCK_INTERVAL: Final = 1.0
+
+#: Seconds between a failed request and its repetition.
+RETRY_PAUSE: Final = 0.05
+
+#: Maximum users of one session. Each owns up to three keys, and the store limits their number.
+USERS_MAX: Final = 1000
+
+_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
+
+_T = TypeVar("_T")
+
+
+def boot_time() -> float:
+    """Return seconds on a monotonic clock that includes the time of a system suspend."""
+    return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
+
+
+class _Store(Protocol):
+    """The part of `Store` that sessions use."""
+
+    async def read(self, command: Operation) -> Result: ...
+    async def write(self, command: Command) -> Result: ...
+    async def open_session(self, ttl: float, name: str) -> str: ...
+    async def renew_session(self, session: str) -> bool: ...
+    def spawn(self, work: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]: ...
+
+
+class Session:
+    """The client's side of one session. It is renewed while it has users.
+
+    Attributes:
+        id: Its ID in the store; "" until it is open.
+        ttl: Seconds from a renewal to its expiry.
+        lost: Set when it has expired, or may have.
+        reason: Why it was lost.
+    """
+
+    def __init__(self, store: _Store, ttl: float, active: dict[Session, None]) -> None:
+        self.id = ""
+        self.ttl = ttl
+        self.lost = Latch()
+        self.reason = "its session could not be renewed in time"
+        self._store = store
+        self._active = active
+        self._loop = asyncio.get_running_loop()
+        self._expiry = self._boot_expiry = -inf
+        self._users = 0
+        self._is_retired = False
+
+    @property
+    def remaining(self) -> float:
+        """Seconds for which the session is certain to exist. Any thread may read this."""
+        if self.lost.is_set:
+            return 0.0
+        return min(self._expiry - self._loop.time(), self._boot_expiry - boot_time())
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether the session is certain to exist. Any thread may read this."""
+        return self.remaining > 0
+
+    def has_room(self, margin: float) -> bool:
+        """Return whether it accepts another user, with at least `margin` seconds to renew it."""
+        return not self._is_retired and self._users < USERS_MAX and self.remaining > margin
+
+    async def open(self, name: str) -> None:
+        """Open the session in the store."""
+        sent = self._loop.time(), boot_time()
+        self.id = await self._store.open_session(self.ttl, name)
+        self._expiry, self._boot_expiry = sent[0] + self.ttl, sent[1] + self.ttl
+
+    async def renew(self) -> bool:
+        """Renew the session once; return whether it still exists."""
+        sent = self._loop.time(), boot_time()
+        if not await self._store.renew_session(self.id):
+            self.lose("its session has ended")
+            return False
+        if self.is_alive or not self._users:  # a hold that has expired must not come back
+            self._expiry, self._boot_expiry = sent[0] + self.ttl, sent[1] + self.ttl
+        return True
+
+    def lose(self, reason: str = "") -> None:
+        """Stop relying on the session, and notify its users."""
+        if not self.lost.is_set:
+            self.reason = reason or self.reason
+            self.lost.set()
+
+    def add_user(self) -> None:
+        """Renew the session until `remove_user` or `release` is called."""
+        self._users += 1
+        if self not in self._active:
+            self._active[self] = None
+            self._store.spawn(self._keep_alive())
+
+    def remove_user(self) -> None:
+        """End one use of the session."""
+        self._users -= 1
+
+    async def _keep_alive(self) -> None:
+        try:
+            while (remaining := self.remaining) > 0:
+                if (pause := remaining - self.ttl * (1 - 1 / RENEWALS)) > 0:
+                    await asyncio.sleep(min(pause + 0.001, CLOCK_INTERVAL))
+                elif not self._users:
+                    return
+                else:
+                    with suppress(TimeoutError):  # which includes NoAnswer and OutcomeUnknown
+                        async with asyncio.timeout(remaining):
+                            await self.renew()
+                            continue
+                    await asyncio.sleep(min(RETRY_PAUSE, max(self.remaining, 0.0)))
+            self.lose()
+        except Exception as error:  # noqa: BLE001 - after any error the session is not renewed
+            self.lose(str(error) or repr(error))
+        finally:
+            del self._active[self]
+
+    async def release(self, key: str, cleanup: Txn, *, is_in_doubt: bool) -> TxnOk | None:
+        """Remove the keys of one user, and end that use of the session.
+
+        Args:
+            key: The user's key, which `cleanup` deletes.
+            cleanup: A transaction that is safe to repeat. It is repeated until it is acknowledged
+                or the session has expired.
+            is_in_doubt: Whether an unacknowledged write may still create `key`.
+
+        Returns:
+            The result; None if there is none, or if an earlier attempt may have been applied.
+        """
+        self._is_retired |= is_in_doubt
+        is_repeated = False
+        try:
+            while self.is_alive:
+                try:
+                    result = await self._store.write(cleanup)
+                except (NoAnswer, OutcomeUnknown):
+                    is_repeated = True
+                    await asyncio.sleep(RETRY_PAUSE)
+                    continue
+                if not isinstance(result, TxnOk):  # only its expiry can remove the keys now
+                    self.lose(f"the store refused to remove a key of its session: {result}")
+                    break
+                if is_in_doubt:
+                    self._store.spawn(self._remove_late_write(key, cleanup))
+                return None if is_repeated and not result.branch else result
+        except ShoalError as error:
+            self.lose(str(error))
+        finally:
+            self.remove_user()
+        return None
+
+    async def _remove_late_write(self, key: str, cleanup: Txn) -> None:
+        """Repeat a cleanup if a delayed write creates its key while the session has users."""
+        while self._users and self.is_alive:
+            await asyncio.sleep(self.ttl / RENEWALS)
+            with suppress(ShoalError):
+                found = await self._store.read(Get(key))
+                if isinstance(found, GetOk) and found.entry and found.entry.owner == self.id:
+                    await self._store.write(cleanup)
+
+
+class SessionPool:
+    """The sessions of one client."""
+
+    def __init__(self, store: _Store, name: str) -> None:
+        self._store = store
+        self._name = name
+        self._current: dict[float, Session] = {}
+        self._opening: dict[float, asyncio.Task[None]] = {}
+        self._active: dict[Session, None] = {}  # those with a renewal task, in a stable order
+
+    def create(self, ttl: float) -> Session:
+        """Return a session that is neither open nor shared with other users."""
+        return Session(self._store, ttl, self._active)
+
+    async def borrow(self, ttl: float) -> Session:
+        """Return a live session with this TTL, with one more user."""
+        attempts = 0
+        while True:
+            session = self._current.get(ttl)
+            # The first attempt may have waited for an election. If the second is slow too, a third
+            # would be no faster.
+            if session is not None and session.has_room(ttl / 2 if attempts < 2 else 0.0):
+                session.add_user()
+                return session
+            attempts += 1
+            if ttl not in self._opening:
+                self._opening[ttl] = self._store.spawn(self._open(ttl))
+            opening = self._opening[ttl]
+            await asyncio.wait([opening])
+            if not opening.cancelled():
+                opening.result()
+
+    async def _open(self, ttl: float) -> None:
+        session = self.create(ttl)
+        try:
+            await session.open(self._name)
+        except OutcomeUnknown as error:  # an unused session expires without any effect
+            raise NoAnswer(f"no session was opened ({error})", sent=True) from error
+        finally:
+            self._opening.pop(ttl, None)
+        self._current = {key: each for key, each in self._current.items() if each.is_alive}
+        self._current[ttl] = session
+
+    def end(self, reason: str) -> None:
+        """Give up all sessions; the store lets them expire."""
+        for session in (*self._active, *self._current.values()):
+            session.lose(reason)
+        self._current.clear()
+        self._opening.clear()

@@ -1,0 +1,90 @@
+"""Operations and conditions for `Node.transact`, with times in seconds.
+
+from shoal import txn
+
+moved = await node.transact(
+txn.put("done/17", b"", ttl=3600.0),
+txn.delete("todo/17"),
+when=[txn.exists("todo/17"), txn.holding(hold)],
+)
+"""
+
+from __future__ import annotations
+
+from kvstore.commands import Check, Delete, DeleteRange, Get, Put, Range
+from shoal.coordination.arguments import check_text, check_value
+from shoal.coordination.lock import HoldState
+from shoal.parsing.durations import milliseconds
+
+__all__ = [
+    "delete",
+    "delete_all",
+    "exists",
+    "get",
+    "get_all",
+    "holding",
+    "missing",
+    "put",
+    "revision_is",
+    "value_is",
+]
+
+
+def put(key: str, value: bytes, *, if_revision: int | None = None, ttl: float | None = None) -> Put:
+    """Write a key, like `Node.put`. The result has the new `entry`."""
+    life = None if ttl is None else milliseconds("ttl", ttl)
+    return Put(key, check_value(value), cas=if_revision, ttl=life, force=if_revision is not None)
+
+
+def delete(key: str, *, if_revision: int | None = None) -> Delete:
+    """Delete a key, like `Node.delete`. The result has a `count`."""
+    return Delete(key, cas=if_revision)
+
+
+def delete_all(prefix: str) -> DeleteRange:
+    """Delete the keys with a prefix, which must not be empty. The result has a `count`."""
+    if not check_text("prefix", prefix):
+        raise ValueError("the prefix is empty: use Node.delete_all(everything=True) for all keys")
+    return DeleteRange(prefix)
+
+
+def get(key: str) -> Get:
+    """Read a key. The result has its `entry`, which is None for an absent key."""
+    return Get(key)
+
+
+def get_all(prefix: str) -> Range:
+    """Read the keys with a prefix. The result has their `entries`."""
+    return Range(check_text("prefix", prefix))
+
+
+def exists(key: str) -> Check:
+    """The condition that a key exists."""
+    return Check(check_text("key", key))
+
+
+def missing(key: str) -> Check:
+    """The condition that a key does not exist."""
+    return Check(check_text("key", key), operand=False)
+
+
+def value_is(key: str, value: bytes) -> Check:
+    """The condition that a key has a value."""
+    return Check(check_text("key", key), "value", "=", check_value(value))
+
+
+def revision_is(key: str, revision: int) -> Check:
+    """The condition that a key has a `mod_revision`; 0 for an absent key."""
+    return Check(check_text("key", key), "mod", "=", revision)
+
+
+def holding(hold: HoldState) -> Check:
+    """The condition that the store still counts a hold, as yielded by a `with` block.
+
+    A write with this condition is never applied after the next holder has been admitted.
+    """
+    if not isinstance(hold, HoldState):
+        raise TypeError(f"expected the hold that a `with` block yields, not {type(hold).__name__}")
+    claim = hold._acquisition.claim  # noqa: SLF001 - of the same package
+    assert claim is not None
+    return claim.proof()

@@ -1,0 +1,309 @@
+"""A cached mapping of the keys with a prefix.
+
+A background task follows the store and collects raw entries. Readers decode them, so that the
+application's decoder never runs on the thread of the protocols.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
+from math import inf
+from types import MappingProxyType
+from typing import Final, Self, TypeVar
+
+from kvstore.entry import Entry
+from shoal.coordination.arguments import check_timeout
+from shoal.coordination.errors import NoAnswer, StoreRefused, WatchLost
+from shoal.coordination.session import boot_time
+from shoal.coordination.store import Position, Store, under
+from shoal.engine.latch import Latch
+from shoal.engine.public import PublicObject
+from shoal.errors import NotRunning
+from shoal.member.options import check_count
+
+LOGGER = logging.getLogger("shoal.node")
+
+#: Seconds between two confirmations that a view has every acknowledged write.
+CONFIRM_INTERVAL: Final = 1.0
+
+#: Seconds without a confirmation after which a view is no longer current.
+STALE_AFTER: Final = 5.0
+
+_T = TypeVar("_T")
+
+
+class Follower:
+    """Follows the keys during one `with` block.
+
+    Attributes:
+        revision: The revision of the last change, or of the first load.
+        changed: Set at the next change and at the end; then replaced.
+        stopped: Set it to end the background task.
+        has_failed: Whether the node stopped before `stopped` was set.
+    """
+
+    def __init__(self, store: Store, prefix: str) -> None:
+        self.revision = 0
+        self.changed, self.stopped = Latch(), Latch()
+        self.has_failed = False
+        self._store = store
+        self._selection = under(prefix)
+        self._entries: dict[str, Entry] = {}
+        self._guard = threading.Lock()
+        self._unread: dict[str, Entry | None] = {}
+        self._confirmed = -inf
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the entries include every write that was acknowledged a moment ago."""
+        return not self.stopped.is_set and boot_time() - self._confirmed < STALE_AFTER
+
+    def take_changes(self) -> tuple[dict[str, Entry | None], int]:
+        """Return the changes since the last call, and the revision after them."""
+        with self._guard:
+            unread, self._unread = self._unread, {}
+            return unread, self.revision
+
+    async def start(self) -> None:
+        """Load the keys, and follow them in the background."""
+        position = await self._load()
+        self._store.spawn(self._run(position)).add_done_callback(self._ended)
+
+    def _ended(self, _: object) -> None:
+        self.has_failed = not self.stopped.is_set
+        self.stop()
+
+    def stop(self) -> None:
+        """End the background task and wake all waiters; any thread may call this."""
+        self.stopped.set()
+        self.changed.set()
+
+    def _publish(self, changes: Mapping[str, Entry | None], revision: int) -> None:
+        for key, entry in changes.items():
+            if entry is None:
+                self._entries.pop(key, None)
+            else:
+                self._entries[key] = entry
+        with self._guard:
+            self._unread.update(changes)
+            if len(self._unread) > 2 * len(self._entries) + 1000:  # the application does not read
+                self._unread = {_RESET: None, **self._entries}
+            # The revisions of a replaced store start again, but those of a view must increase.
+            self.revision = max(revision, self.revision + 1)
+            changed, self.changed = self.changed, Latch()
+        changed.set()
+
+    async def _load(self) -> Position:
+        started = boot_time()
+        entries, revision = await self._store.select(self._selection)
+        loaded = {entry.key: entry for entry in entries}
+        changes: dict[str, Entry | None] = {key: None for key in self._entries if key not in loaded}
+        for key, entry in loaded.items():
+            known = self._entries.get(key)
+            if known is None or (known.mod_revision, known.value) != (
+                entry.mod_revision,
+                entry.value,
+            ):
+                changes[key] = entry
+        if changes or not self.revision:
+            self._publish(changes, revision)
+        self._confirmed = started
+        return self._store.position(revision)
+
+    async def _run(self, start: Position) -> None:
+        position: Position | None = start
+        async with self.stopped.interrupting():
+            while True:
+                try:
+                    position = await (self._load() if position is None else self._follow(position))
+                except WatchLost:
+                    position, self._confirmed = None, -inf
+                except (NoAnswer, StoreRefused):
+                    position = None
+                    await asyncio.sleep(CONFIRM_INTERVAL / 4)
+
+    async def _follow(self, position: Position) -> Position | None:
+        """Apply changes until the next confirmation; return None if the watch is lagging."""
+        store, started = self._store, boot_time()
+        target = await store.revision()
+        while True:
+            events, position = await store.changes(self._selection, position, CONFIRM_INTERVAL)
+            if events:
+                self._publish({event.key: event.entry for event in events}, events[-1].revision)
+            elapsed = boot_time() - started
+            if position.revision >= target:
+                self._confirmed = started
+                if not events or elapsed >= CONFIRM_INTERVAL:
+                    return position
+            elif not events and elapsed > STALE_AFTER / 2:
+                return None
+
+
+#: Among the unread changes: discard all keys first. No key is empty.
+_RESET: Final = ""
+
+
+class Cache(Mapping[str, _T]):
+    """The decoded entries; the part of a view that never blocks."""
+
+    def __init__(self, store: Store, prefix: str, decode: Callable[[bytes], _T]) -> None:
+        self._store = store
+        self._prefix = prefix
+        self._decode = decode
+        self._guard = threading.RLock()
+        self._follower: Follower | None = None
+        self._values: dict[str, _T] = {}
+        self._errors: dict[str, Exception] = {}
+        self._revision = 0
+        self._snapshot: Mapping[str, _T] | None = None
+
+    def _begin(self) -> Follower:
+        """Return the follower for a new block; the caller starts it."""
+        with self._guard:
+            if self._follower is not None and not self._follower.stopped.is_set:
+                raise RuntimeError(f"the view of {self._prefix!r} is entered already")
+            self._values, self._errors, self._snapshot = {}, {}, None
+            self._follower = Follower(self._store, self._prefix)
+            return self._follower
+
+    def _end(self) -> None:
+        if self._follower is not None:
+            self._follower.stop()
+
+    def _refresh(self) -> Follower:
+        """Decode the unread changes. The caller holds the guard."""
+        follower = self._follower
+        if follower is None or not follower.revision:
+            raise RuntimeError(f"the view of {self._prefix!r} is not loaded: enter it first")
+        changes, self._revision = follower.take_changes()
+        if _RESET in changes:
+            self._values, self._errors = {}, {}
+        for key, entry in changes.items():
+            self._snapshot = None
+            self._errors.pop(key, None)
+            if entry is None:
+                self._values.pop(key, None)
+                continue
+            try:
+                self._values[key] = self._decode(entry.value)
+            except Exception as error:  # noqa: BLE001 - the application's decoder may raise anything
+                self._values.pop(key, None)
+                self._errors[key] = error
+                LOGGER.warning("%s: the view omits %r: %r", self._store.name, key, error)
+        return follower
+
+    def _next_change(self, after: int) -> Latch | None:
+        """Return what is set at the next change; None if there was a change after a revision."""
+        with self._guard:
+            follower = self._refresh()
+        changed = follower.changed  # first, because a change increases the revision first
+        if follower.revision > after:
+            return None
+        if follower.stopped.is_set:
+            why = "its node has stopped" if follower.has_failed else "its block has ended"
+            raise NotRunning(f"the view of {self._prefix!r} no longer changes: {why}")
+        return changed
+
+    def _versioned(self) -> tuple[Mapping[str, _T], int]:
+        with self._guard:
+            self._refresh()
+            if self._snapshot is None:
+                self._snapshot = MappingProxyType(dict(sorted(self._values.items())))
+            return self._snapshot, self._revision
+
+    def snapshot(self) -> Mapping[str, _T]:
+        """Return an immutable copy at one revision, in key order; never half of a transaction."""
+        return self._versioned()[0]
+
+    @property
+    def revision(self) -> int:
+        """The revision of the last change. Read it before the data, and pass it to `changed`."""
+        with self._guard:
+            self._refresh()
+            return self._revision
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the view has every write that was acknowledged 5 seconds ago or earlier.
+
+        During an outage, and after its block, the view keeps its last contents and this is false.
+        """
+        return self._follower is not None and self._follower.is_current
+
+    @property
+    def errors(self) -> Mapping[str, Exception]:
+        """The keys that are left out because the decoder rejects their values, with its errors."""
+        with self._guard:
+            self._refresh()
+            return dict(self._errors)
+
+    def __getitem__(self, key: str) -> _T:
+        with self._guard:
+            self._refresh()
+            return self._values[key]
+
+    def __len__(self) -> int:
+        with self._guard:
+            self._refresh()
+            return len(self._values)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.snapshot())
+
+    def keys(self) -> KeysView[str]:
+        """Return the keys of a snapshot."""
+        return self.snapshot().keys()
+
+    def values(self) -> ValuesView[_T]:
+        """Return the values of a snapshot."""
+        return self.snapshot().values()
+
+    def items(self) -> ItemsView[str, _T]:
+        """Return the items of a snapshot."""
+        return self.snapshot().items()
+
+    def __repr__(self) -> str:
+        return f"<View of {self._prefix!r}, {'current' if self.is_current else 'not current'}>"
+
+
+class View(Cache[_T], PublicObject):
+    """A read-only mapping that follows the store: see `Node.view`. Any thread may read it."""
+
+    async def __aenter__(self) -> Self:
+        follower = self._begin()
+        try:
+            await self._store.run(follower.start())
+        except BaseException:
+            follower.stop()
+            raise
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._end()
+
+    async def changed(self, *, after: int, timeout: float | None = None) -> int:
+        """Wait until `revision` is greater than `after`, and return it.
+
+        Raises:
+            TimeoutError: Nothing changed within `timeout` seconds.
+            NotRunning: The view's block has ended, or its node has stopped.
+        """
+        check_count("after", after, 0)
+        async with asyncio.timeout(check_timeout(timeout)):
+            while (changed := self._next_change(after)) is not None:
+                await changed.wait()
+        return self.revision
+
+    async def wait_for(
+        self, predicate: Callable[[Mapping[str, _T]], object], *, timeout: float | None = None
+    ) -> Mapping[str, _T]:
+        """Wait until `predicate(snapshot)` is true, and return that snapshot; see `changed`."""
+        async with asyncio.timeout(check_timeout(timeout)):
+            while True:
+                snapshot, revision = self._versioned()
+                if predicate(snapshot):
+                    return snapshot
+                await self.changed(after=revision)

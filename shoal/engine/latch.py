@@ -1,0 +1,79 @@
+"""A one-time signal between threads and event loops."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from contextvars import Context, copy_context
+
+from shoal.engine.mailbox import resolve
+
+
+class Latch:
+    """Like `asyncio.Event` without `clear`, but any thread may set it and any loop may wait."""
+
+    __slots__ = ("_subscribers", "is_set")
+
+    def __init__(self) -> None:
+        self.is_set = False
+        self._subscribers: dict[Callable[[], object], tuple[asyncio.AbstractEventLoop, Context]]
+        self._subscribers = {}
+
+    def set(self) -> None:
+        """Set the latch, and schedule each subscriber on its own event loop."""
+        self.is_set = True  # first, because `subscribe` checks it last
+        for callback in tuple(self._subscribers):
+            self._schedule(callback)
+
+    def subscribe(self, callback: Callable[[], object]) -> None:
+        """Call a function once, on the running event loop, after the latch is set."""
+        self._subscribers[callback] = asyncio.get_running_loop(), copy_context()
+        if self.is_set:
+            self._schedule(callback)
+
+    def unsubscribe(self, callback: Callable[[], object]) -> None:
+        """Remove a subscriber. A call that is scheduled already still happens."""
+        self._subscribers.pop(callback, None)
+
+    def _schedule(self, callback: Callable[[], object]) -> None:
+        if (subscriber := self._subscribers.pop(callback, None)) is not None:
+            loop, context = subscriber
+            with suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(callback, context=context)
+
+    async def wait(self) -> None:
+        """Wait until the latch is set."""
+        if self.is_set:
+            return
+        future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+        def wake() -> None:
+            resolve(future)
+
+        self.subscribe(wake)
+        try:
+            await future
+        finally:
+            self.unsubscribe(wake)
+
+    @asynccontextmanager
+    async def interrupting(self) -> AsyncIterator[None]:
+        """Cancel the `async with` block when the latch is set, and continue after the block."""
+        limit, is_active = asyncio.timeout(None), True
+
+        def interrupt() -> None:
+            if is_active:
+                limit.reschedule(0.0)
+
+        try:
+            async with limit:
+                self.subscribe(interrupt)
+                try:
+                    yield
+                finally:
+                    is_active = False
+                    self.unsubscribe(interrupt)
+        except TimeoutError:
+            if not limit.expired():
+                raise

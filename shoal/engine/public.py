@@ -1,0 +1,64 @@
+"""Keeps the names of version 0.1 working without showing them in `help()` or in an editor."""
+
+from __future__ import annotations
+
+from abc import ABCMeta
+from collections.abc import Callable, Iterable
+from functools import wraps
+from inspect import Parameter, iscoroutinefunction, signature
+from typing import Any, TypeVar, cast
+
+from shoal.engine.fork import ProcessBound
+
+_Function = TypeVar("_Function", bound=Callable[..., Any])
+
+
+class _HidesAliases(ABCMeta):
+    """Leaves the aliases out of `dir(cls)`, from which `help()` takes the members of a class."""
+
+    def __dir__(cls) -> Iterable[str]:
+        return _without_aliases(cls, super().__dir__())
+
+
+class PublicObject(ProcessBound, metaclass=_HidesAliases):
+    """Base class of the objects whose `dir()` is their documented API."""
+
+    def __dir__(self) -> Iterable[str]:
+        return _without_aliases(type(self), super().__dir__())
+
+
+def _without_aliases(cls: type, names: Iterable[str]) -> list[str]:
+    hidden = {name for base in cls.__mro__ for name in vars(base).get("_aliases", ())}
+    return [name for name in names if name not in hidden]
+
+
+def add_aliases(cls: type[PublicObject], **aliases: object) -> None:
+    """Add undocumented members to a class. Static analysis does not see them."""
+    for name, member in {**aliases, "_aliases": tuple(aliases)}.items():
+        setattr(cls, name, member)
+
+
+def renamed_argument(old: str, new: str) -> Callable[[_Function], _Function]:
+    """Return a decorator that lets a function accept a keyword argument by its former name."""
+
+    def translate(options: dict[str, Any]) -> dict[str, Any]:
+        if old in options:
+            if new in options:
+                raise TypeError(f"{old}= is the former name of {new}=: pass only {new}=")
+            options[new] = options.pop(old)
+        return options
+
+    def decorate(function: _Function) -> _Function:
+        def call(*args: Any, **options: Any) -> Any:
+            return function(*args, **translate(options))
+
+        async def call_async(*args: Any, **options: Any) -> Any:
+            return await function(*args, **translate(options))
+
+        wrapper: Any = wraps(function)(call_async if iscoroutinefunction(function) else call)
+        current = signature(function)
+        aliases = Parameter("aliases", Parameter.VAR_KEYWORD)
+        wrapper.__signature__ = current.replace(parameters=[*current.parameters.values(), aliases])
+        return cast("_Function", wrapper)
+
+    return decorate

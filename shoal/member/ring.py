@@ -1,0 +1,87 @@
+"""A consistent hash ring over the live members of a cluster."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Mapping
+from hashlib import shake_128
+from struct import unpack
+from typing import Final, NamedTuple
+
+from serfevents import Member as Peer
+from shoal.engine.public import PublicObject
+from shoal.member.options import check_count
+
+#: Points of each member on the ring. A member's share deviates from the mean by about 6 %. All
+#: processes must agree on this number and on the hash function, so neither may change.
+POINTS: Final = 256
+
+
+def _points(text: bytes, count: int) -> tuple[int, ...]:
+    return unpack(f">{count}Q", shake_128(text).digest(8 * count))
+
+
+class _Layout(NamedTuple):
+    names: frozenset[str]
+    points: list[tuple[int, str]]
+
+
+class Ring(PublicObject):
+    """Maps keys to live members: see `Member.ring`. Any thread may use it.
+
+    When a member joins or leaves, only that member's keys move. Processes with the same member list
+    agree on every owner. Member lists differ for a while after a change, and during a partition, so
+    ownership is not mutual exclusion: use a lock for that.
+    """
+
+    def __init__(self, members: Callable[[], tuple[Peer, ...]], tags: Mapping[str, str]) -> None:
+        self._members = members
+        self._tags = tuple(tags.items())
+        self._layout = _Layout(frozenset(), [])
+
+    @property
+    def members(self) -> tuple[Peer, ...]:
+        """The members on the ring, ordered by name."""
+        return tuple(peer for _, peer in sorted(self._peers().items()))
+
+    def _peers(self) -> dict[str, Peer]:
+        peers = self._members()
+        for name, value in self._tags:
+            peers = tuple(peer for peer in peers if peer.tags.get(name) == value)
+        return {peer.name: peer for peer in peers}
+
+    def owner(self, key: str | bytes) -> Peer:
+        """Return the member that owns a key.
+
+        Raises:
+            LookupError: No live member has the ring's tags.
+        """
+        for peer in self.owners(key, 1):
+            return peer
+        raise LookupError(f"no live member has the tags {dict(self._tags)}")
+
+    def owners(self, key: str | bytes, count: int) -> tuple[Peer, ...]:
+        """Return up to `count` distinct members for a key: its owner, and then the successors."""
+        if not isinstance(key, str | bytes):
+            raise TypeError(f"key must be text or bytes, not {type(key).__name__}")
+        peers = self._peers()
+        count = min(check_count("count", count, 1), len(peers))
+        points = self._points_of(frozenset(peers))
+        (point,) = _points(b"key:" + (key.encode() if isinstance(key, str) else key), 1)
+        at = bisect_left(points, (point, ""))
+        found: dict[str, Peer] = {}
+        while len(found) < count:
+            name = points[at % len(points)][1]
+            found[name] = peers[name]
+            at += 1
+        return tuple(found.values())
+
+    def _points_of(self, names: frozenset[str]) -> list[tuple[int, str]]:
+        layout = self._layout
+        if layout.names != names:
+            points = [each for each in layout.points if each[1] in names]
+            for name in names - layout.names:
+                points += [(point, name) for point in _points(b"member:" + name.encode(), POINTS)]
+            points.sort()
+            layout = self._layout = _Layout(names, points)
+        return layout.points

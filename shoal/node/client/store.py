@@ -1,0 +1,157 @@
+"""`ShoalStore`: the store interface of `shoal.coordination`, on Shoal's own servers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from hashlib import sha256
+from typing import Final
+from urllib.parse import quote
+from uuid import uuid4
+
+from kvstore.change import Event
+from kvstore.codec.codec import decode_result, encode_command
+from kvstore.commands import (
+    Command,
+    Count,
+    Create,
+    Get,
+    Keys,
+    Operation,
+    Range,
+    SessionOpen,
+    SessionRenew,
+)
+from kvstore.results import PutOk, RenewOk, Result, SessionOk
+from shoal.coordination.errors import ResponseTooLarge, WatchLost
+from shoal.coordination.store import Position, Store, expect
+from shoal.errors import Refused
+from shoal.node.client.client import OversizedResponse, StoreClient
+from shoal.node.wire.messages import RequestKind
+from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, decode_status
+from shoal.node.wire.watch_messages import Cursor, decode_watch_response, encode_wait, encode_watch
+
+#: The part of a session's TTL for which a lock stays unavailable after its holder has vanished.
+#: Requests that the holder had sent to other systems may still arrive.
+LOCK_DELAY: Final = 0.25
+
+#: The longest name of a recipe that appears in its hidden keys; a longer one is hashed.
+_NAME_MAX: Final = 200
+
+_REPLACED: Final = "the store was replaced by another one, with another history"
+
+
+class ShoalStore(Store):
+    """Encodes commands, and sends them through a `StoreClient`.
+
+    Args:
+        name: The client's name.
+        client: Returns the client; raises `NotRunning` if there is none.
+    """
+
+    has_key_locks = True
+
+    def __init__(self, name: str, client: Callable[[], StoreClient]) -> None:
+        super().__init__(name)
+        self._client = client
+
+    def server_started(self) -> None:
+        """Called on the loop of a local server once it listens; subclasses add housekeeping."""
+
+    async def send_read(self, request: bytes, kind: RequestKind, wait: float = 0.0) -> bytes:
+        """Send an encoded read, which may wait at the server for `wait` seconds."""
+        client = self._client()
+        return await client.read(request, kind=kind, timeout=wait + client.timeout)
+
+    async def send_write(self, request: bytes) -> bytes:
+        """Send an encoded command, which is applied at most once."""
+        return await self._client().write(request)
+
+    async def read(
+        self, command: Operation, *, stale: bool = False, actor: str | None = None
+    ) -> Result:
+        """Execute a read; see `Store.read`."""
+        kind = RequestKind.STALE if stale else RequestKind.READ
+        return decode_result(await self.send_read(encode_command(command, actor=actor), kind))
+
+    async def write(self, command: Command, *, actor: str | None = None) -> Result:
+        """Apply a command; see `Store.write`."""
+        try:
+            return decode_result(await self.send_write(encode_command(command, actor=actor)))
+        except OversizedResponse:
+            text = (
+                "the command was applied, but its response is too large: read the keys separately"
+            )
+            raise ResponseTooLarge(text) from None
+
+    async def wait(self, command: Get | Range | Count | Keys, index: int, timeout: float) -> Result:
+        """Execute a blocking query."""
+        request = encode_wait(index, timeout, encode_command(command))
+        return decode_result(await self.send_read(request, RequestKind.WAIT, timeout))
+
+    def position(self, revision: int) -> Position:
+        """Return the position after a revision of the cluster that is known now."""
+        return Position(revision, self._client().clusters)
+
+    async def changes(
+        self, selection: Range, after: Position, timeout: float
+    ) -> tuple[Sequence[Event], Position]:
+        """Wait for changes; see `Store.changes`."""
+        assert selection.start is not None
+        cursor = Cursor(after.revision + 1)
+        events: list[Event] = []
+        while True:
+            request = encode_watch(selection.start, selection.end, cursor, timeout)
+            found = decode_watch_response(await self.send_read(request, RequestKind.WATCH, timeout))
+            if found.place is None:
+                raise WatchLost(f"changes after revision {after.revision} are no longer kept")
+            events += found.events
+            cursor = found.place
+            if not cursor.seen:  # else the revision continues in the next response
+                break
+        reached = self.position(cursor.revision - 1)
+        if after.origin and reached.origin and after.origin.isdisjoint(reached.origin):
+            raise WatchLost(_REPLACED)
+        # A server that has not reached the position is lagging, or belongs to a new store.
+        if reached.revision == after.revision and await self.revision() < after.revision:
+            raise WatchLost(_REPLACED)
+        return events, Position(reached.revision, after.origin or reached.origin)
+
+    async def open_session(self, ttl: float, name: str) -> str:
+        """Open a session; its ID begins with `name`, which tells who holds a lock."""
+        life = round(ttl * 1000)
+        session = f"{name}-{uuid4().hex}"
+        command = SessionOpen(session, ttl=life, lock_delay=round(life * LOCK_DELAY), name=name)
+        expect(await self.write(command), SessionOk)
+        return session
+
+    async def renew_session(self, session: str) -> bool:
+        """Renew a session; return whether it exists."""
+        return not expect(await self.write(SessionRenew((session,))), RenewOk).missing
+
+    def line_prefix(self, kind: str, name: str) -> str:
+        """Return a hidden prefix, which listings and watches of the application never include."""
+        escaped = quote(name, safe="")
+        if len(escaped) > _NAME_MAX:
+            escaped = f"#{sha256(name.encode()).hexdigest()}"
+        return f"\0shoal/{kind}/{escaped}/"
+
+    async def status(self, timeout: float) -> ClusterStatus:
+        """Return the cluster's status; see `Node.status`."""
+        has_quorum = False
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                await self.revision()
+                has_quorum = True
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                response = await self._client().read(STATUS_REQUEST, kind=RequestKind.STALE)
+            if (status := decode_status(response, has_quorum=has_quorum)) is None:
+                raise Refused("the server does not report its status: upgrade it to version 0.2")
+            return status
+        return ClusterStatus(None, (), (), has_quorum)
+
+    async def append(self, prefix: str, value: bytes) -> None:
+        """Create a key that ends in its revision."""
+        expect(await self.write(Create(prefix, value, sequence="revision")), PutOk)

@@ -1,0 +1,74 @@
+"""Lets concurrent increments of a counter succeed at their first attempt.
+
+Before the leader proposes an attempt, it replaces the client's guess of the counter's value with
+the value after the entries that are already in its log. The entry remains a compare-and-swap: a
+wrong prediction only costs another attempt, and servers of every version apply it identically.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from kvstore.codec.codec import encode_command, read_command
+from kvstore.commands import Check, Get, Txn
+from kvstore.results import GetOk
+from raft import Role
+from raft.sessions import Command, decode_request, encode_request
+from shoal.coordination.counter import MARK, added, attempt
+from shoal.node.state.replicated_store import ReplicatedStore
+
+_MARK: Final = MARK.encode()
+
+#: No attempt is larger; larger requests are not searched for the mark.
+_REQUEST_MAX: Final = 8192
+
+
+class IncrementPredictor:
+    """Predicts the values of the counters that have increments in flight."""
+
+    def __init__(self, store: ReplicatedStore) -> None:
+        self._store = store
+        # By key, oldest first: the predicted value, and the index of the entry that writes it.
+        self._pending: dict[str, tuple[bytes, int]] = {}
+        self._term = 0
+
+    def rebase(self, request: bytes) -> bytes:
+        """Return the request to propose next: unchanged, unless it is an increment."""
+        if len(request) > _REQUEST_MAX or _MARK not in request:
+            return request
+        with suppress(ValueError):  # malformed, or not a number: the store and the client report it
+            outer = decode_request(request)
+            if isinstance(outer, Command) and self._store.raft.role is Role.LEADER:
+                payload = self._rebased(outer.payload)
+                return encode_request(
+                    Command(outer.session, outer.serial, outer.acknowledged, payload)
+                )
+        return request
+
+    def _rebased(self, payload: bytes) -> bytes:
+        command, _, actor = read_command(payload)
+        match command:
+            case Txn(when=(Check(key=str(key), operand=guess), Check(operand=str(mark)))):
+                by = int(mark.removeprefix(MARK))
+                original = attempt(key, guess if isinstance(guess, bytes) else None, by)
+                if actor is None and encode_command(original) == payload:
+                    value = self._predict(key)
+                    written = added(value, by), self._store.raft.last_index + 1
+                    self._pending.pop(key, None)
+                    self._pending[key] = written
+                    return encode_command(attempt(key, value, by))
+        return payload
+
+    def _predict(self, key: str) -> bytes | None:
+        raft, pending = self._store.raft, self._pending
+        if self._term != raft.term:
+            self._term = raft.term
+            pending.clear()
+        replica = self._store.replica
+        while pending and pending[oldest := next(iter(pending))][1] <= replica.index:
+            del pending[oldest]
+        if key in pending:
+            return pending[key][0]
+        found = replica.store.query(Get(key))
+        return found.entry.value if isinstance(found, GetOk) and found.entry is not None else None

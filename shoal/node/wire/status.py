@@ -1,0 +1,54 @@
+"""The status of a cluster, and the request for it.
+
+The request is a stale read with a reserved payload. A server of version 0.1 refuses it like any
+unknown command, whereas it would close the connection for a new kind of request.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgpack
+from attrs import frozen
+
+STATUS_REQUEST: Final = b"\xc1shoal status"
+
+
+@frozen
+class ClusterStatus:
+    """The servers of a cluster, by their names.
+
+    Attributes:
+        leader: The Raft leader; None if none is known.
+        voters: The servers that vote, in order; empty if no server responded.
+        learners: The servers that copy the log without voting.
+        has_quorum: Whether a linearizable read has just succeeded.
+    """
+
+    leader: str | None
+    voters: tuple[str, ...]
+    learners: tuple[str, ...]
+    has_quorum: bool
+
+
+def encode_status(status: ClusterStatus) -> bytes:
+    """Return a server's response to `STATUS_REQUEST`."""
+    return STATUS_REQUEST + bytes(msgpack.packb((status.leader, status.voters, status.learners)))
+
+
+def decode_status(data: bytes, *, has_quorum: bool) -> ClusterStatus | None:
+    """Return the status in a response; None if the server does not know the request.
+
+    >>> status = ClusterStatus("n1", ("n1", "n2"), (), has_quorum=True)
+    >>> decode_status(encode_status(status), has_quorum=True) == status
+    True
+    """
+    if data.startswith(STATUS_REQUEST):
+        try:
+            fields = msgpack.unpackb(data[len(STATUS_REQUEST) :], use_list=False)
+        except (ValueError, TypeError):
+            return None
+        match fields:
+            case ((str() | None) as leader, tuple(voters), tuple(learners), *_):
+                return ClusterStatus(leader, voters, learners, has_quorum)
+    return None

@@ -1,0 +1,152 @@
+"""Locks and semaphores for threads. A block is not interrupted when its hold is lost."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from typing import Any, Generic, TypeVar
+
+from shoal.coordination import lock
+from shoal.coordination.acquisition import RELEASE_TIMEOUT, Acquisition
+from shoal.coordination.arguments import check_timeout
+from shoal.engine.public import PublicObject
+from shoal.sync.blocking import BlockingWrapper
+
+
+class Hold(lock.HoldState):
+    """One hold of a lock, of a semaphore's permit, or of leadership."""
+
+    def __init__(self, wrapper: BlockingWrapper[Any], acquisition: Acquisition) -> None:
+        super().__init__(acquisition)
+        self._wrapper = wrapper
+
+    def wait_lost(self, timeout: float | None = None) -> bool:
+        """Wait for the loss of the hold; return False if it is released or `timeout` expires."""
+        acquisition, timeout = self._acquisition, check_timeout(timeout)
+        if acquisition.ended.is_set:
+            return acquisition.loss is not None
+        return self._wrapper._run(acquisition.wait_lost(timeout))
+
+
+_Handle = TypeVar("_Handle", bound=Hold)
+
+
+class Acquirable(PublicObject, Generic[_Handle]):
+    """A reusable context manager; each `with` block has its own hold."""
+
+    def __init__(
+        self,
+        wrapper: BlockingWrapper[Any],
+        original: lock.Acquirable[Any],
+        handle: Callable[[BlockingWrapper[Any], Acquisition], _Handle],
+    ) -> None:
+        self._wrapper = wrapper
+        self._resource = original._resource
+        self._handle = handle
+
+    def __enter__(self) -> _Handle:
+        acquisition = self._resource.request(threading.get_ident(), is_block=True)
+        if not self._acquire(acquisition, self._resource.timeout):
+            raise self._resource.timed_out()
+        return self._handle(self._wrapper, acquisition)
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        acquisition = self._resource.remove(threading.get_ident(), is_block=True)
+        is_interrupted = kind is not None and not issubclass(kind, Exception)
+        timeout = RELEASE_TIMEOUT if is_interrupted else self._resource.ttl
+        self._release(acquisition, timeout, has_succeeded=kind is None)
+        if acquisition.loss and kind is None:
+            raise acquisition.error()
+
+    def _acquire(self, acquisition: Acquisition, timeout: float | None) -> bool:
+        try:
+            if granted := self._wrapper._run(acquisition.acquire(timeout)):
+                self._resource.add(acquisition)
+        except BaseException:
+            acquisition.abandon()  # it may have been granted at the last moment
+            raise
+        return granted
+
+    def _release(
+        self, acquisition: Acquisition, timeout: float, *, has_succeeded: bool = False
+    ) -> None:
+        release = acquisition.release(timeout, has_succeeded=has_succeeded)
+        try:
+            if not self._wrapper._clean_up(release):
+                acquisition.release_stopped()
+        finally:
+            acquisition.abandon()
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__}: {self._resource.label}>"
+
+
+class Lock(Acquirable[Hold]):
+    """A distributed lock: see `Node.lock`. It is reusable, and threads may share it.
+
+    `is_held`, `fencing`, `wait_lost` and `release` refer to the calling thread's own hold. For a
+    thread that has none, they refer to the oldest hold of this object.
+    """
+
+    def __init__(self, wrapper: BlockingWrapper[Any], original: lock.Lock) -> None:
+        super().__init__(wrapper, original, Hold)
+
+    @property
+    def name(self) -> str:
+        """The name of the lock, semaphore or election."""
+        return self._resource.name
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the hold is valid now. Any thread may read this."""
+        acquisition = self._resource.current(threading.get_ident())
+        return acquisition is not None and acquisition.is_held
+
+    @property
+    def fencing(self) -> int:
+        """The fencing token of the hold; 0 before the first hold, and while the hold is lost."""
+        acquisition = self._resource.current(threading.get_ident())
+        return 0 if acquisition is None else acquisition.fencing
+
+    def acquire(self, *, timeout: float | None = None) -> bool:
+        """Wait for a hold; return whether it was granted. Call `release` after each success.
+
+        The caller is not interrupted if the hold is lost: check `is_held`, or use `wait_lost`.
+
+        Args:
+            timeout: Seconds to wait; 0 for one attempt. By default, the timeout of the lock.
+        """
+        timeout = self._resource.timeout if timeout is None else check_timeout(timeout)
+        return self._acquire(self._resource.request(threading.get_ident(), is_block=False), timeout)
+
+    def release(self, timeout: float | None = None) -> None:
+        """Release a hold that `acquire` has granted.
+
+        Args:
+            timeout: Seconds to wait for the store's acknowledgement; by default the `ttl`. After
+                that the release continues in the background.
+
+        Raises:
+            LockLost: The hold was lost before this call.
+            RuntimeError: There is no such hold.
+        """
+        timeout = check_timeout(timeout)
+        acquisition = self._resource.remove(threading.get_ident(), is_block=False)
+        self._release(acquisition, self._resource.ttl if timeout is None else timeout)
+        if acquisition.loss:
+            raise acquisition.error()
+
+    def wait_lost(self, timeout: float | None = None) -> bool:
+        """Wait for the loss of the hold; return False if it is released or `timeout` expires.
+
+        Raises:
+            RuntimeError: The lock was never acquired.
+        """
+        acquisition = self._resource.current(threading.get_ident())
+        if acquisition is None:
+            raise RuntimeError(f"{self._resource.label} was not acquired")
+        return Hold(self._wrapper, acquisition).wait_lost(timeout)
+
+
+class Semaphore(Lock):
+    """A distributed semaphore: see `Node.semaphore`. Each hold is one permit."""

@@ -1,0 +1,218 @@
+"""Watches, elections, queues, barriers, registrations and views for threads."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping
+from typing import Any, Generic, Self, TypeVar
+
+from kvstore.change import Event
+from shoal.coordination import barrier, election, queue, registration, view, watch
+from shoal.coordination.arguments import check_timeout
+from shoal.coordination.election import Leader
+from shoal.engine.latch import Latch
+from shoal.engine.public import PublicObject
+from shoal.member.options import check_count
+from shoal.sync.blocking import BlockingWrapper, Items
+from shoal.sync.lock import Acquirable, Hold, Lock
+
+_T = TypeVar("_T")
+
+
+class _Blocking(PublicObject, Generic[_T]):
+    """Runs the coroutines of an asyncio object on the background thread."""
+
+    def __init__(self, wrapper: BlockingWrapper[Any], original: _T) -> None:
+        self._wrapper = wrapper
+        self._original = original
+
+
+class Watch(Items[Event]):
+    """Every change of some keys, once and in order: see `Node.watch`."""
+
+    def __init__(self, wrapper: BlockingWrapper[Any], original: watch.Watch) -> None:
+        super().__init__(wrapper, original)
+        self._original = original
+
+    @property
+    def revision(self) -> int | None:
+        """The last revision whose events were all returned: pass it as `after=` to resume.
+
+        A transaction produces several events with one revision. None before the first is complete.
+        """
+        return self._original.revision
+
+
+class Election(_Blocking[election.Election]):
+    """A leader election: see `Node.election`."""
+
+    @property
+    def name(self) -> str:
+        """The name of the election."""
+        return self._original.name
+
+    def lead(self, value: bytes | None = None, *, timeout: float | None = None) -> Lock:
+        """Return a lock whose holder is the leader. Candidates are elected in order of arrival.
+
+        Args:
+            value: What observers see, such as the leader's address; by default this node's name.
+            timeout: Seconds after which entering a block raises `LockTimeout`; 0 for one attempt.
+        """
+        return Lock(self._wrapper, self._original.lead(value, timeout=timeout))
+
+    def leader(self) -> Leader | None:
+        """Return the current leader, or None. A dead leader is reported for up to its `ttl`."""
+        return self._wrapper._run(self._original.leader())
+
+    def observe(self) -> Items[Leader | None]:
+        """Return an iterator over the current leader and then each new one; None for no leader."""
+        return Items(self._wrapper, self._original.observe())
+
+
+class Job(Hold, queue.JobState):
+    """A job that a worker has taken from a queue."""
+
+
+class Queue(_Blocking[queue.Queue]):
+    """A work queue: see `Node.queue`."""
+
+    @property
+    def name(self) -> str:
+        """The name of the queue."""
+        return self._original.name
+
+    def put(self, value: bytes) -> None:
+        """Add a job at the end of the queue."""
+        self._wrapper._run(self._original.put(value))
+
+    def take(self, *, timeout: float | None = None) -> Acquirable[Job]:
+        """Return a context manager that waits for the oldest available job, and yields it.
+
+        The job is deleted when the block ends normally. After an exception, or the death of the
+        worker, the job is available again at its old position. If the claim on the job is lost, the
+        block ends with `LockLost`, as for a lock.
+
+        Args:
+            timeout: Seconds after which entering the block raises `LockTimeout`; 0 for one attempt.
+        """
+        return Acquirable(self._wrapper, self._original.take(timeout=timeout), Job)
+
+    def size(self) -> int:
+        """Return the number of unfinished jobs, including those that workers have taken."""
+        return self._wrapper._run(self._original.size())
+
+
+class Barrier(_Blocking[barrier.Barrier]):
+    """A reusable barrier: see `Node.barrier`."""
+
+    @property
+    def name(self) -> str:
+        """The name of the barrier."""
+        return self._original.name
+
+    @property
+    def parties(self) -> int:
+        """How many parties pass the barrier together."""
+        return self._original.parties
+
+    def wait(self, timeout: float | None = None) -> None:
+        """Wait until `parties` callers are waiting, including this one.
+
+        A caller that times out, is cancelled or dies no longer counts; the others keep waiting.
+
+        Raises:
+            TimeoutError: Too few parties arrived within `timeout` seconds.
+        """
+        self._wrapper._run(self._original.wait(timeout))
+
+
+class Registration(_Blocking[registration.Registration]):
+    """A key that exists during a `with` block: see `Node.register`."""
+
+    @property
+    def key(self) -> str:
+        """The key."""
+        return self._original.key
+
+    @property
+    def is_registered(self) -> bool:
+        """Whether the key is in the store for this process now. It is false during an outage."""
+        return self._original.is_registered
+
+    def update(self, value: bytes) -> None:
+        """Replace the key's value, also for later writes after an outage.
+
+        Raises:
+            RuntimeError: The registration is not entered.
+        """
+        self._wrapper._run(self._original.update(value))
+
+    def __enter__(self) -> Self:
+        self._wrapper._run(self._original.__aenter__())
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        is_interrupted = kind is not None and not issubclass(kind, Exception)
+        leave = self._original.__aexit__(asyncio.CancelledError if is_interrupted else None)
+        if not self._wrapper._clean_up(leave):
+            self._original._abandon()
+
+
+class View(view.Cache[_T], PublicObject):
+    """A read-only mapping that follows the store: see `Node.view`. Any thread may read it."""
+
+    def __init__(self, wrapper: BlockingWrapper[Any], original: view.View[_T]) -> None:
+        super().__init__(original._store, original._prefix, original._decode)
+        self._wrapper = wrapper
+
+    def __enter__(self) -> Self:
+        follower = self._begin()
+        try:
+            self._wrapper._run(follower.start())
+        except BaseException:
+            follower.stop()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._end()
+
+    def changed(self, *, after: int, timeout: float | None = None) -> int:
+        """Wait until `revision` is greater than `after`, and return it.
+
+        Raises:
+            TimeoutError: Nothing changed within `timeout` seconds.
+            NotRunning: The view's block has ended, or its node has stopped.
+        """
+        check_count("after", after, 0)
+        self._wait(after, _deadline(timeout))
+        return self.revision
+
+    def wait_for(
+        self, predicate: Callable[[Mapping[str, _T]], object], *, timeout: float | None = None
+    ) -> Mapping[str, _T]:
+        """Wait until `predicate(snapshot)` is true, and return that snapshot; see `changed`."""
+        deadline = _deadline(timeout)
+        while True:
+            snapshot, revision = self._versioned()
+            if predicate(snapshot):
+                return snapshot
+            self._wait(revision, deadline)
+            if deadline is not None and time.monotonic() > deadline:
+                raise TimeoutError
+
+    def _wait(self, after: int, deadline: float | None) -> None:
+        while (changed := self._next_change(after)) is not None:
+            timeout = None if deadline is None else deadline - time.monotonic()
+            self._wrapper._run(_wait_for(changed, timeout))
+
+
+def _deadline(timeout: float | None) -> float | None:
+    timeout = check_timeout(timeout)
+    return None if timeout is None else time.monotonic() + timeout
+
+
+async def _wait_for(latch: Latch, timeout: float | None) -> None:
+    async with asyncio.timeout(timeout):
+        await latch.wait()

@@ -1,0 +1,274 @@
+"""The methods of a store for programs without asyncio; see `shoal.coordination.api`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar, overload
+
+from kvstore.commands import Check, Command, Count, Get, Keys, Operation, Range
+from kvstore.entry import Entry
+from kvstore.results import Result, TxnOk
+from shoal.coordination.api import CoordinationAPI
+from shoal.coordination.arguments import check_deletion
+from shoal.engine.public import renamed_argument
+from shoal.sync.blocking import BlockingWrapper
+from shoal.sync.lock import Lock, Semaphore
+from shoal.sync.recipes import Barrier, Election, Queue, Registration, View, Watch
+
+_T = TypeVar("_T")
+_Original = TypeVar("_Original", bound=CoordinationAPI)
+
+
+class StoreMethods(BlockingWrapper[_Original]):
+    """The keys and recipes of a store, with blocking calls."""
+
+    def get(self, key: str, *, stale: bool = False) -> Entry | None:
+        """Return a key's entry, with `value`, `mod_revision` and more; None if it is absent.
+
+        Args:
+            key: The key.
+            stale: Read the nearest copy, which may be behind.
+        """
+        return self._run(self._original.get(key, stale=stale))
+
+    def put(
+        self,
+        key: str,
+        value: bytes,
+        *,
+        if_revision: int | None = None,
+        ttl: float | None = None,
+    ) -> Entry:
+        """Write a key, and return its new entry.
+
+        Args:
+            key: The key.
+            value: Its value.
+            if_revision: Write only if the key's `mod_revision` is this; 0 if it must not exist. Of
+                several writes with the same condition, exactly one succeeds.
+            ttl: Seconds after which the key is deleted unless it is written again.
+
+        Raises:
+            Conflict: The key has another revision.
+        """
+        return self._run(self._original.put(key, value, if_revision=if_revision, ttl=ttl))
+
+    def delete(self, key: str, *, if_revision: int | None = None) -> bool:
+        """Delete a key; return whether it existed.
+
+        Raises:
+            Conflict: The key has another revision.
+        """
+        return self._run(self._original.delete(key, if_revision=if_revision))
+
+    def delete_all(self, prefix: str | None = None, *, everything: bool = False) -> int:
+        """Delete all keys that begin with a prefix; return their number.
+
+        Args:
+            prefix: The prefix.
+            everything: Delete every key of the store, instead of those with a prefix.
+        """
+        everything = check_deletion(prefix, everything=everything)
+        return self._run(self._original.delete_all(prefix, everything=everything))
+
+    def list(self, prefix: str = "", *, stale: bool = False) -> Sequence[Entry]:
+        """Return the entries whose keys begin with a prefix, in key order and at one revision."""
+        return self._run(self._original.list(prefix, stale=stale))
+
+    def keys(self, prefix: str = "", *, separator: str = "") -> Sequence[str]:
+        """Return the keys that begin with a prefix, in order and at one revision.
+
+        Args:
+            prefix: The prefix.
+            separator: Cut each key after it, like the names in a directory, and remove duplicates.
+        """
+        return self._run(self._original.keys(prefix, separator=separator))
+
+    def transact(
+        self,
+        *operations: Operation,
+        when: Sequence[Check] = (),
+        otherwise: Sequence[Operation] = (),
+    ) -> TxnOk:
+        """Run operations atomically: all of them or none.
+
+        Args:
+            operations: Operations from `shoal.txn`, or commands of `kvstore`.
+            when: Conditions from `shoal.txn`. `operations` run if all of them hold.
+            otherwise: The operations to run if a condition fails.
+
+        Returns:
+            A result that is true if the conditions held. `results` has one item for each operation.
+
+        Raises:
+            Conflict: The `if_revision` of an operation is not the key's revision.
+            ResponseTooLarge: The transaction was applied, but it read more than about 1 MiB.
+        """
+        return self._run(self._original.transact(*operations, when=when, otherwise=otherwise))
+
+    def watch(self, key: str, *, after: int | None = None) -> Watch:
+        """Return an iterator over a key's current value and then each change of it.
+
+        An absent key has no first event. To wait for the deletion of a key that you have read, pass
+        its `mod_revision` as `after`, because the key may be gone before the watch starts. The
+        iterator raises `WatchLost` if it cannot deliver every change. Its `close` ends it.
+
+        Args:
+            key: The key.
+            after: Return only changes after this revision, such as `revision` of an earlier watch.
+        """
+        return Watch(self, self._original.watch(key, after=after))
+
+    def watch_all(self, prefix: str = "", *, after: int | None = None) -> Watch:
+        """Watch all keys that begin with a prefix; see `watch`.
+
+        The current entries come first, in the order of their revisions. Every later change comes
+        once and in order, whichever servers fail meanwhile.
+        """
+        return Watch(self, self._original.watch_all(prefix, after=after))
+
+    def execute(self, command: Command, *, actor: str | None = None) -> Result:
+        """Write any command of `kvstore`, once, and return its result, which may be a refusal.
+
+        Args:
+            command: The command.
+            actor: The accessor of a token, where access is controlled.
+        """
+        return self._run(self._original.execute(command, actor=actor))
+
+    def read(self, command: Operation, *, stale: bool = False, actor: str | None = None) -> Result:
+        """Execute any command of `kvstore` that only reads, and return its result.
+
+        Args:
+            command: The command.
+            stale: Read the nearest copy, which may be behind. Otherwise the result includes every
+                write that was acknowledged before the call.
+            actor: The accessor of a token, where access is controlled.
+        """
+        return self._run(self._original.read(command, stale=stale, actor=actor))
+
+    def select(self, selection: Range, *, stale: bool = False) -> tuple[Sequence[Entry], int]:
+        """Return the entries of a `kvstore.Range`, and the revision at which they were read."""
+        return self._run(self._original.select(selection, stale=stale))
+
+    @renamed_argument("within", "timeout")
+    def wait(
+        self, command: Get | Range | Count | Keys, index: int, timeout: float = 60.0
+    ) -> Result:
+        """Execute a read once its result may have changed, like Consul's blocking queries.
+
+        Args:
+            command: The read.
+            index: The `index` of an earlier result: wait for a later change.
+            timeout: Seconds after which the read is executed in any case.
+        """
+        return self._run(self._original.wait(command, index, timeout))
+
+    def lock(
+        self,
+        name: str,
+        *,
+        ttl: float = 5.0,
+        value: bytes | None = None,
+        timeout: float | None = None,
+        shared: bool = False,
+    ) -> Lock:
+        """Return a lock that has one holder in the whole cluster, granted in order of arrival.
+
+        The lock is reusable and can be shared by tasks or threads; it is not reentrant. If it is
+        lost, an `async with` block is cancelled and raises `LockLost`. A `with` block of
+        `shoal.sync` cannot be interrupted: `is_held` turns false, and its end raises `LockLost`.
+
+        Args:
+            name: The key that is locked.
+            ttl: Seconds after which the lock of a dead holder is freed; at least 1.
+            value: The key's value while it is locked. By default a stored value stays, and a key
+                that the lock creates has this node's name.
+            timeout: Seconds after which entering a block raises `LockTimeout`; 0 for one attempt.
+            shared: Admit other shared holders at the same time, as for the readers of a resource.
+        """
+        return Lock(
+            self, self._original.lock(name, ttl=ttl, value=value, timeout=timeout, shared=shared)
+        )
+
+    def semaphore(
+        self, name: str, limit: int, *, ttl: float = 5.0, timeout: float | None = None
+    ) -> Semaphore:
+        """Return a semaphore that admits `limit` holders, in order of arrival; see `lock`.
+
+        Args:
+            name: The name of the semaphore.
+            limit: The number of permits. A contender that finds another limit in use gets
+                `ValueError`.
+            ttl: Seconds after which the permit of a dead holder is freed; at least 1.
+            timeout: Seconds after which entering a block raises `LockTimeout`; 0 for one attempt.
+        """
+        return Semaphore(self, self._original.semaphore(name, limit, ttl=ttl, timeout=timeout))
+
+    def election(self, name: str, *, ttl: float = 5.0) -> Election:
+        """Return a leader election, with `lead`, `leader` and `observe`.
+
+        Args:
+            name: The name of the election.
+            ttl: Seconds after which a dead leader is replaced; at least 1.
+        """
+        return Election(self, self._original.election(name, ttl=ttl))
+
+    def barrier(self, name: str, parties: int, *, ttl: float = 5.0) -> Barrier:
+        """Return a reusable barrier, whose `wait` returns when `parties` callers are waiting.
+
+        Args:
+            name: The name of the barrier.
+            parties: How many callers pass together. A caller that finds another number in use gets
+                `ValueError`.
+            ttl: Seconds after which a dead caller no longer counts; at least 1.
+        """
+        return Barrier(self, self._original.barrier(name, parties, ttl=ttl))
+
+    def queue(self, name: str, *, ttl: float = 5.0) -> Queue:
+        """Return a work queue that delivers each job at least once, with `put` and `take`.
+
+        Args:
+            name: The name of the queue. It uses the keys under `NAME/jobs/` and `NAME/claims/`.
+            ttl: Seconds after which the job of a dead worker is available again; at least 1.
+        """
+        return Queue(self, self._original.queue(name, ttl=ttl))
+
+    def register(self, key: str, value: bytes, *, ttl: float = 5.0) -> Registration:
+        """Return a context manager that keeps a key in the store while this process lives.
+
+        The key is renewed in the background, and written again after an outage or a deletion.
+
+        Args:
+            key: The key.
+            value: Its value.
+            ttl: Seconds after which the key of a dead process is deleted; at least 1.
+        """
+        return Registration(self, self._original.register(key, value, ttl=ttl))
+
+    @overload
+    def view(self, prefix: str, *, decode: None = None) -> View[bytes]: ...
+    @overload
+    def view(self, prefix: str, *, decode: Callable[[bytes], _T]) -> View[_T]: ...
+    def view(self, prefix: str, *, decode: Callable[[bytes], Any] | None = None) -> View[Any]:
+        """Return a context manager for a read-only, cached mapping of the keys with a prefix.
+
+        The mapping is complete on entry, and is kept current in the background.
+
+        Args:
+            prefix: The prefix. The mapping's keys include it.
+            decode: Converts a value, such as `json.loads`. A key whose value it rejects is left
+                out, logged, and listed in `errors`.
+        """
+        return View(self, self._original.view(prefix, decode=decode))
+
+    def increment(self, key: str, by: int = 1) -> int:
+        """Atomically add to a counter, and return its new value.
+
+        The key holds a decimal number; an absent key counts as 0.
+
+        Raises:
+            ValueError: The key's value is not a number, or the sum needs more than 64 bits.
+            OutcomeUnknown: The counter may or may not have been incremented.
+        """
+        return self._run(self._original.increment(key, by))
