@@ -52,8 +52,8 @@ class InlineStateMachine(ReplicatedStateMachine):
         while True:
             output: Any = super().poll()
             if type(output) in _TASKS:
-                self.finished(output, self.applier.run(output), self._now)
+                self.finished(output, self.applier.run(output), self.now)
             elif type(output) is SnapshotChunkRequested and self._snapshots is not None:
-                self.snapshot_chunk_read(output, self._snapshots.read_chunk(output), self._now)
+                self.snapshot_chunk_read(output, self._snapshots.read_chunk(output), self.now)
             else:
                 return output  # type: ignore[no-any-return]

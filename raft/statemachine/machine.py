@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from attrs import evolve
 
-from raft.arguments import check_time, check_type
+from raft.arguments import TIME_MAX, check_time, check_type
 from raft.codec import DecodeError, decode
 from raft.config import Config
 from raft.entries import Entries, LogId, LogIds
@@ -87,6 +87,7 @@ class ReplicatedStateMachine:
         raft: The server's `Raft`, for queries such as `leader` and `status()`. Never call its
             `poll`, `propose`, `forward`, `read` or `compact`.
         settings: The settings.
+        now: The latest time that any input has passed.
     """
 
     def __init__(
@@ -107,7 +108,7 @@ class ReplicatedStateMachine:
             initial = Configuration(voters=initial, addresses=addresses)
         self.settings = settings
         self.raft = raft = Raft(id, self._adjusted(config), rng=rng, now=now, stored=stored)
-        self._now = now
+        self.now = now
         self._outputs: deque[Output] = deque()
         self._snapshot_due = snapshot_due or settings.is_snapshot_due
         # Starts above the numbers of an earlier process, if that process used the same clock.
@@ -155,7 +156,10 @@ class ReplicatedStateMachine:
             return self._outputs.popleft()
         # Raft is polled only now, so that its messages and writes are as large as possible.
         output = self.raft.poll()
-        if output is not None and type(output) is not SendMessage and type(output) is not Persist:
+        if type(output) is EntriesCommitted:
+            self._dispatched += len(output.entries.payloads)
+            self._outputs.append(Apply(output.entries))
+        elif output is not None and type(output) is not SendMessage and type(output) is not Persist:
             self._translate(output)
         return output
 
@@ -326,8 +330,10 @@ class ReplicatedStateMachine:
         """
         _check_bytes(request, "request")
         now = self._clock(now)
-        entry = self._propose(request_entry(request, milliseconds(now)), now)
-        number = self._next_number()
+        if self._dispatched - self._applied > self.settings.unapplied_max:
+            self._check_backlog()
+        entry = self.raft.propose(request_entry(request, milliseconds(now)), now)
+        self._number = number = self._number + 1
         self._proposals[entry.term, entry.index] = (number, context)
         return number
 
@@ -338,7 +344,9 @@ class ReplicatedStateMachine:
             ProposalDropped: This server is not the leader (`NotLeader`), or rejects the entry.
         """
         _check_bytes(command, "command")
-        return self._propose(INTERNAL + command, self._clock(now))
+        now = self._clock(now)
+        self._check_backlog()
+        return self.raft.propose(INTERNAL + command, now)
 
     def add_server(
         self,
@@ -418,15 +426,15 @@ class ReplicatedStateMachine:
         return evolve(config, forwarding=True) if self.settings.forwarding else config
 
     def _clock(self, now: float) -> float:
-        """Return the latest time of any input."""
-        if check_time(now) > self._now:
-            self._now = now
-        return self._now
+        """Record the time of an input, and return the latest time of any input."""
+        is_usual = type(now) is float and self.now <= now <= TIME_MAX
+        self.now = now if is_usual else max(self.now, check_time(now))
+        return self.now
 
     def _follow_leader(self) -> None:
         """Follow up on an input to Raft, which may have changed the leader."""
         if self._commands.pending or self._membership.pending:
-            self._outbox.follow_leader(self._now)
+            self._outbox.follow_leader(self.now)
 
     def _next_number(self) -> int:
         self._number += 1
@@ -435,10 +443,11 @@ class ReplicatedStateMachine:
     @property
     def _is_overloaded(self) -> bool:
         """Whether too many committed entries wait for the application."""
-        raft, limit = self.raft, self.settings.unapplied_max
-        if raft.applied_index - self._applied <= limit:
+        limit = self.settings.unapplied_max
+        if self._dispatched - self._applied <= limit:
             return False
-        return raft.snapshot is None or raft.applied_index - raft.snapshot.index > limit
+        snapshot = self.raft.snapshot  # The entries that a pending `Restore` covers do not count.
+        return snapshot is None or self._dispatched - snapshot.index > limit
 
     def _check_accepting(self, pending: int) -> None:
         raft = self.raft
@@ -447,10 +456,9 @@ class ReplicatedStateMachine:
         if pending >= self.settings.requests_max:
             raise _too_many("too many requests are pending (Settings.requests_max)")
 
-    def _propose(self, entry: bytes, now: float) -> LogId:
+    def _check_backlog(self) -> None:
         if self._is_overloaded:
             raise _too_many("too many entries wait for the application (Settings.unapplied_max)")
-        return self.raft.propose(entry, now)
 
     def _request_membership(self, goal: Goal, context: Any, now: float) -> int:
         self._check_accepting(len(self._membership.pending))
@@ -465,10 +473,6 @@ class ReplicatedStateMachine:
 
     def _translate(self, event: Output) -> None:
         """Queue the tasks and request outcomes that follow from an event of Raft."""
-        if type(event) is EntriesCommitted:
-            self._dispatched = event.entries.last_index
-            self._outputs.append(Apply(event.entries))
-            return
         match event:
             case ReadReady(read):
                 self._dispatch_query(self._reads.pop(read))
@@ -510,7 +514,7 @@ class ReplicatedStateMachine:
 
     def _on_applied(self, entries: Entries, results: Any, now: float) -> None:
         """Match results to requests, and request a snapshot if one is due."""
-        last = entries.last_index
+        last = self._applied + len(entries.payloads)
         if entries.first_index != self._applied + 1 or last > self._dispatched:
             _check_open(False, Apply(entries))
         count = len(entries.payloads) - len(entries.marks)
@@ -529,11 +533,13 @@ class ReplicatedStateMachine:
 
     def _match(self, entries: Entries, results: Iterable[object], now: float) -> None:
         proposals, commands = self._proposals, self._commands
+        only_term = entries.runs[0][1] if len(entries.runs) == 1 else 0
         for (index, entry), result in zip(entries.commands(), results, strict=True):
-            if proposals and (waiting := proposals.pop((entries.term_at(index), index), None)):
+            term = only_term or entries.term_at(index)
+            if proposals and (waiting := proposals.pop((term, index), None)):
                 self._outputs.append(RequestCompleted(waiting[0], result, waiting[1]))
             elif entry[:1] == MEMBERSHIP:
-                self._membership.on_applied(entry, entries.term_at(index), now)
+                self._membership.on_applied(entry, term, now)
             elif commands.pending:
                 commands.on_applied(entry, result)
         if commands.pending:

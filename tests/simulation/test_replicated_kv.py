@@ -71,7 +71,7 @@ class AskingNobody(ReplicatedStore):
     def query(self, command: bytes, now: float) -> int:
         number = self._number()
         self._answer(number, self.replica.query(command))
-        self._upkeep(now)
+        self._upkeep()
         return number
 
 

@@ -10,7 +10,6 @@ on; `EntriesCommitted` and `SnapshotInstalled` after they have taken effect.
 from __future__ import annotations
 
 from collections import deque
-from math import isfinite
 from random import Random
 from typing import Any, Final, TypeAlias
 
@@ -115,8 +114,6 @@ class ReplicatedStore:
         self._expiry = ExpiryProposer(self.machine, self.replica, now)
         # Whether the state may have changed since the last `_upkeep`.
         self._has_applied = True
-        # The latest `now` of any call; an earlier one counts as this.
-        self._now = now
         if self.raft.snapshot is not None:
             self._handle(self.machine.poll())  # `Restore`: an unreadable snapshot stops the start
             self.watches = Watches(self.replica.store)
@@ -134,6 +131,9 @@ class ReplicatedStore:
             output = self.machine.poll()
             if output is None or type(output) is SendMessage or type(output) is Persist:
                 return output
+            if type(output) is EntriesCommitted:
+                self._apply(self.machine.poll())  # the event's task comes next
+                return output
             if type(output) is not RequestCompleted:
                 self._handle(output)
             elif output.result is not None:  # reads have had their responses
@@ -143,54 +143,48 @@ class ReplicatedStore:
     def next_timeout(self) -> float | None:
         """Return when `handle_timeout` is due, or None."""
         due, own = self.machine.next_timeout(), self._expiry.due
-        if (snapshot := self._snapshots.due) is not None:
+        if self._snapshots.is_writing and (snapshot := self._snapshots.due) is not None:
             own = snapshot if own is None else min(own, snapshot)
         return due if own is None else own if due is None else min(due, own)
 
     def handle_timeout(self, now: float) -> None:
         """Do what is due at `now`; earlier calls change nothing."""
-        now = self._clock(now)
         due = self.next_timeout()
         self.machine.handle_timeout(now)
-        if due is None or now < due:
+        if due is None or self.machine.now < due:
             return
-        if self._expiry.tick(now):
+        if self._expiry.tick(self.machine.now):
             self._has_applied = True
-        self._upkeep(now)
+        self._upkeep()
 
     # --- inputs from network and disk, as for `Raft`
 
     def receive(self, message: Message, now: float) -> None:
         """Receive a message of a peer."""
-        now = self._clock(now)
         self.machine.receive(message, now)
-        self._upkeep(now)
+        self._upkeep()
 
     def persisted(self, seq: int, now: float) -> None:
         """Note that everything up to `Persist(seq)` is durable."""
-        now = self._clock(now)
         self.machine.persisted(seq, now)
-        self._upkeep(now)
+        self._upkeep()
 
     def unreachable(self, peer: str, now: float) -> None:
         """Note that a server can't be reached."""
-        now = self._clock(now)
         self.machine.unreachable(peer, now)
-        self._upkeep(now)
+        self._upkeep()
 
     # --- inputs from operators, as for `Raft`
 
     def bootstrap(self, configuration: Configuration, now: float) -> None:
         """Found a cluster."""
-        now = self._clock(now)
         self.machine.bootstrap(configuration, now)
-        self._upkeep(now)
+        self._upkeep()
 
     def change(self, change: Change, now: float) -> LogId:
         """Change the membership; only the leader can."""
-        now = self._clock(now)
         log_id = self.machine.change(change, now)
-        self._upkeep(now)
+        self._upkeep()
         return log_id
 
     def confirm_change(self, now: float) -> bool:
@@ -202,28 +196,25 @@ class ReplicatedStore:
         Returns:
             Whether the entry was accepted.
         """
-        now, last_index = self._clock(now), self.raft.last_index
+        now, last_index = max(now, self.machine.now), self.raft.last_index
         self._expiry.propose(Tick(), now)
-        self._upkeep(now)
+        self._upkeep()
         return self.raft.last_index > last_index
 
     def campaign(self, now: float) -> None:
         """Try to be elected without waiting."""
-        now = self._clock(now)
         self.machine.campaign(now)
-        self._upkeep(now)
+        self._upkeep()
 
     def transfer(self, to: str, now: float) -> None:
         """Have another server lead."""
-        now = self._clock(now)
         self.machine.transfer(to, now)
-        self._upkeep(now)
+        self._upkeep()
 
     def step_down(self, now: float) -> None:
         """Stop leading, and have the server with the longest log elected."""
-        now = self._clock(now)
         self.machine.step_down(now)
-        self._upkeep(now)
+        self._upkeep()
 
     # --- inputs from clients
 
@@ -237,7 +228,6 @@ class ReplicatedStore:
         Returns:
             A number that `Answered` repeats, unless the server crashes before.
         """
-        now = self._clock(now)
         number = self._count + 1
         try:
             self.machine.execute(request, now, context=number)
@@ -247,7 +237,7 @@ class ReplicatedStore:
             else:
                 self._answer(number, Retry(dropped.reason.value, dropped.leader))
         self._count = number
-        self._upkeep(now)
+        self._upkeep()
         return number
 
     def query(self, command: bytes, now: float) -> int:
@@ -263,7 +253,6 @@ class ReplicatedStore:
         """
         if type(command) is not bytes:
             raise TypeError("a command must be bytes")
-        now = self._clock(now)
         number = self._number()
         if self._joinable is not None and len(self._joinable) < JOINED_MAX:
             self._joinable.append((number, command))
@@ -275,7 +264,7 @@ class ReplicatedStore:
             self._answer(number, Retry(str(refused), refused.leader))
         else:
             self._joinable = reads
-        self._upkeep(now)
+        self._upkeep()
         return number
 
     @property
@@ -293,15 +282,14 @@ class ReplicatedStore:
     def _handle(self, output: Any) -> None:
         """Run a task of the machine, or convert an event for the driver."""
         kind = type(output)
-        if kind is EntriesCommitted or kind is SnapshotInstalled:
+        if kind is SnapshotInstalled:
             self._outputs.append(output)
-            self._handle(self.machine.poll())  # the event's task comes next
-        elif kind is Apply:
-            self._apply(output)
+            if output.snapshot.index > self.machine.applied_index:  # else restored at the start
+                self._handle(self.machine.poll())  # the event's task comes next
         elif kind is Query:
             for number, command in output.context:
                 self._answer(number, self.replica.query(command))
-            self.machine.finished(output, None, self._now)
+            self.machine.finished(output, None, self.machine.now)
         elif kind is TakeSnapshot:
             self._snapshots.begin(output)
         elif kind is Restore:
@@ -311,38 +299,28 @@ class ReplicatedStore:
             context = output.context
             for number in [context] if isinstance(context, int) else [read[0] for read in context]:
                 self._answer(number, Retry(output.reason, self.raft.leader))
-        elif output is not None:
+        else:
             self._outputs.append(output)
 
-    def _apply(self, task: Apply) -> None:
+    def _apply(self, task: object) -> None:
+        assert type(task) is Apply
         replica, entries = self.replica, task.entries
         store = replica.store
         responses = [replica.apply(index, payload) for index, payload in entries.commands()]
         if replica.store is not store:  # an entry restored a snapshot
             self.watches.reset(replica.store)
-        self._has_applied, self._applied_term = True, entries.last_term
-        self.machine.finished(task, responses, self._now)
+        self._has_applied, self._applied_term = True, entries.runs[-1][1]
+        self.machine.finished(task, responses, self.machine.now)
 
     def _restore(self, task: Restore) -> None:
-        self._snapshots.cancel(self.machine, self._now)
+        self._snapshots.cancel(self.machine)
         self.replica.restore(bytes(task.snapshot.data))
         self.watches.reset(self.replica.store)
         self._has_applied = True
-        self.machine.finished(task, None, self._now)
+        self.machine.finished(task, None, self.machine.now)
 
     def _answer(self, number: int, answer: Answer) -> None:
         self._outputs.append(Answered(number, answer))
-
-    def _clock(self, now: float) -> float:
-        """Return the latest `now` of any call, for timers and entries: time never goes back.
-
-        Raises:
-            ValueError: `now` is not finite.
-        """
-        if not isfinite(now):
-            raise ValueError(f"not a time: {now}")
-        self._now = max(self._now, now)
-        return self._now
 
     def _number(self) -> int:
         self._count += 1
@@ -350,8 +328,9 @@ class ReplicatedStore:
 
     # --- upkeep, after every input
 
-    def _upkeep(self, now: float) -> None:
+    def _upkeep(self) -> None:
         """Set the time of the next `Tick`, and continue the snapshot."""
         has_applied, self._has_applied = self._has_applied, False
-        self._expiry.look(now, has_applied=has_applied)
-        self._snapshots.resume(self.machine, now)
+        self._expiry.look(self.machine.now, has_applied=has_applied)
+        if self._snapshots.is_writing:
+            self._snapshots.resume(self.machine)

@@ -28,12 +28,16 @@ class Snapshots:
     Args:
         replica: The server's state.
         compact_every: Minimum number of entries between two snapshots.
+
+    Attributes:
+        is_writing: Whether a snapshot is in progress.
     """
 
     def __init__(self, replica: Replica, compact_every: int) -> None:
         self._replica = replica
         self._compact_every = compact_every
         self._writing: _Writing | None = None
+        self.is_writing = False
 
     @property
     def due(self) -> float | None:
@@ -53,24 +57,25 @@ class Snapshots:
     def begin(self, task: TakeSnapshot) -> None:
         """Capture the current state; `resume` encodes it."""
         self._writing = _Writing(task, self._replica.snapshot_pieces())
+        self.is_writing = True
 
-    def cancel(self, machine: ReplicatedStateMachine, now: float) -> None:
+    def cancel(self, machine: ReplicatedStateMachine) -> None:
         """Abandon the snapshot in progress, because a leader's snapshot replaces the state."""
         if self._writing is not None:
-            machine.finished(self._writing.task, None, now)
-            self._writing = None
+            machine.finished(self._writing.task, None, machine.now)
+            self._writing, self.is_writing = None, False
 
-    def resume(self, machine: ReplicatedStateMachine, now: float) -> None:
+    def resume(self, machine: ReplicatedStateMachine) -> None:
         """Encode one more piece if it is due, and finish the task after the last piece."""
         writing = self._writing
-        if writing is None or not writing.is_due(now):
+        if writing is None or not writing.is_due(machine.now):
             return
         piece = next(writing.source, None)
         if piece is not None:
             writing.data.write(piece)
             return
-        self._writing = None
-        machine.finished(writing.task, writing.data.getvalue(), now)
+        self._writing, self.is_writing = None, False
+        machine.finished(writing.task, writing.data.getvalue(), machine.now)
 
 
 class _Writing:

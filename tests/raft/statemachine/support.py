@@ -64,7 +64,7 @@ class Lagging(ReplicatedStateMachine):
     def poll(self):
         while isinstance(output := super().poll(), Task):
             self.tasks.append(output)
-            self.run_at = max(self.run_at, self._now)
+            self.run_at = max(self.run_at, self.now)
         return output
 
     def next_timeout(self):
