@@ -44,6 +44,11 @@ class Driven(ReplicatedStore):
             self.seq = output.seq
         return output
 
+    def query(self, command: bytes, now: float) -> int:
+        """Never join reads: joined reads share a deadline, which depends on the time of a poll."""
+        self._joinable = None
+        return super().query(command, now)
+
     def written(self, now: float) -> None:
         """Fetch all there is, and report that it is durable."""
         self.unreachable("nobody", now)  # so that the time counts in any case

@@ -243,6 +243,8 @@ class ReplicatedStore:
     def query(self, command: bytes, now: float) -> int:
         """Answer a read, linearizably, from this server's copy.
 
+        Reads between two polls share one read index, and the timeout of the first of them.
+
         Args:
             command: A command that only reads, as `kvstore.encode_command` encodes it.
                 Malformed bytes are answered too.
