@@ -149,6 +149,11 @@ class Drifting(Replica):
         return Done(b"%d" % self.steps) if isinstance(answer, Done) else answer
 
 
+def play_drifting() -> None:
+    for seed in range(1, 50):  # not every run executes a command after a restore
+        chaos(seed, "snapshots", Clients(), application=Drifting).play()
+
+
 def test_an_application_that_answers_otherwise_after_a_snapshot_is_found() -> None:
     with pytest.raises(InvariantBroken, match="not deterministic, or its snapshot forgets"):
-        chaos(1, "snapshots", Clients(), application=Drifting).play()
+        play_drifting()
