@@ -20,11 +20,9 @@ You own the transport, the disk and the time; `Raft` owns the protocol. Its cont
 - **Everything ends in an outcome**: proposals are committed, lost or unknown; reads are ready or
   failed; changes and transfers succeed or fail.
 
-Messages are objects; `raft.codec` turns them into bytes and back, `raft.wal` does so for the log
-on disk, `raft.sessions` applies each command of a client once, `raft.promotion` says when a
-learner has caught up. A driver that runs many groups collects the messages of one pass over them
-by `SendMessage.to` and packs them with `raft.codec.encode_batch`, so that one frame carries the
-heartbeats of all groups to a server; `Raft.quiesce` stops those of idle groups altogether.
+Messages are objects; `raft.codec` converts them to bytes and back. `raft.wal` stores the log and
+streams large snapshots, `raft.sessions` applies each command of a client once, and `raft.promotion`
+reports when a learner has caught up. `raft.groups` runs many groups in one process.
 
 Where to look: `raft.raft` has all inputs and queries, `raft.outputs` all outputs,
 `raft.messages` what servers say to each other. `raft.server` is the paper, a section to a module;

@@ -380,7 +380,8 @@ class ElectionFailed:
 class ConfigurationChanged:
     """A configuration came into force: its entry is committed and handed out, or a snapshot's.
 
-    It comes before the `EntriesCommitted` of later entries, and after that of earlier ones.
+    It comes before the `EntriesCommitted` of later entries, and after that of earlier ones. After a
+    restart it follows the `SnapshotInstalled` of the stored snapshot, with an empty `previous`.
 
     Attributes:
         configuration: The new one.

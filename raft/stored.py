@@ -140,7 +140,9 @@ class Snapshot:
 
 def for_application(snapshot: Snapshot) -> Snapshot:
     """Return an equal snapshot, for which `bytes(data)` raises if the snapshot is streamed."""
-    return snapshot if snapshot.file is None else evolve(snapshot, data=_NotTheState(snapshot.data))
+    return (
+        snapshot if snapshot.file is None else evolve(snapshot, data=_NotTheState(snapshot.data[:]))
+    )
 
 
 @frozen(kw_only=True)

@@ -53,7 +53,14 @@ from raft.statemachine.outputs import (
 )
 from raft.statemachine.settings import Settings
 from raft.statemachine.state import INTERNAL, MEMBERSHIP, milliseconds, request_entry
-from raft.stored import NOTHING_STORED, Snapshot, SnapshotData, SnapshotFile, Stored
+from raft.stored import (
+    NOTHING_STORED,
+    Snapshot,
+    SnapshotData,
+    SnapshotFile,
+    Stored,
+    for_application,
+)
 
 #: Maximum number of bytes by which a log entry is larger than its command.
 ENTRY_OVERHEAD: Final = 44
@@ -491,7 +498,7 @@ class ReplicatedStateMachine:
 
     def _restore(self, snapshot: Snapshot) -> None:
         self._dispatched = snapshot.index
-        self._outputs.append(Restore(snapshot))
+        self._outputs.append(Restore(for_application(snapshot)))
 
     def _dispatch_query(self, query: Query) -> None:
         if self._is_witness:

@@ -11,6 +11,9 @@ Their heartbeats come together in one frame because the driver does two things:
 Groups that sleep (`Raft.quiesce`) have no timer and send nothing. As a sleeping leader sends no
 heartbeats, call `unreachable` for a dead server: it wakes the groups that it led.
 
+`raft.groups.Groups` supersedes this driver: it also shares one log between the groups and puts idle
+groups to sleep. This class remains for programs that write each group's `Persist` themselves.
+
 Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats and quiescence.
 """
 

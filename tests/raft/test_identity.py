@@ -113,6 +113,7 @@ def test_the_id_follows_the_elements_that_earlier_releases_read(message):
     stamped.cluster_id = "blue"
 
     assert msgpack.unpackb(encode(stamped)) == [*plain, "blue"]
+    assert decode(msgpack.packb([*plain, "blue", "of a later release"])) == message
     assert decode(encode(stamped)).cluster_id == copy.copy(stamped).cluster_id == "blue"
 
 

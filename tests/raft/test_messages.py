@@ -56,7 +56,9 @@ def test_outputs_are_compared_by_what_they_say() -> None:
     assert EntriesCommitted(entries(1)) != entries(1)
     assert Persist(1, HardState(), entries(1)) == Persist(1, HardState(), entries(1))
     assert Persist(1, HardState(), entries(1)) != Persist(2, HardState(), entries(1))
-    assert repr(Persist(1, HardState(), entries(1), truncate_from=4)).endswith("truncate_from=4)")
+    assert repr(Persist(1, HardState(), entries(1), truncate_from=4)).endswith(
+        "truncate_from=4, chunks=(), obsolete_files=())"
+    )
 
 
 def test_hard_states_are_values() -> None:

@@ -39,3 +39,10 @@ def test_every_reason_is_in_the_tables() -> None:
 
     assert len(reasons) > 15
     assert {name for name in reasons | drops if f"`{name}`" not in PAGE} == set()
+
+
+def test_the_optional_features_are_documented() -> None:
+    names = "AddWitness priority Raft.quiesce encode_batch LogRegression FollowerRegressed"
+    names += " STORAGE_CHECKS snapshot_size_max disk_timeout reuse_ids StreamingStorage"
+
+    assert [name for name in names.split() if name not in PAGE] == []

@@ -213,6 +213,7 @@ def test_a_leader_whose_disk_hangs_is_replaced(
 
             assert not leads(leader)
             assert (await other.get("config")).version == 2
+            await leader.put("own", b"through the next leader")
             repaired.set()
             assert (await leader.get("config")).value == b"v2"
 

@@ -16,8 +16,8 @@ from raft.wal import GroupStorage, WalFailed, WalStorage
 from tests.raft.vocabulary import entries, snapshot
 
 
-def shared_log(disk):
-    return WalStorage(disk, log_id=bytes(16), segment_bytes=2000, trailing=0)
+def shared_log(disk, trailing=0):
+    return WalStorage(disk, log_id=bytes(16), segment_bytes=2000, trailing=trailing)
 
 
 def open_storage(disk, snapshot_disk=None):
@@ -78,7 +78,7 @@ def test_an_idle_group_does_not_keep_the_log_from_shrinking():
         write(storage, ("voting", Persist(1, HardState(term, "x" * 100), NO_ENTRIES)))
 
     assert sum(len(disk.read(name)) for name in disk.names() if name.endswith(".wal")) < 8000
-    storage = open_storage(disk)
+    storage = GroupStorage(shared_log(disk, trailing=1024))
     assert (storage.groups, essence(storage.stored("idle"))) == (["idle", "voting"], expected)
 
 
