@@ -120,6 +120,19 @@ def test_a_leave_waits_for_accepted_events_and_accepts_no_more():
     assert outputs_of(a, LeaveMembership)
 
 
+def test_a_leave_waits_for_the_last_of_its_events_and_queries():
+    a = machine("a", knows="b")
+    a.fire("job", b"", 0.0)
+    a.query("flush", b"", 0.0)
+    a.leave(0.0)
+
+    for broadcast in reversed(outputs_of(a, Broadcast)):
+        assert not outputs_of(a, LeaveMembership)
+        a.broadcast_finished(broadcast.number, 0.0)
+
+    assert outputs_of(a, LeaveMembership)
+
+
 def test_a_leave_does_not_wait_forever():
     a, _ = leaving()
 
