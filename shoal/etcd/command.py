@@ -18,6 +18,7 @@ from shoal.etcd.services.backend import VERSION
 from shoal.etcd.serving import Server
 from shoal.etcd.settings import Settings, make_settings
 from shoal.etcd.snapshots.restoring import prepare
+from shoal.frontend.restarts import serve
 from shoal.process.logs import printed_log
 from shoal.process.run import run
 from shoal.process.systemd import notify
@@ -104,12 +105,14 @@ async def _serve(settings: Settings, without: Sequence[str]) -> int:
         LOGGER.info("without effect here: %s", ", ".join(f"--{name}" for name in without))
     if unknown := unknown_variables(os.environ):
         LOGGER.warning("variables that etcd doesn't know, and so have no effect: %s", unknown)
+
+    def on_started(server: Server) -> None:
+        for host, port in server.addresses:
+            LOGGER.info("%s: serves clients at %s:%d", settings.name, host, port)
+        notify("READY=1")
+
     try:
-        async with Server(settings) as server:
-            for host, port in server.addresses:
-                LOGGER.info("%s: serves clients at %s:%d", settings.name, host, port)
-            notify("READY=1")
-            await server.serve_forever()
+        await serve(lambda: Server(settings), on_started)
     except asyncio.CancelledError:  # a signal, which is the normal end of a server
         LOGGER.info("%s: stopped", settings.name)
     return 0

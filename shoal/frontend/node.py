@@ -14,7 +14,7 @@ from shoal.frontend.replica import FrontendReplica
 from shoal.node.client.pending import Decode, plain
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.roster import keeps_quorum
-from shoal.node.core import NodeCore, is_disk_full
+from shoal.node.core import NodeCore
 from shoal.node.server.log_writer import InlineLogWriter
 from shoal.node.server.metrics import Timings
 from shoal.node.server.server import Answering
@@ -39,7 +39,7 @@ class FrontendNode(NodeCore):
     Attributes:
         copy: Our own copy, which may be behind.
         on_change: Called once in a turn of the event loop in which our copy may have changed.
-        on_failure: Called when the node has stopped permanently, as after a disk error.
+        on_failure: Called when the node has stopped by itself, as after a disk error.
     """
 
     replica = FrontendReplica
@@ -64,7 +64,7 @@ class FrontendNode(NodeCore):
 
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
         super()._end(reason, wanted=wanted)
-        if not wanted and not is_disk_full(reason) and self.on_failure is not None:
+        if not wanted and self.on_failure is not None:
             self.on_failure(reason)
 
     def _copy_changed(self) -> None:

@@ -42,8 +42,10 @@ class FrontendServer(ABC):
         async with self._stack as stack:
             await self._start()
             self.node.on_failure = self._fail
-            if self.node.has_ended:
-                self._fail(NotRunning("the server failed while it was starting"))
+            try:
+                _ = self.node.machine
+            except NotRunning as error:  # the node has failed while other parts were starting
+                self._fail(error)
             self._stack = stack.pop_all()
         return self
 
@@ -63,7 +65,7 @@ class FrontendServer(ABC):
         """Wait until the server has to stop.
 
         Raises:
-            NotRunning: The server has failed, and its process should exit so that it is restarted.
+            NotRunning: The server has failed, and must be closed and started again.
         """
         await self.over.wait()
         if self._failure is not None:

@@ -393,7 +393,7 @@ class NodeCore(CoordinationAPI, MemberCore):
             try:
                 await self.start()
             except ShoalError as error:
-                if isinstance(error.__cause__, (OSError, RaftError)) and not is_disk_full(error):
+                if is_disk_broken(error):
                     LOGGER.critical("%s: the server cannot restart: %s", self.name, error)
                     self._ended = None
                     self._end(NotRunning(f"the disk failed: {error}"))
@@ -473,6 +473,11 @@ class NodeCore(CoordinationAPI, MemberCore):
 def is_disk_full(error: BaseException) -> bool:
     """Return whether a full disk caused an error; the server restarts once the disk has room."""
     return isinstance(error.__cause__, OSError) and error.__cause__.errno in FULL
+
+
+def is_disk_broken(error: BaseException) -> bool:
+    """Return whether a start failed for a reason that more room on the disk would not remove."""
+    return isinstance(error.__cause__, (OSError, RaftError)) and not is_disk_full(error)
 
 
 def _close_log(opening: Future[tuple[LogDirectory, BootstrapFile]]) -> None:

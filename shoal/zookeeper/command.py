@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from shoal.frontend.restarts import serve
 from shoal.net.addresses import format_address
 from shoal.process.logs import printed_log
 from shoal.process.run import run
@@ -53,8 +54,10 @@ def run_command(arguments: Sequence[str], program: str) -> int:
 async def _serve(settings: Settings) -> int:
     if settings.ignored:
         LOGGER.info("without effect here: %s", ", ".join(settings.ignored))
-    async with Server(settings) as server:
+
+    def on_started(server: Server) -> None:
         LOGGER.info("%s: serves clients at %s", server.name, format_address(server.address))
-        with suppress(asyncio.CancelledError):  # a signal, which is the normal end of a server
-            await server.serve_forever()
+
+    with suppress(asyncio.CancelledError):  # a signal, which is the normal end of a server
+        await serve(lambda: Server(settings), on_started)
     return 0

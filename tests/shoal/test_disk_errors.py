@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-from contextlib import suppress
+import struct
+from contextlib import closing, suppress
 
 import pytest
 
@@ -17,6 +18,7 @@ from shoal.consul.agent.persistence import PersistedState
 from shoal.disk import Directory, LogDirectory
 from shoal.etcd import serving as etcd_serving
 from shoal.etcd import settings as etcd_settings
+from shoal.frontend.restarts import serve
 from shoal.zookeeper import serving as zookeeper_serving
 from shoal.zookeeper import settings as zookeeper_settings
 from tests.shoal.test_node import node, play
@@ -41,39 +43,79 @@ def zookeeper(path):
     return zookeeper_serving.Server(zookeeper_settings.make_settings(given), profile="local")
 
 
+#: What a client sends first: the preface of HTTP/2, and a request for a session of 40 seconds.
+HANDSHAKES = {
+    etcd: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4" + bytes(5),
+    zookeeper: struct.pack(">iiqiqi16s", 44, 0, 0, 40_000, 0, 16, b""),
+}
+
+
+async def break_disk(server, monkeypatch, code):
+    await server.ready()
+    fail_writes(monkeypatch, code)
+    with suppress(shoal.ShoalError):
+        await server.node.put("key", b"")
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("make", [etcd, zookeeper])
-def test_a_server_stops_serving_after_an_io_error(tmp_path, monkeypatch, make):
+def test_a_server_exits_after_an_io_error(tmp_path, monkeypatch, make):
     async def story():
-        async with asyncio.timeout(30), make(tmp_path) as server:
-            await server.ready()
-            fail_writes(monkeypatch, errno.EIO)
-            with suppress(shoal.ShoalError):
-                await server.node.put("key", b"")
-            with pytest.raises(shoal.NotRunning, match="Input/output error"):
-                await server.serve_forever()
+        started = asyncio.Queue()
+        serving = asyncio.create_task(serve(lambda: make(tmp_path), started.put_nowait))
+        await break_disk(await started.get(), monkeypatch, errno.EIO)
+        with pytest.raises(shoal.NotRunning, match="Input/output error"):
+            await serving
 
-    asyncio.run(story())
+    asyncio.run(asyncio.wait_for(story(), 30))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("make", [etcd, zookeeper])
-def test_a_server_waits_while_its_disk_is_full_but_not_if_it_is_broken(tmp_path, monkeypatch, make):
+def test_a_full_disk_disconnects_clients_and_is_waited_for_unless_it_breaks(
+    tmp_path, monkeypatch, make
+):
+    """A connection that stayed open would keep watches that never fire again."""
     monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.02)
 
     async def story():
-        async with asyncio.timeout(30), make(tmp_path) as server:
-            await server.ready()
-            fail_writes(monkeypatch, errno.ENOSPC)
-            with suppress(shoal.ShoalError):
-                await server.node.put("key", b"")
-            await asyncio.sleep(0.2)
-            assert not server.over.is_set()
-            fail_writes(monkeypatch, errno.EROFS)
-            with pytest.raises(shoal.NotRunning, match="Read-only"):
-                await server.serve_forever()
+        started = asyncio.Queue()
+        serving = asyncio.create_task(serve(lambda: make(tmp_path), started.put_nowait))
+        server = await started.get()
+        await server.ready()
+        reader, writer = await asyncio.open_connection(*server.place)
+        writer.write(HANDSHAKES[make])
+        assert await reader.read(1)
+        with monkeypatch.context() as full:
+            await break_disk(server, full, errno.ENOSPC)
+            with suppress(ConnectionError), closing(writer):
+                await reader.read()
+            await asyncio.sleep(0.1)
+            assert started.empty()
 
-    asyncio.run(story())
+        await break_disk(await started.get(), monkeypatch, errno.ENOSPC)
+        fail_writes(monkeypatch, errno.EROFS)
+        with pytest.raises(shoal.CannotStart, match="Read-only"):
+            await serving
+
+    asyncio.run(asyncio.wait_for(story(), 30))
+
+
+@pytest.mark.slow
+def test_a_node_stops_waiting_for_room_if_its_disk_breaks(tmp_path, monkeypatch):
+    monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.02)
+
+    async def story():
+        core, reasons = node("n1", tmp_path).core, asyncio.Queue()
+        core.when_ended = reasons.put_nowait
+        await core.start()
+        core._disk_failed(OSError(errno.ENOSPC, "full"))
+        fail_writes(monkeypatch, errno.EROFS)
+        assert "full" in str(await reasons.get())
+        assert "Read-only" in str(await reasons.get())
+        await core.close()
+
+    play(story)
 
 
 @pytest.mark.parametrize("iterations", range(4))

@@ -1,0 +1,51 @@
+"""Runs a server, and restarts it after its disk was full.
+
+The whole server is restarted, not only its node. Clients' watches belong to the node's copy of the
+state, and would never fire again if their connections outlived that copy.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import TypeVar
+
+from shoal.errors import ShoalError
+from shoal.frontend.server import FrontendServer
+from shoal.node import core
+
+LOGGER = logging.getLogger("shoal.node")
+
+ServerT = TypeVar("ServerT", bound=FrontendServer)
+
+
+async def serve(make: Callable[[], ServerT], on_started: Callable[[ServerT], None]) -> None:
+    """Run a server until it is removed from its cluster, or the task is cancelled.
+
+    Args:
+        make: Creates the server, for each start.
+        on_started: Called after each start.
+
+    Raises:
+        ShoalError: The server cannot start, or has failed for another reason than a full disk.
+    """
+    is_waiting = False
+    while True:
+        try:
+            async with make() as server:
+                if is_waiting:
+                    LOGGER.warning("the disk has room again, and the server is back")
+                is_waiting = False
+                on_started(server)
+                try:
+                    await server.serve_forever()
+                except ShoalError as error:
+                    is_waiting = core.is_disk_full(error)
+                    raise
+                return
+        except ShoalError as error:
+            if not is_waiting or core.is_disk_broken(error):
+                raise
+            LOGGER.debug("waiting until the disk has room: %s", error)
+        await asyncio.sleep(core.ROOM_INTERVAL)
