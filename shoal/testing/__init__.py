@@ -1,26 +1,21 @@
-"""Your own program on a simulated cluster, in virtual time, with every fault there is.
+"""Deterministic simulation testing: run your own program on simulated hosts, with fault injection.
 
-`faults` makes a test of an async function, and a `Cluster` runs your program in it. README.md is
-the manual.
+`faults` turns an async function into a test that runs once per seed. The function receives a
+`Cluster`, which runs the program in virtual time on a simulated network and simulated disks. The
+manual is docs/how-to/testing.md.
 
-| module | what it owns |
+| module | responsibility |
 |---|---|
-| running.py, processes.py, report.py | `faults`: seeds, the shortest list of faults, the report |
-| forms.py, kept.py | tests as pytest and unittest have them; their fixtures |
-| cluster.py, program.py, modules.py | `Cluster`: a program on every host |
-| checks.py, holders.py | what programs promise |
-| strategies.py | calls and faults that Hypothesis chooses |
-| faults.py | what fails, and when |
-| world.py, host.py | hosts, processes, disks, requests |
-| network.py | links; `memberlist.testing` runs the machines |
-| members.py | `shoal.member` and `shoal.node` without sockets, files and threads |
-| loop.py, errors.py | one event loop for all processes |
-| system.py, environment.py | the system as they see it |
-| strand.py, threads.py, ends.py | blocking programs; threads; how programs end by themselves |
+| cluster.py, checks.py, holders.py | `Cluster` and its checks |
+| strategies.py | Hypothesis strategies for calls and faults |
+| runner/ | seeds, shrinking, pytest and unittest, reports |
+| sim/ | hosts, processes, the event loop, sockets, disks and faults |
+| patches/ | replacements for the standard library inside a simulation |
 """
 
 from shoal.testing.cluster import Cluster
-from shoal.testing.errors import CannotSimulate, Stuck
+from shoal.testing.errors import CannotSimulate, NoFaultsWarning, Stuck
 from shoal.testing.runner.decorator import faults
+from shoal.testing.runner.summary import sometimes
 
-__all__ = ["CannotSimulate", "Cluster", "Stuck", "faults"]
+__all__ = ["CannotSimulate", "Cluster", "NoFaultsWarning", "Stuck", "faults", "sometimes"]

@@ -1,6 +1,6 @@
-"""What most programs promise, as one line each: see `Checks`.
+"""The checks of a `Cluster`: common invariants, each as one line of a test.
 
-All but the copies of the store are seen in what the programs print.
+The checks raise `AssertionError` explicitly, so they also work under `python -O`.
 """
 
 from __future__ import annotations
@@ -9,17 +9,14 @@ import asyncio
 import re
 from collections import Counter
 from collections.abc import Awaitable, Iterable
-from itertools import combinations, count
-from typing import TYPE_CHECKING, Any, TypeVar
-from weakref import WeakKeyDictionary
+from itertools import combinations
+from typing import Any, NoReturn, TypeVar
 
 from kvstore.testing import Model, Recorder, Registers, check
-from shoal.testing.holders import NOTICE, PRINTS, Holders, Threads, named
-from shoal.testing.sim.loop import HERE
-from shoal.testing.sim.thread import current
-
-if TYPE_CHECKING:
-    from shoal.testing.sim.world import World
+from shoal.testing.holders import NOTICE, Holders, Span, named, overlap_within_process
+from shoal.testing.sim.process import HERE
+from shoal.testing.sim.trace import Event, Kind
+from shoal.testing.sim.world import World
 
 _T = TypeVar("_T")
 
@@ -27,190 +24,195 @@ _T = TypeVar("_T")
 class Checks:
     """The checks of a `Cluster`.
 
-    Patterns are regular expressions that are searched for in printed lines. What their first group
-    finds counts, or without a group all that they find.
+    A pattern is a regular expression that is searched for in each printed line. The value of a
+    match is its first group, or the whole match if the pattern has no group.
 
     Attributes:
-        printed: The lines that the programs printed, in order.
-        story: What happened, each with its time and host.
-        moments: When it happened what a check complained of.
+        printed: The lines that the programs wrote to standard output, in order.
+        story: The time, host and text of each event: faults, output, starts and exits.
     """
 
     def __init__(self, world: World) -> None:
-        self.printed: list[str] = []
-        self.story: list[tuple[float, str, str]] = []
+        self.printed: list[str] = world.trace.printed
+        self.story: list[tuple[float, str, str]] = world.trace.story
         self._world = world
+        self._trace = world.trace
         self._recorder = Recorder()
-        self.moments: list[float] = []
-        #: The thread or task that printed an event of the story, by numbers.
-        self._speakers: dict[int, int] = {}
-        self._known: WeakKeyDictionary[object, int] = WeakKeyDictionary()
-        self._numbers = count()
-        self._in_time: int | None = None  # lines when `run` returned; the programs run on
-
-    @property
-    def has_returned(self) -> bool:
-        """Whether `run` has."""
-        return self._in_time is not None
+        #: The number of printed lines when `run` returned; the programs keep running afterwards.
+        self._in_time: int | None = None
 
     def found(self, pattern: str, *, groups: bool = False) -> list[Any]:
-        """Return what a pattern finds in the printed lines, in order.
+        """Return the value of each match of a pattern in the printed lines, in order.
 
         Args:
-            pattern: The pattern; its first group finds what counts.
-            groups: Return what each of its groups finds, as a tuple for each line.
+            pattern: A regular expression.
+            groups: Return a tuple of all groups for each match.
         """
         return _Found(pattern, self.printed, groups=groups)
 
     def check_once(self, pattern: str, *, of: Iterable[object] | None = None) -> None:
-        r"""Assert that each job is done once: nothing that the pattern finds comes twice.
+        r"""Assert that no value of a pattern is printed twice, and that at least one is printed.
 
         Args:
-            pattern: Finds what is done, such as `r"does job (\d+)"`.
-            of: All that has to be done; by default anything, but something.
+            pattern: Matches a completed job, such as `r"does job (\d+)"`.
+            of: The values that must all be printed. By default any values are accepted.
         """
         counts = Counter(self.found(pattern))
-        twice = [job for job, count in counts.items() if count > 1]
-        self._note(pattern, twice[:1])
-        assert not twice, f"more than once: {_listed(twice)}"
-        if of is None:
-            assert counts, f"no line has {pattern!r}"
-        else:
-            _compare("never done", map(str, of), counts)
+        if twice := [job for job, count in counts.items() if count > 1]:
+            self._fail(f"more than once: {_listed(twice)}", self._lines(pattern, twice[0]))
+        missing = _missing(map(str, of or ()), counts)
+        if missing:
+            self._fail(f"never done: {_listed(missing)}{'' if counts else self._hint(pattern)}")
+        if of is None and not counts:
+            self._fail_unmatched(pattern)
 
     async def check_kept(
-        self, pattern: str, *, among: Iterable[object] | None = None, within: float = 30.0
+        self,
+        pattern: str,
+        *,
+        among: Iterable[object] | None = None,
+        timeout: float | None = None,
+        within: float = 30.0,
     ) -> None:
-        r"""Assert that nothing acknowledged is lost: all that the pattern finds is still there.
+        r"""Assert that nothing acknowledged is lost: every value of the pattern still exists.
+
+        Lines that are printed after `cluster.run` has returned do not count.
 
         Args:
-            pattern: Finds what was acknowledged, such as `r"accepts (\S+)"`.
-            among: Where it has to be, such as `cluster.found(r"ships (\S+)")`; by default among
-                the keys of the store, when all copies are equal.
-            within: Virtual seconds that the programs get to bring there what they accepted last.
-                What they accept after the end of `cluster.run` doesn't count.
+            pattern: Matches an acknowledgement, such as `r"accepts (\S+)"`.
+            among: The values that exist, such as `cluster.found(r"ships (\S+)")`. By default, the
+                keys of the store once all replicas agree.
+            timeout: Virtual seconds to wait for the last values to appear; 30 by default.
+            within: An alias of `timeout`.
         """
         wanted = _found(pattern, self.printed[: self._in_time])
-        assert wanted, f"no line has {pattern!r}"
-        until = self._world.network.now + within
+        if not wanted:
+            self._fail_unmatched(pattern)
+        seconds = within if timeout is None else timeout
+        until = self._world.network.now + seconds
         if among is None:
-            await self.check_copies()
-            among, until = self._world.keys(), 0.0  # what was acknowledged is there by now
+            await self.check_copies(timeout=max(seconds, 30.0))
+            among, until = self._world.keys(), 0.0  # every acknowledged write is there by now
         there: set[str] = set()
         while True:
-            there.update(among.names() if isinstance(among, _Found) else map(str, among))
+            there.update(among.values() if isinstance(among, _Found) else map(str, among))
             if there.issuperset(wanted) or self._world.network.now >= until:
                 break
             await asyncio.sleep(1.0)
-        self._note(pattern, [each for each in wanted if each not in there][:1])
-        _compare("lost", wanted, there)
+        if missing := _missing(wanted, there):
+            self._fail(f"lost: {_listed(missing)}", self._lines(pattern, missing[0]))
 
-    async def check_copies(self, *, within: float = 30.0) -> None:
-        """Assert that all servers come to have the same, within so many virtual seconds."""
-        until = self._world.network.now + within
+    async def check_copies(self, *, timeout: float | None = None, within: float = 30.0) -> None:
+        """Assert that the replicas of all `shoal.Node` servers become identical.
+
+        Args:
+            timeout: Virtual seconds to wait; 30 by default.
+            within: An alias of `timeout`.
+        """
+        until = self._world.network.now + (within if timeout is None else timeout)
+        while len(set((copies := self._world.copies()).values())) != 1:
+            if self._world.network.now < until:
+                await asyncio.sleep(0.05)
+            elif copies:
+                self._fail(f"the copies differ; the applied index and digest of each: {copies}")
+            else:
+                self._fail("there is no store to check: no host runs a `Node` with a `directory`")
+
+    async def check_progress(
+        self, pattern: str, *, timeout: float = 30.0, every_host: bool = False
+    ) -> None:
+        """Assert that the programs print a matching line soon after the last fault has ended.
+
+        Args:
+            pattern: Matches a line that shows progress, such as `"does job"`.
+            timeout: Virtual seconds after the end of the last fault.
+            every_host: Require such a line from every host, not only from one.
+        """
+        world = self._world
+        hosts = [host.name for host in world.programs()]
         while True:
-            copies = self._world.copies()
-            if len(set(copies.values())) == 1:
+            since, until = world.healed, world.healed + timeout
+            lines = self._lines(pattern)
+            done = {line.host for line in lines if since <= line.at <= until}
+            silent = [host for host in hosts if host not in done]
+            if not silent or (done and not every_host):
                 return
-            assert self._world.network.now < until, (
-                f"the copies differ, by index and digest: {copies}"
-            )
-            await asyncio.sleep(0.05)
+            if world.network.now >= until:
+                break
+            await asyncio.sleep(min(1.0, until - world.network.now + 1e-9))
+        last = [line for line in lines if line.host in silent and line.at < since][-1:]
+        self._fail(
+            f"no progress: no line from {', '.join(silent)} matches {pattern!r} within {timeout:g} "
+            f"s after the last fault, which ended at {since:.3f} s"
+            f"{'' if lines else self._hint(pattern)}",
+            last,
+        )
 
     def check_one_holder(self, begins: str, ends: str, *, step: float = 0.0) -> None:
-        r"""Assert that no two hold the same at a time.
+        r"""Assert mutual exclusion: no two processes hold the same thing at the same time.
 
-        A process holds from a line with the first pattern to one with the second, or until it is
-        killed. It doesn't while it stands still, nor in the tenth of a second after: nobody can
-        notice earlier that a lock is lost. If a group finds what is held, two threads or tasks of a
-        process can't hold the same either.
+        A process holds something from a line that matches `begins` until a line that matches
+        `ends`, or until the process dies. The time in which it is paused does not count, nor does
+        the tenth of a second after, in which it cannot yet know that it has lost a lock. If the
+        patterns have a group, the threads and tasks of one process are also checked.
 
         Args:
-            begins: Finds what is held, such as `r"leads (\w+)"`, or just `"leads"`.
-            ends: Finds the same. Print it before the lock is released: in a `finally` inside its
-                block, as the body is cancelled when the lock is lost.
-            step: For a program that is not cancelled, but looks at `lock.is_held` before each step
-                of its work: the seconds of the longest one, which may end beside a new holder.
+            begins: Matches the start, such as `r"leads (\w+)"` or `"leads"`. A group names what is
+                held, not the holder.
+            ends: Matches the end. Print that line before the lock is released, in a `finally` block
+                inside the lock's block, because the block is cancelled when the lock is lost.
+            step: For a program that checks `lock.is_held` before each step and is not cancelled:
+                the duration of the longest step, which may overlap the next holder.
 
         Raises:
-            ValueError: The first pattern finds who holds, not what is held.
+            ValueError: `begins` matches the name of the holder instead of what is held.
         """
-        holders, threads = Holders(begins, ends), Threads(begins, ends, NOTICE + step)
-        for number, event in sorted(enumerate(self.story), key=lambda each: each[1][0]):
-            holders.hear(*event)
-            threads.hear(*event, self._speakers.get(number))
-        holders.end(self._world.network.now)
-        assert holders.spans, f"nobody prints {begins!r} and then runs on"
+        holders = self._holders(begins, ends)
         if holders.are_named():
             raise ValueError(
-                f"{begins!r} finds who holds, not what is held, so that nothing has two holders: "
-                'leave the name out, as in "leads", or have a group find what is held'
+                f"{begins!r} matches the name of the holder, so the check could never fail: leave "
+                'the name out, as in "leads", or use a group for what is held'
             )
-        for what, of in holders.spans.items():
-            for (host, since, until), (other, start, end) in combinations(of, 2):
-                first, last = max(since, start), min(until, end)
-                if host != other and first + step < last:
-                    self.moments.append(first)
-                assert host == other or first + step >= last, (
-                    f"{host} and {other} both hold {what!r}, from {first:.3f} s to {last:.3f} s"
-                )
-        for host, what, first, last in threads.both[:1]:
-            self.moments.append(first)
-            raise AssertionError(
-                f"two of {host} both hold {what!r}, from {first:.3f} s to {last:.3f} s"
-            )
+        by_name: dict[str, list[Span]] = {}
+        for span in holders.spans:
+            by_name.setdefault(span.what, []).append(span)
+        for spans in by_name.values():
+            for one, other in combinations(spans, 2):
+                first, last = max(one.since, other.since), min(one.until, other.until)
+                if one.host != other.host and first + step < last:
+                    self._fail_overlap(f"{one.host} and {other.host}", one, other)
+        if both := overlap_within_process(begins, ends, self._trace.events, NOTICE + step):
+            self._fail_overlap(f"two threads or tasks of {both[0].host}", *both)
 
     def check_at_most(self, most: int, begins: str, ends: str, *, step: float = 0.0) -> None:
-        r"""Assert that not more than so many things are done at a time.
+        r"""Assert a concurrency limit: at most `most` things are in progress at the same time.
+
+        Pauses are treated as in `check_one_holder`.
 
         Args:
-            most: How many.
-            begins: Finds what is begun, such as `r"begins (\w+)"`; without a group, a process can
-                do only one at a time.
-            ends: Finds the same when it ends.
-            step: See `check_one_holder`, which has the same rules for who stands still.
+            most: The limit.
+            begins: Matches the start of one thing, such as `r"begins (\w+)"`. Without a group, each
+                process counts at most once.
+            ends: Matches the end of the same thing.
+            step: See `check_one_holder`.
         """
-        holders = Holders(begins, ends)
-        for event in sorted(self.story, key=lambda each: each[0]):
-            holders.hear(*event)
-        holders.end(self._world.network.now)
-        assert holders.spans, f"nobody prints {begins!r} and then runs on"
-        spans = [
-            (since, until, f"{host}: {what}")
-            for what, of in holders.spans.items()
-            for host, since, until in of
-        ]
-        going: list[tuple[float, float, str]] = []
-        for span in sorted(spans):
-            since = span[0]
-            going = [each for each in [*going, span] if each[1] - step > since]
-            if len(going) > most:
-                self.moments.append(since)
-                names = ", ".join(name for *_, name in going)
-                raise AssertionError(f"{len(going)} at a time, at {since:.3f} s: {names}")
-
-    def _speaker(self) -> int | None:
-        """Return the number of the thread or task that runs, if it is one."""
-        who = current() or asyncio.current_task(self._world.loop)
-        if who is not None and who not in self._known:
-            self._known[who] = next(self._numbers)
-        return None if who is None else self._known[who]
-
-    def _note(self, pattern: str, names: list[str]) -> None:
-        """Note when the lines came in which a pattern finds one of the names."""
-        for at, _, event in self.story if names else ():
-            match = re.search(pattern, event.removeprefix(PRINTS))
-            if match and event.startswith(PRINTS) and named(match) in names:
-                self.moments.append(at)
+        active: list[Span] = []
+        for span in sorted(self._holders(begins, ends).spans, key=lambda span: span.since):
+            active = [each for each in [*active, span] if each.until - step > span.since]
+            if len(active) > most:
+                names = ", ".join(f"{each.host}: {each.what}" for each in active)
+                lines = [each.line for each in active]
+                self._fail(f"{len(active)} at a time, at {span.since:.3f} s: {names}", lines)
 
     async def call(self, request: object, work: Awaitable[_T]) -> _T:
-        """Await a call of the program, and note it for `check_linearizable`.
+        """Await an operation, and record it for `check_linearizable`.
 
             await cluster.call(Read("stock"), shop.read_stock())
 
         Args:
-            request: What is asked, as the model has it: see `kvstore.testing`.
-            work: Returns what the model answers. If it raises, it may have been done or not.
+            request: The operation in the terms of the model; see `kvstore.testing`.
+            work: Performs the operation and returns its result. If it raises, the operation may or
+                may not have taken effect.
         """
         here = HERE.get()
         client = "test" if here is None else f"{here.process.host}.{here.process.life}"
@@ -220,25 +222,71 @@ class Checks:
         return result
 
     def check_linearizable(self, model: Model[Any, Any, Any] | None = None) -> None:
-        """Assert that all `call`s were answered as if they had come one at a time.
+        """Assert that the operations recorded by `call` are linearizable.
 
         Args:
-            model: What would have answered them; `kvstore.testing.Registers()` by default.
+            model: The sequential specification; `kvstore.testing.Registers()` by default.
         """
+        if not self._recorder.operations:
+            self._fail("no operation was recorded: wrap each one in `await cluster.call(...)`")
         report = check(model or Registers(), self._recorder.operations)
-        assert report.verdict.value == "legal", str(report)
+        if report.verdict.value != "legal":
+            self._fail(str(report))
+
+    def _holders(self, begins: str, ends: str) -> Holders:
+        holders = Holders(begins, ends, self._trace.events, self._world.network.now)
+        if not holders.spans and not self._lines(begins):
+            self._fail_unmatched(begins)
+        if not holders.spans:
+            self._fail(f"no process holds anything for more than {NOTICE} s after {begins!r}")
+        return holders
+
+    def _lines(self, pattern: str, value: str | None = None) -> list[Event]:
+        """Return the printed lines that match a pattern, optionally with one value only."""
+        return [
+            line
+            for line in self._trace.of(Kind.STDOUT)
+            if (match := re.search(pattern, str(line.detail))) and value in (None, named(match))
+        ]
+
+    def _hint(self, pattern: str) -> str:
+        """Return advice if the pattern matches lines on standard error."""
+        if not any(re.search(pattern, str(line.detail)) for line in self._trace.of(Kind.STDERR)):
+            return ""
+        return (
+            "; such lines went to standard error, where `logging` writes by default: pass "
+            "`merge_stderr=True` to `cluster.run`"
+        )
+
+    def _fail(self, message: str, events: Iterable[Event] = ()) -> NoReturn:
+        __tracebackhide__ = True
+        self._trace.marked += events
+        raise AssertionError(message)
+
+    def _fail_unmatched(self, pattern: str) -> NoReturn:
+        self._fail(f"no printed line matches {pattern!r}{self._hint(pattern)}")
+
+    def _fail_overlap(self, holders: str, one: Span, other: Span) -> NoReturn:
+        first, last = max(one.since, other.since), min(one.until, other.until)
+        text = f"{holders} both hold {one.what!r}, from {first:.3f} s to {last:.3f} s"
+        resumed = [
+            event
+            for event in self._trace.of(Kind.RESUME)
+            if event.host in (one.host, other.host) and 0 <= first - event.at <= 2 * NOTICE
+        ]
+        self._fail(text, [one.line, other.line, *resumed])
 
 
 class _Found(list[Any]):
-    """What a pattern finds in the lines that are printed so far."""
+    """The values of a pattern in the lines that have been printed so far."""
 
     def __init__(self, pattern: str, lines: list[str], *, groups: bool) -> None:
         matches = [match for line in lines if (match := re.search(pattern, line))]
         super().__init__(match.groups("") if groups else named(match) for match in matches)
         self._pattern, self._lines = pattern, lines
 
-    def names(self) -> list[str]:
-        """Return what counts for a check, also in the lines that have been printed since."""
+    def values(self) -> list[str]:
+        """Return the values again, including those in lines that have been printed since."""
         return _found(self._pattern, self._lines)
 
 
@@ -246,9 +294,8 @@ def _found(pattern: str, lines: Iterable[str]) -> list[str]:
     return [named(match) for line in lines if (match := re.search(pattern, line))]
 
 
-def _compare(complaint: str, wanted: Iterable[str], there: Iterable[str]) -> None:
-    missing = [each for each in dict.fromkeys(wanted) if each not in there]
-    assert not missing, f"{complaint}: {_listed(missing)}"
+def _missing(wanted: Iterable[str], there: Iterable[str]) -> list[str]:
+    return [each for each in dict.fromkeys(wanted) if each not in there]
 
 
 def _listed(names: list[str]) -> str:

@@ -1,56 +1,48 @@
-"""The cluster as a test has it: programs on hosts, and what they printed."""
+"""The object that a test receives: simulated hosts that run a program."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import os
-import sys
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from functools import partial
-from inspect import isawaitable, iscoroutinefunction
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from functools import wraps
+from inspect import CORO_CLOSED, CORO_CREATED, getcoroutinestate
+from itertools import count
+from math import isfinite
+from pathlib import Path
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from attrs import evolve
 
-from shoal.errors import ShoalError
 from shoal.testing.checks import Checks
-from shoal.testing.holders import ENDS, FAILS, PRINTS, STARTS
+from shoal.testing.patches.event_loops import LoopLocals
+from shoal.testing.patches.files import enter_directory
 from shoal.testing.patches.imports import Modules
-from shoal.testing.patches.threads import last
 from shoal.testing.sim.fault_plan import CALM, Fault
-from shoal.testing.sim.host import Host, current
-from shoal.testing.sim.loop import Part
-from shoal.testing.sim.program import arguments as find_arguments
-from shoal.testing.sim.program import call, fresh
-from shoal.testing.sim.thread import SimulatedThread
+from shoal.testing.sim.host import current
+from shoal.testing.sim.process import Part, Process
+from shoal.testing.sim.program import Program
+from shoal.testing.sim.supervisor import Supervisor
+from shoal.testing.sim.thread import current as current_thread
+from shoal.testing.sim.trace import Kind
 from shoal.testing.sim.world import World
 
-Program = Callable[..., object]
-
-#: Seconds after which a program that ended with an error is started again.
-RESTART = 1.0
-
-
-#: The exit code of a program that was called in a wrong way, as `argparse` has it.
-MISUSED = 2
-
-HOW = (
-    ': pass `arguments=lambda host: [host.name, "--bind", host.address, "--join", *host.others]`, '
-    "or what it takes"
-)
+#: The methods that do nothing unless the test awaits them.
+_COROUTINES = ("run", "check_kept", "check_copies", "check_progress")
 
 
 class Cluster(Checks):
-    """Hosts that run a program, and fail.
+    """Simulated hosts that run a program while faults are injected.
+
+    `shoal.testing.faults` creates a new cluster for each seed and passes it to the test.
 
     Attributes:
-        printed: The lines that the programs printed, in order.
-        story: What happened, each with its time and host: faults, lines, starts, ends.
-        hosts: The names of the hosts.
-        faults: What failed.
-        now: Virtual seconds since the beginning.
-        has_run: Whether any program has begun.
+        printed: The lines that the programs wrote to standard output, in order.
+        story: The time, host and text of each event: faults, output, starts and exits.
+        hosts: The names of the hosts: "n1", "n2" and so on.
+        faults: The planned faults.
+        has_run: Whether `run` has been called.
     """
 
     has_run = False
@@ -59,219 +51,174 @@ class Cluster(Checks):
         self, world: World, faults: Callable[[float], Sequence[Fault]], test_module: str
     ) -> None:
         super().__init__(world)
-        self.hosts = tuple(name for name, host in world.hosts.items() if not host.process.is_test)
-        world.tell = self.tell
+        self.hosts = tuple(host.name for host in world.programs())
+        self.faults: list[Fault] = []
         self._plan = faults
         self._test_module = test_module
+        self._supervisor = Supervisor(world, self._fail_test)
         self._modules: Modules | None = None
-        self.faults: list[Fault] = []
-        self._is_over = False
-        self._main: Program
-        self._arguments: Callable[[Any], Sequence[Any]] | None
-        self._environment: Callable[[Any], Mapping[str, object]] | None
-        self._over: asyncio.Future[None]
+        self._loop_locals = LoopLocals()
+        self._test: Process | None = None
+        self._merges_stderr = False
+        self._finished: asyncio.Future[None] | None = None
+        self._speakers: WeakKeyDictionary[object, int] = WeakKeyDictionary()
+        self._numbers = count()
+        self._coroutines: list[Coroutine[Any, Any, None]] = []
+        for name in _COROUTINES:
+            setattr(self, name, self._tracked(getattr(self, name)))
 
     @property
     def now(self) -> float:
-        """Virtual seconds since the beginning."""
+        """Virtual seconds since the start of the simulation."""
         return self._world.network.now
+
+    def directory(self, host: str) -> Path:
+        """Return a host's own directory, in which its processes start.
+
+        The test can put files there before `run`, and read the program's files afterwards. The
+        directory is deleted when the test function returns.
+
+        Raises:
+            ValueError: There is no host with this name.
+        """
+        if host not in self.hosts:
+            raise ValueError(f"there is no host {host!r}; the hosts are {', '.join(self.hosts)}")
+        return self._world.hosts[host].directory
 
     async def run(
         self,
-        main: Program,
+        main: Callable[..., object],
         *,
         virtual_minutes: float = 10.0,
         arguments: Callable[[Any], Sequence[Any]] | None = None,
         environment: Callable[[Any], Mapping[str, object]] | None = None,
+        merge_stderr: bool = False,
     ) -> None:
-        """Run a program on every host, while everything fails that can; return when time is over.
+        """Run a program on every host while faults are injected, and return when the time is up.
 
-        A program that is killed, or ends with an error of `shoal`, is started again. Any other
-        error fails the test.
+        A process is restarted if it is killed, exits with a non-zero code, or raises a
+        `ShoalError`, an `OSError` or a timeout. Any other exception fails the test, and so does a
+        crash loop. The programs keep running after this method has returned.
 
-        Called again, it lets the program go on where it runs; another one takes its place.
+        If the test calls `run` again with the same program, that program keeps running. If it
+        passes a different program, the new one replaces it.
 
         Args:
-            main: A function, async or blocking. Each process has copies of its modules.
-            virtual_minutes: How long. The last half minute is without faults.
-            arguments: Returns what `main` gets on a host, which has `name`, `address` and
-                `others`, the addresses to join. A `main` that takes no such arguments finds them in
-                `sys.argv`, and one with `argv` gets them as a list. By default its parameters tell:
-                `name`, `address` and `others`, or `bind` and `join`.
-            environment: Returns variables that `os.environ` has on a host beside the test's.
+            main: An async or blocking function. Each process imports its own copy of the program.
+            virtual_minutes: The duration. The last 30 seconds have no faults.
+            arguments: Returns the arguments of `main` for a host. The host has a `name`, an IP
+                `address`, a `directory`, and `others`, the addresses that a `Node` joins. The
+                arguments are also in `sys.argv`, and a `main(argv)` gets them as a list. By
+                default, parameters called `name`, `address` or `bind`, and `others` or `join` are
+                filled in.
+            environment: Returns additional environment variables for a host.
+            merge_stderr: Treat lines on standard error, where `logging` writes by default, as
+                printed lines.
+
+        Raises:
+            AssertionError: The program is in a crash loop at the end of the run.
+            ValueError: `virtual_minutes` is negative or not finite.
         """
-        is_new = self.has_run and _function(main) != _function(self._main)
-        world, self.has_run = self._world, True
-        self._main, self._arguments, self._environment = main, arguments, environment
+        if not isfinite(virtual_minutes) or virtual_minutes < 0:
+            raise ValueError(f"virtual_minutes must be a positive number, not {virtual_minutes}")
+        world, supervisor, began = self._world, self._supervisor, self.now
         if self._modules is None:
-            self._modules = Modules(current().process, self._test_module)
-            world.loop.enter = self._modules.enter
-        over = self._over = world.loop.create_future()
-        for name in self.hosts:
-            host = world.hosts[name]
+            self._test = current().process
+            self._modules = Modules(self._test, self._test_module)
+            self._loop_locals.enter(self._test)
+            world.loop.enter = self._enter
+        program = Program(main, self._modules, arguments, environment)
+        self._modules.include(program.function)
+        is_new = self.has_run and program.function != supervisor.program.function
+        supervisor.program, self.has_run, self._merges_stderr = program, True, merge_stderr
+        finished = self._finished = world.loop.create_future()
+        for host in world.programs():
             if host.runs and (is_new or host.process.has_ended):
-                self._replace(host)
-            self._start(host)
-        world.calm = self.now + 60 * virtual_minutes - CALM[1]
-        for fault in self._plan(60 * virtual_minutes):
-            self.faults.append(evolve(fault, at=self.now + fault.at))
-            world.later(fault.at, self._hurt, self.faults[-1])
-        world.later(60 * virtual_minutes, self._finish, over)
-        await over
+                supervisor.stop(host)
+            supervisor.start(host)
+        seconds = 60 * virtual_minutes
+        world.calm = began + seconds - CALM[1]
+        for fault in self._plan(seconds):
+            self.faults.append(evolve(fault, at=began + fault.at))
+            world.later(fault.at, self.faults[-1].happen, world, supervisor.start)
+        world.later(seconds, self._finish, finished, began)
+        await finished
         self._in_time = len(self.printed)
 
-    def _replace(self, host: Host) -> None:
-        """End a host's program for the next one."""
-        if not host.process.has_ended:
-            self.tell(host.name, ENDS)
-        self._world.kill(host)
+    def _finish(self, finished: asyncio.Future[None], began: float) -> None:
+        self._supervisor.check_all_tasks()
+        if not finished.done():
+            try:
+                self._supervisor.check_crash_loops(max(began, self._world.healed))
+            except AssertionError as error:
+                finished.set_exception(error)
+            else:
+                finished.set_result(None)
 
-    def _finish(self, over: asyncio.Future[None]) -> None:
-        if not over.done():
-            over.set_result(None)
-
-    def _fail(self, error: Exception) -> None:
-        """Fail the test by a program's error, also while the test looks at its work."""
-        self.moments.append(self.now)
-        if not self._over.done():
-            self._over.set_exception(error)
-        elif self._over.exception() is None:
+    def _fail_test(self, error: BaseException) -> None:
+        """Fail the test with an error of the program, even if `run` has already returned."""
+        finished = self._finished
+        if finished is not None and not finished.done():
+            finished.set_exception(error)
+        elif finished is None or finished.cancelled() or finished.exception() is None:
             self._world.loop.fail(error)
 
-    def _start(self, host: Host) -> None:
-        """Start the program on a host, unless it runs."""
-        if not host.runs:
-            self.tell(host.name, STARTS)
-            process = host.begin()
-            process.leave = lambda code: self._end(host, f"exit code {code}" if code else "")
-            world = self._world
-            world.inside(host, lambda: world.spawn(self._live(host)), process.application)
-
-    async def _live(self, host: Host) -> None:
-        """Be a process."""
-        process = host.process
-        error = await self._outcome(host)
-        if isinstance(error, SystemExit) and error.code == MISUSED:
-            how = HOW if self._arguments is None else ""
-            error = ValueError(f"{self._main.__module__} doesn't take {sys.argv[1:]}{how}")
-        if isinstance(error, Exception) and not _is_expected(error):
-            if not self._is_over:
-                self.tell(host.name, f"{FAILS} {_named(error)}")
-                self._fail(error)
-            return
-        what = "" if error is None else _named(error)
-        if what and process.threads:  # which may go on for long
-            self.tell(host.name, f"reports {what}")
-        await last(process)
-        if process.exits:
-            await _outcome(SimulatedThread(process.exit).run())
-        if what:
-            self._end(host, what)
-        else:
-            process.has_ended = True
-            self.tell(host.name, "has ended")
-
-    def _end(self, host: Host, why: str) -> None:
-        """End a process that gives up, and start it again if it says why."""
-        self.tell(host.name, f"{FAILS} {why}" if why else "has ended")
-        if why:
-            self._world.later(RESTART, self._start, host)
-        self._world.kill(host)
-
-    async def _outcome(self, host: Host) -> BaseException | None:
-        """Run the program; return the error that it ends with, if any."""
-        try:
-            return await _outcome(self._run(host))
-        except asyncio.CancelledError as error:
-            if self._is_over or host.process.is_dead:
-                raise
-            task = asyncio.current_task()
-            while task is not None and task.uncancel():
-                pass
-            return error
-
-    async def _run(self, host: Host) -> None:
-        """Run the program, which has a thread if it is no async function."""
-        if iscoroutinefunction(self._main):
-            await self._call(host)
-        else:
-            result = await SimulatedThread(lambda: self._call(host)).run()
-            if isawaitable(result):
-                await result
-
-    def _call(self, host: Host) -> Any:
-        """Call the program as a new process does."""
-        if self._environment is not None:
-            for name, value in self._environment(host).items():
-                os.environ[name] = str(value)
-        if self._arguments is None:
-            given: Sequence[Any] = find_arguments(self._main, host)
-        else:
-            given = self._arguments(host)
-        sys.argv = [self._main.__module__, *map(str, given)]  # before `def main(argv=sys.argv)`
+    def _enter(self, process: Process) -> None:
+        """Switch the interpreter's global state to another process."""
         assert self._modules is not None
-        main = fresh(self._main, self._modules)
-        return call(main, [self._modules.copied(value) for value in given])
+        self._modules.enter(process)
+        self._loop_locals.enter(process)
+        enter_directory(process)
 
-    def tell(self, host: str, what: str) -> None:
-        """Add to the story."""
-        self.story.append((self.now, host, what))
+    def _tracked(self, method: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., Any]:
+        @wraps(method)
+        def tracked(*args: Any, **options: Any) -> Coroutine[Any, Any, None]:
+            self._coroutines.append(method(*args, **options))
+            return self._coroutines[-1]
 
-    def close(self) -> None:
-        """End all programs; what they still print or log is not heard."""
-        self._is_over = True
+        return tracked
+
+    # --- used by the runner
+
+    def _verify(self) -> None:
+        """Fail a test that has returned without having tested what it claims to."""
+        for work in self._coroutines:
+            name, state = work.__name__, getcoroutinestate(work)  # type: ignore[attr-defined]
+            if state == CORO_CREATED or (state != CORO_CLOSED and name != "run"):
+                self._fail(f"`cluster.{name}(...)` was never awaited: put `await` in front of it")
+        if not self.has_run:
+            self._fail("no program ran: the test needs `await cluster.run(main)`")
+        self._supervisor.check_all_tasks()
+
+    def _close(self) -> None:
+        """End all programs, and discard what they print or log meanwhile."""
         level = logging.root.manager.disable
         logging.disable()
         try:
             self._world.end()
         finally:
             logging.disable(level)
-            if self._modules is not None:
+            if self._modules is not None and self._test is not None:
                 self._modules.close()
+                enter_directory(self._test)
+            for work in self._coroutines:
+                if getcoroutinestate(work) == CORO_CREATED:
+                    work.close()
 
-    def heard(self, part: Part, text: str, is_error: bool, speaker: int | None = None) -> None:
-        """Note what a program prints; errors are no part of its output."""
+    def _capture(self, part: Part, text: str, is_error: bool, speaker: int | None = None) -> None:
+        """Record the output of a program."""
+        world = self._world
         speaker = self._speaker() if speaker is None else speaker
-        if part.busy_until > self.now:  # after `time.sleep`, if it still lives then
-            self._world.later(part.busy_until - self.now, self.heard, part, text, is_error, speaker)
-        elif not self._is_over and not part.process.is_dead:
+        if part.busy_until > self.now:  # it appears after the blocking call, if the process lives
+            world.later(part.busy_until - self.now, self._capture, part, text, is_error, speaker)
+        elif not world.loop.is_ending and not part.process.is_dead:
+            kind = Kind.STDERR if is_error and not self._merges_stderr else Kind.STDOUT
             for line in text.splitlines() or [""]:
-                if not is_error:
-                    self.printed.append(line)
-                    if speaker is not None:
-                        self._speakers[len(self.story)] = speaker
-                self.tell(part.process.host, f"{'reports ' if is_error else PRINTS}{line}")
+                world.record(part.process.host, kind, line).speaker = speaker
 
-    def _hurt(self, fault: Fault) -> None:
-        self.tell("fault:", str(fault))
-        fault.happen(self._world, self._start)
-
-
-def _function(main: Program) -> Program:
-    """Return the function itself, without what the test gives it."""
-    return _function(main.func) if isinstance(main, partial) else main
-
-
-def _is_expected(error: BaseException) -> bool:
-    """Return whether a program may end with it, and is started again; a `TaskGroup` has several."""
-    if isinstance(error, BaseExceptionGroup):
-        return all(map(_is_expected, error.exceptions))
-    return isinstance(error, ShoalError | OSError | TimeoutError)
-
-
-def _named(error: BaseException) -> str:
-    """Return the first line of an error, or those of a group."""
-    if isinstance(error, BaseExceptionGroup):
-        return "; ".join(dict.fromkeys(map(_named, error.exceptions)))
-    return f"{type(error).__name__}: {error}".partition("\n")[0]
-
-
-async def _outcome(work: Awaitable[object]) -> Exception | SystemExit | None:
-    """Return the error that a program ends with, if any."""
-    try:
-        await work
-    except SystemExit as error:
-        return error if error.code else None
-    except Exception as error:  # noqa: BLE001 - the test raises what is not expected
-        return error
-    return None
+    def _speaker(self) -> int | None:
+        """Return a number that identifies the running thread or task."""
+        who = current_thread() or asyncio.current_task(self._world.loop)
+        if who is not None and who not in self._speakers:
+            self._speakers[who] = next(self._numbers)
+        return None if who is None else self._speakers[who]

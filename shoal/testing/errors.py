@@ -1,43 +1,88 @@
-"""What a simulation raises."""
+"""The exceptions of a simulation, and the rule for which errors of a program are tolerated."""
 
 from __future__ import annotations
 
 import asyncio
 from typing import Any, Final, NoReturn
 
-#: What to use in the place of what can't be simulated.
-_INSTEAD: Final = {
-    "a blocking call in an async function": "await one of asyncio or `shoal.Node`, or "
-    "`asyncio.to_thread`",
-    "what waits outside of virtual time": "pass a function to the program that the test replaces, "
-    "and hold no lock of a library meanwhile",
+from shoal.errors import ShoalError
+
+_INJECT: Final = "pass a function to the program that the test replaces"
+
+#: What cannot be simulated, and the advice for each case.
+_ADVICE: Final = {
+    "a blocking call in an async function": "await the asynchronous equivalent, or run the call "
+    "with `asyncio.to_thread`",
+    "a wait outside of virtual time": f"{_INJECT}, and do not hold a library's lock while waiting",
     "an alarm": "use `asyncio.timeout`, `shoal.sync.timeout` or `threading.Timer`",
-    "a subprocess": "pass a function to the program that the test replaces",
-    "the network": "pass a function to the program that the test replaces, or use `shoal.Node`",
+    "a subprocess": _INJECT,
+    "a host outside the simulation": "connect to a simulated host (n1, n2, ...), start a stand-in "
+    f'server in the test and connect to the host "test", or {_INJECT}',
+    "a Unix socket": "use TCP on 127.0.0.1",
+    "this type of socket": "use TCP or UDP",
+    "a socket made from a descriptor": "pass the socket object itself; for TLS use an asyncio "
+    "client or server, or plain TCP",
+    "a real file descriptor": "create the socket inside the program, and use `socket.socketpair` "
+    "or a queue instead of a pipe",
 }
+
+#: The base classes of network errors in HTTP libraries that do not derive them from `OSError`.
+_NETWORK_ERRORS: Final = frozenset(
+    {
+        ("aiohttp", "ClientConnectionError"),
+        ("aiohttp", "ClientPayloadError"),
+        ("anyio", "BrokenResourceError"),
+        ("http", "IncompleteRead"),
+        ("httpx", "TransportError"),
+        ("websockets", "ConnectionClosed"),
+    }
+)
 
 
 class CannotSimulate(BaseException):
-    """The program used what has no place in virtual time.
+    """The program used a feature that the simulator does not provide, such as a subprocess.
 
-    It is no `Exception`, so that no `except` of the program hides it.
+    The class does not derive from `Exception`, so the program's `except` clauses do not hide it.
     """
 
 
 class Stuck(AssertionError):
-    """Nothing will ever happen any more."""
+    """The simulation is deadlocked: every task is waiting, and no timer or packet is pending."""
+
+
+class NoFaultsWarning(UserWarning):
+    """A test passed, but no fault was injected in any of its seeds."""
 
 
 def refuse(what: str, loop: Any = None, *, where: str = "") -> NoReturn:
-    """Raise `CannotSimulate`, with what to use instead.
+    """Raise `CannotSimulate` with advice, and fail the test even if the program catches it.
 
     Args:
-        what: What can't be simulated.
-        loop: The simulation's, if this is another thread.
-        where: The file and line, if the traceback doesn't tell.
+        what: The feature that cannot be simulated: a key of `_ADVICE`.
+        loop: The simulation's event loop; required in other threads than the loop's.
+        where: The address or source line, if the traceback does not show it.
     """
     place = f" ({where})" if where else ""
-    error = CannotSimulate(f"{what}{place} can't be simulated: {_INSTEAD[what]}")
+    error = CannotSimulate(f"{what}{place} cannot be simulated: {_ADVICE[what]}")
     here: Any = loop or asyncio.get_running_loop()
-    here.fail(error)  # whoever catches it
+    here.fail(error)
     raise error
+
+
+def is_operational(error: BaseException) -> bool:
+    """Return whether a fault can cause this error in a correct program."""
+    if isinstance(error, BaseExceptionGroup):
+        return all(map(is_operational, error.exceptions))
+    return isinstance(
+        error, ShoalError | OSError | asyncio.IncompleteReadError | asyncio.CancelledError
+    ) or any(
+        (kind.__module__.partition(".")[0], kind.__name__) in _NETWORK_ERRORS
+        for kind in type(error).__mro__
+    )
+
+
+def describe(error: BaseException) -> str:
+    """Return the type and first line of an error, or of each error of a group."""
+    if isinstance(error, BaseExceptionGroup):
+        return "; ".join(dict.fromkeys(map(describe, error.exceptions)))
+    return f"{type(error).__name__}: {error}".partition("\n")[0]

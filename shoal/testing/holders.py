@@ -1,4 +1,4 @@
-"""What the story of a simulation says, and who holds what by it."""
+"""Derives from the trace which process holds what, and for how long."""
 
 from __future__ import annotations
 
@@ -6,123 +6,123 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-#: What the story says of a process, beside what it prints.
-STARTS: Final = "starts"
-STOPS: Final = "stands still"
-GOES_ON: Final = "goes on"
-ENDS: Final = "is killed"
-FAILS: Final = "ends with"
-PRINTS: Final = "prints "
-REPORTS: Final = "reports "
+from attrs import frozen
 
-#: Seconds that a process gets to notice that it has lost a lock while it stood still.
+from shoal.testing.sim.trace import ENDINGS, Event, Kind
+
+#: Seconds that a process gets to notice that it lost a lock while it was paused.
 NOTICE: Final = 0.1
 
 
 def named(match: re.Match[str]) -> str:
-    """Return what a pattern finds: its first group, or all."""
+    """Return the value of a match: its first group, or the whole match if there is none."""
     return match[0] if not match.re.groups or match[1] is None else match[1]
 
 
-class Holders:
-    """Who holds what, from when to when, without the times in which it stands still."""
-
-    def __init__(self, begins: str, ends: str) -> None:
-        self._begins, self._ends = re.compile(begins), re.compile(ends)
-        self.spans: dict[str, list[tuple[str, float, float]]] = {}
-        self._held: dict[str, dict[str, float]] = {}  # what each host holds, and since when
-        self._stopped: set[str] = set()
-
-    def hear(self, at: float, host: str, event: str) -> None:
-        """Note an event of the story."""
-        held = self._held.setdefault(host, {})
-        if event.startswith(PRINTS):
-            self._read(at, host, event.removeprefix(PRINTS))
-        elif event == STOPS:
-            self.close(at, host, held)
-            self._stopped.add(host)
-        elif event == GOES_ON:
-            self._stopped.discard(host)
-            held.update(dict.fromkeys(held, at + NOTICE))
-        elif event == ENDS or event.startswith(FAILS):
-            self.close(at, host, held)
-            self._stopped.discard(host)
-            held.clear()
-
-    def _read(self, at: float, host: str, line: str) -> None:
-        held = self._held[host]
-        if match := self._ends.search(line):
-            over = [named(match)] if match.re.groups else list(held)
-            self.close(at, host, over)
-            for what in over:
-                held.pop(what, None)
-        elif match := self._begins.search(line):
-            held.setdefault(named(match), at + NOTICE)
-
-    def close(self, at: float, host: str, over: Iterable[str]) -> None:
-        """Note that a host holds some things no more, or stands still."""
-        for what in over:
-            since = self._held[host].get(what, at)
-            if since < at and host not in self._stopped:
-                self.spans.setdefault(what, []).append((host, since, at))
-
-    def are_named(self) -> bool:
-        """Return whether all that is held has the name of its holder."""
-        return all(
-            re.search(rf"\b{re.escape(host)}\b", what)
-            for what, of in self.spans.items()
-            for host, _, _ in of
-        )
-
-    def end(self, now: float) -> None:
-        """Note that the story is over."""
-        for host, held in self._held.items():
-            self.close(now, host, held)
-
-
-class Threads:
-    """Threads and tasks of one process that hold the same thing.
-
-    Only who says both that it begins and that it ends counts: others may tell of their process.
+@frozen
+class Span:
+    """A period in which a running process holds something.
 
     Attributes:
-        both: The host, what two of it held, and from when to when.
+        what: What is held.
+        since: The start of the period.
+        until: The end of the period.
+        line: The line with which the process announced that it holds it.
     """
 
-    def __init__(self, begins: str, ends: str, notice: float) -> None:
-        self._begins, self._ends, self._notice = re.compile(begins), re.compile(ends), notice
-        # Each moment is one of the time in which the process has not stood still, and the real one.
-        self._since: dict[tuple[str, str], dict[int, tuple[float, float]]] = {}
-        self._last: dict[tuple[str, str], dict[int, tuple[tuple[float, float], ...]]] = {}
-        self._stopped: dict[str, float] = {}
-        self._slept: dict[str, float] = {}
-        self.both: list[tuple[str, str, float, float]] = []
+    what: str
+    since: float
+    until: float
+    line: Event
 
-    def hear(self, at: float, host: str, event: str, speaker: int | None) -> None:
-        """Note an event of the story."""
-        if event == STOPS:
-            self._stopped.setdefault(host, at)
-        elif event == GOES_ON:
-            self._slept[host] = self._slept.get(host, 0.0) + at - self._stopped.pop(host, at)
-        elif event == ENDS or event.startswith(FAILS):
-            self._stopped.pop(host, None)
-        if speaker is None:
-            return
-        now = at - self._slept.get(host, 0.0), at
-        line = event.removeprefix(PRINTS)
-        if match := self._ends.search(line):
-            if match.re.groups:
-                self._end(now, (host, named(match)), speaker)
-        elif (match := self._begins.search(line)) and match.re.groups:
-            self._since.setdefault((host, named(match)), {}).setdefault(speaker, now)
+    @property
+    def host(self) -> str:
+        """The holder."""
+        return self.line.host
 
-    def _end(self, now: tuple[float, float], held: tuple[str, str], speaker: int) -> None:
-        since = self._since.get(held, {}).pop(speaker, None)
-        if since is None:
-            return
-        last = self._last.setdefault(held, {})
-        for start, end in last.values():
-            first = max(start, since)
-            if first[0] + self._notice < end[0]:
-                self.both.append((*held, first[1], end[1]))
-        last[speaker] = since, now
+
+class Holders:
+    """The periods in which each process holds something, without the times when it is paused."""
+
+    def __init__(self, begins: str, ends: str, events: Iterable[Event], now: float) -> None:
+        self._begins, self._ends = re.compile(begins), re.compile(ends)
+        self.spans: list[Span] = []
+        self._held: dict[str, dict[str, tuple[float, Event]]] = {}
+        self._paused: set[str] = set()
+        for event in events:
+            self._handle(event)
+        for host, held in self._held.items():
+            self._close(now, host, held)
+
+    def _handle(self, event: Event) -> None:
+        at, host = event.at, event.host
+        held = self._held.setdefault(host, {})
+        if event.kind is Kind.STDOUT:
+            if match := self._ends.search(str(event.detail)):
+                released = [named(match)] if match.re.groups else list(held)
+                self._close(at, host, released)
+                for what in released:
+                    held.pop(what, None)
+            elif match := self._begins.search(str(event.detail)):
+                held.setdefault(named(match), (at + NOTICE, event))
+        elif event.kind is Kind.PAUSE:
+            self._close(at, host, held)
+            self._paused.add(host)
+        elif event.kind is Kind.RESUME:
+            self._paused.discard(host)
+            held.update({what: (at + NOTICE, line) for what, (_, line) in held.items()})
+        elif event.kind in ENDINGS:
+            self._close(at, host, held)
+            self._paused.discard(host)
+            held.clear()
+
+    def _close(self, at: float, host: str, released: Iterable[str]) -> None:
+        for what in released:
+            if what in self._held[host] and host not in self._paused:
+                since, line = self._held[host][what]
+                if since < at:
+                    self.spans.append(Span(what, since, at, line))
+
+    def are_named(self) -> bool:
+        """Return whether everything that is held contains the name of its holder."""
+        return all(re.search(rf"\b{re.escape(span.host)}\b", span.what) for span in self.spans)
+
+
+def overlap_within_process(  # noqa: C901 - one pass over the trace
+    begins: str, ends: str, events: Iterable[Event], notice: float
+) -> tuple[Span, Span] | None:
+    """Return two periods in which threads or tasks of one process hold the same thing.
+
+    A thread counts only if it prints both lines itself; otherwise it may speak for its process.
+    """
+    begin, end = re.compile(begins), re.compile(ends)
+    if not (begin.groups and end.groups):
+        return None
+    # These times exclude the pauses of the process.
+    begun: dict[tuple[str, str, int], tuple[float, Event]] = {}
+    last: dict[tuple[str, str], dict[int, tuple[float, float, Span]]] = {}
+    paused: dict[str, float] = {}
+    lost: dict[str, float] = {}
+    for event in events:
+        host = event.host
+        if event.kind is Kind.PAUSE:
+            paused.setdefault(host, event.at)
+        elif event.kind is Kind.RESUME:
+            lost[host] = lost.get(host, 0.0) + event.at - paused.pop(host, event.at)
+        elif event.kind in ENDINGS:
+            paused.pop(host, None)
+        if event.kind is not Kind.STDOUT or event.speaker is None:
+            continue
+        now = event.at - lost.get(host, 0.0)
+        if match := end.search(str(event.detail)):
+            if (found := begun.pop((host, named(match), event.speaker), None)) is not None:
+                since, line = found
+                span = Span(named(match), line.at, event.at, line)
+                others = last.setdefault((host, span.what), {})
+                for start, stop, other in others.values():
+                    if max(start, since) + notice < stop:
+                        return other, span
+                others[event.speaker] = since, now, span
+        elif match := begin.search(str(event.detail)):
+            begun.setdefault((host, named(match), event.speaker), (now, event))
+    return None

@@ -1,4 +1,4 @@
-r"""Hypothesis chooses the faults and the calls, and shrinks both.
+r"""Hypothesis strategies that generate faults and calls, and shrink both.
 
 This is the only module of `shoal.testing` that needs `hypothesis`, so nothing else imports it.
 
@@ -14,7 +14,7 @@ This is the only module of `shoal.testing` that needs `hypothesis`, so nothing e
 
         play(scenario, test)
 
-To try a program of your own under the faults alone, call `cluster.run` in the place of
+To run your own program under the generated faults, call `cluster.run` instead of
 `scenario.run`.
 """
 
@@ -45,12 +45,12 @@ __all__ = ["Call", "Fault", "Scenario", "calls", "faults", "play", "scenarios"]
 
 Function = Callable[..., object]
 
-#: Seconds around the loss of a disk in which nothing else may fail: a majority has to stay.
+#: No other fault comes within this many seconds of a disk loss, so that a quorum keeps its data.
 ALONE = 10.0
 
 
 def _name(function: Function) -> str:
-    """Return the name of a function, or how an object that is called shows itself."""
+    """Return the name of a function, or the `repr` of another callable."""
     return getattr(function, "__name__", None) or repr(function)
 
 
@@ -59,10 +59,10 @@ class Call:
     """A function that is called on a host.
 
     Attributes:
-        at: Seconds after the beginning.
-        host: Where.
-        function: Gets the node of that host, then the arguments. It is async, or blocks.
-        arguments: The same.
+        at: The time of the call, in seconds after the start.
+        host: The name of the host.
+        function: An async or blocking function that takes the host's node, then the arguments.
+        arguments: The arguments after the node.
     """
 
     at: float
@@ -77,14 +77,14 @@ class Call:
 
 @frozen
 class Scenario:
-    """One run, as Hypothesis has chosen it.
+    """One run that Hypothesis has generated.
 
     Attributes:
-        seed: Decides what is neither a call nor a fault, such as delays.
+        seed: Decides everything except the calls and faults, such as network delays.
         calls: The calls, in order of time.
-        faults: What fails.
-        servers: How many hosts there are.
-        virtual_minutes: How long it lasts.
+        faults: The faults, in order of time.
+        servers: The number of hosts.
+        virtual_minutes: The duration of the run.
     """
 
     seed: int
@@ -94,7 +94,7 @@ class Scenario:
     virtual_minutes: float
 
     async def run(self, cluster: Cluster) -> None:
-        """Do the calls, each on a server of its host."""
+        """Start a server on each host, and make each call with its host's node."""
         is_async = not self.calls or any(iscoroutinefunction(call.function) for call in self.calls)
         main = self._serve if is_async else self._serve_blocking
         await cluster.run(main, virtual_minutes=self.virtual_minutes)
@@ -131,10 +131,12 @@ class Scenario:
 
 async def _call(node: shoal.Node, call: Call) -> None:
     await asyncio.sleep(call.at - time.monotonic())
-    with suppress(shoal.ShoalError, TimeoutError):  # clients get no answer while all fails
+    with suppress(shoal.ShoalError, TimeoutError):  # faults make calls fail
         work = call.function(node, *call.arguments)
         if not isawaitable(work):
-            raise TypeError(f"{_name(call.function)} blocks, and others of `calls` are async")
+            raise TypeError(
+                f"{_name(call.function)} is blocking, but other functions in `calls` are async"
+            )
         await work
 
 
@@ -145,7 +147,7 @@ def _block(node: shoal.sync.Node, call: Call) -> None:
 
 
 def _times(begin: float, end: float) -> SearchStrategy[float]:
-    """Return strategy for tenths of seconds, which shrink to the beginning."""
+    """Return a strategy for tenths of seconds, which shrink to the beginning."""
     return st.integers(0, max(0, int(10 * (end - begin)))).map(lambda tenths: begin + tenths / 10)
 
 
@@ -156,12 +158,12 @@ def _hosts(servers: int) -> SearchStrategy[str]:
 def calls(
     function: Function, *arguments: SearchStrategy[Any]
 ) -> Callable[[float, int], SearchStrategy[Call]]:
-    """Return calls of a function, for `scenarios`.
+    """Describe the calls of one function, as an argument for `scenarios`.
 
     Args:
-        function: Gets a `shoal.Node`, or a `shoal.sync.Node` if it is no async function, and then
-            the arguments.
-        arguments: A strategy for each.
+        function: Takes a node, then the arguments. An async function gets a `shoal.Node`, and a
+            blocking function gets a `shoal.sync.Node`.
+        arguments: One strategy for each argument.
     """
 
     def build(seconds: float, servers: int) -> SearchStrategy[Call]:
@@ -173,10 +175,10 @@ def calls(
 
 
 def faults(seconds: float, servers: int = 3) -> SearchStrategy[Fault]:
-    """Return one fault of any kind in a run of so many seconds."""
+    """Return a strategy for one fault of any kind, in a run that lasts `seconds`."""
 
     def build(kind: str) -> SearchStrategy[Fault]:
-        least, greatest = KINDS[kind][2]
+        least, greatest = KINDS[kind].seconds
         lasts = _times(least, greatest)
         return st.builds(
             lambda at, host, lasts: Fault(at, kind, host, round(min(lasts, end - at), 3)),
@@ -196,15 +198,14 @@ def scenarios(
     calls_max: int = 20,
     faults_max: int = 5,
 ) -> SearchStrategy[Scenario]:
-    """Return runs with calls and faults.
+    """Return a strategy for runs with calls and faults.
 
     Args:
         uses: Results of `calls`.
-        servers: How many hosts there are.
-        virtual_minutes: How long a run lasts, 0.75 at least. The last half minute is without
-            faults.
-        calls_max: Most calls.
-        faults_max: Most faults.
+        servers: The number of hosts.
+        virtual_minutes: The duration of a run, at least 0.75. The last 30 seconds have no faults.
+        calls_max: The maximum number of calls.
+        faults_max: The maximum number of faults.
 
     Raises:
         ValueError: A run is too short to have faults.
@@ -239,10 +240,10 @@ def _bearable(drawn: list[Fault]) -> tuple[Fault, ...]:
 
 
 def play(scenario: Scenario, test: Test) -> Cluster:
-    """Run a test in a scenario; if it fails, raise its error and tell what happened.
+    """Run a test in a scenario; if it fails, raise its error with a report.
 
     Args:
-        scenario: What Hypothesis has drawn.
+        scenario: The scenario that Hypothesis has generated.
         test: An async function that takes the `Cluster`, as for `shoal.testing.faults`.
     """
     names = tuple(f"n{number}" for number in range(1, scenario.servers + 1))
@@ -252,4 +253,4 @@ def play(scenario: Scenario, test: Test) -> Cluster:
         error = failed.__cause__
         assert error is not None
         error.add_note(format_failure(failed.cluster))
-        raise error from None
+        raise error from error.__cause__

@@ -391,9 +391,8 @@ function open(index) {
   end = ends.reduce((a, b) => Math.max(a, b), 0);
   $("time").min = Math.min(begin, end);
   $("time").max = end;
-  events = film.stages.flatMap((stage, i) => stage.records.filter((r) => r.says != null)
-    .map((r) => ({ time: r.time, record: r, stage: i, says: (stage.title ? stage.title + ": " : "") + film.words[r.says] })));
-  events.sort((a, b) => a.time - b.time);
+  $("detail").hidden = !film.stages.some((stage) => stage.records.some((r) => r.type === "Told"));
+  collect();
   $("speed").value = String(film.speed);
   $("stages").replaceChildren(...film.stages.map((stage, i) => {
     const box = document.createElement("section"), canvas = document.createElement("canvas");
@@ -413,6 +412,16 @@ function open(index) {
   legend();
   marks();
   time = Number($("time").min);
+  shown = -1;
+}
+
+// A replay of a program steps through the program's own events, unless the protocols are requested.
+function collect() {
+  const all = $("detail").hidden || $("protocols").checked;
+  const wanted = (r) => r.says != null && (all || r.type === "Told" || r.kind === "broken");
+  events = film.stages.flatMap((stage, i) => stage.records.filter(wanted)
+    .map((r) => ({ time: r.time, record: r, stage: i, says: (stage.title ? stage.title + ": " : "") + film.words[r.says] })));
+  events.sort((a, b) => a.time - b.time);
   shown = -1;
 }
 
@@ -560,6 +569,7 @@ function follow() {
 films.forEach((film, i) => $("films").add(new Option(film.title + " (seed " + film.seed + ")", i)));
 $("choice").hidden = films.length < 2;
 $("films").onchange = () => { play(false); open(Number($("films").value)); go(time); };
+$("protocols").onchange = () => { collect(); go(time); };
 $("play").onclick = toggle;
 $("back").onclick = () => step(-1);
 $("on").onclick = () => step(1);
@@ -573,7 +583,7 @@ addEventListener("keydown", (event) => {
   };
   const on = event.target.tagName;
   if (!(event.key in keys) || on === "SELECT" || event.ctrlKey || event.altKey || event.metaKey) return;
-  if (event.key === " " && (on === "BUTTON" || on === "A")) return;
+  if (event.key === " " && (on === "BUTTON" || on === "A" || event.target.type === "checkbox")) return;
   event.preventDefault();
   keys[event.key]();
 });

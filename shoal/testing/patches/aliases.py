@@ -1,43 +1,45 @@
-"""What modules have of the system by themselves, as by `from time import time`."""
+"""Finds the aliases of patched functions, such as those made by `from time import sleep`."""
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterable, Iterator, Mapping
 from types import FunctionType, ModuleType
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from shoal.testing.patches.imports import is_installed, is_python, is_shoal
+from shoal.testing.patches.imports import is_program_file, is_python, is_shoal
+from shoal.testing.patches.state import Change
 from shoal.testing.patches.threads import locks
 
-#: What is replaced: a module or class, a name of it, and the simulated thing.
-Change = tuple[Any, str, object]
+#: The simulator's own modules keep the originals, in order to call them.
+_SIMULATOR = "shoal.testing."
 
 
-def borrowed(changes: Iterable[Change]) -> Iterator[Change]:
-    """Return what else has to change where some things of the system do.
+def aliases(modules: Iterable[object], fakes: Mapping[int, object]) -> Iterator[Change]:
+    """Return the patches for the globals and default arguments that refer to patched objects.
 
-    Shoal keeps the originals, as it measures with them, and so does the standard library, which has
-    threads. But its functions may have a clock as a default.
+    In the standard library and in Shoal, only the aliases of clocks are replaced.
+
+    Args:
+        modules: The modules to search.
+        fakes: The replacements, by the `id` of each original.
     """
-    fakes = {
-        id(getattr(where, name)): value
-        for where, name, value in changes
-        if isinstance(where, ModuleType)
-    }
-    for module in list(sys.modules.values()):
-        path = getattr(module, "__file__", None)
-        if path is None or is_shoal(path) or not isinstance(module, ModuleType):
+    for module in modules:
+        if not issubclass(type(module), ModuleType):
+            continue
+        assert isinstance(module, ModuleType)
+        names = object.__getattribute__(module, "__dict__")  # does not load a lazy module
+        path = names.get("__file__")
+        if not isinstance(path, str) or names.get("__name__", "").startswith(_SIMULATOR):
             continue
         for function, name in _defaults(module, fakes):
             yield function, name, _replaced(getattr(function, name), fakes)
-        if is_python(path):
-            continue
-        for name, value in list(vars(module).items()):
+        only_clocks, is_program = is_python(path) or is_shoal(path), is_program_file(path)
+        for name, value in list(names.items()):
             if id(value) in fakes:
-                yield module, name, fakes[id(value)]
-            elif not is_installed(path):
+                if not only_clocks or getattr(value, "__module__", "") == "time":
+                    yield module, name, fakes[id(value)]
+            elif is_program:
                 yield from locks(module, name, value)
 
 
@@ -49,12 +51,12 @@ def _replaced(defaults: Any, fakes: Mapping[int, object]) -> object:
 
 _Places = list[tuple[FunctionType, str]]
 
-#: The functions of a module that have something of the system as a default, once they were sought.
+#: For each module, the functions that have a patched object as a default argument.
 _found: WeakKeyDictionary[ModuleType, _Places] = WeakKeyDictionary()
 
 
 def _defaults(module: ModuleType, fakes: Mapping[int, object]) -> _Places:
-    """Return where functions have defaults that are replaced: `def __init__(self, timer=time)`."""
+    """Return the functions with defaults to replace, as in `def __init__(self, timer=time)`."""
     known = _found.get(module)
     if known is None:
         known = _found[module] = [
@@ -74,7 +76,7 @@ def _values(defaults: Any) -> Iterable[object]:
 def _functions(module: ModuleType) -> Iterator[FunctionType]:
     """Return the functions of a module, and those of its classes.
 
-    Only the type of a value is looked at: some do much when they are asked for anything.
+    Only the type of each value is inspected, because attribute access on a proxy has side effects.
     """
     for value in list(vars(module).values()):
         if type(value) is FunctionType and value.__module__ == module.__name__:

@@ -1,116 +1,186 @@
-"""How programs start asyncio by themselves: their thread waits, and the simulation's loop works.
+"""`asyncio.run` and its relatives inside a simulation.
 
-So they share one loop, and each may treat it as its own: stop it, close it, and start it again.
+All programs share the simulation's event loop. Each program may treat the loop as its own: run it,
+stop it, close it and list its tasks. The program's thread waits while the loop runs its coroutine.
 """
 
 from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from concurrent import futures
-from contextvars import Context
+from contextvars import Context, copy_context
 from typing import Any, Final, Self, TypeVar
 
-from shoal.engine.backend import CHOSEN
 from shoal.testing.errors import refuse
-from shoal.testing.sim.host import current as current_host
-from shoal.testing.sim.loop import HERE, Loop, Process
+from shoal.testing.patches.state import Change, Running, replacing
+from shoal.testing.sim.loop import Loop
+from shoal.testing.sim.process import SCOPE, Process, Tasks, program
 from shoal.testing.sim.thread import current
 
 _T = TypeVar("_T")
 
-
-def _process() -> Process | None:
-    """Return the process whose program runs; None for the test."""
-    here = HERE.get()
-    return None if here is None or here.process.is_test else here.process
+_IS_RUNNING: Final = Loop.is_running
 
 
-def _wait(work: Coroutine[Any, Any, _T]) -> _T:
-    strand = current()
-    if strand is None:
-        work.close()
-        refuse("a blocking call in an async function")
-    try:
-        result: _T = strand.wait(work)
-    except futures.CancelledError:
-        raise asyncio.CancelledError from None
-    return result
+def _process() -> Process:
+    process = program()
+    assert process is not None
+    return process
 
 
-def _run(main: Coroutine[Any, Any, _T], **options: Any) -> _T:
-    """Do what `asyncio.run` does."""
-    if current() is not None:
-        return _wait(main)
-    result: _T = _REAL_RUN(main, **options)
-    return result
-
-
-class _Runner:
-    """An `asyncio.Runner`."""
-
-    def __new__(cls, **options: Any) -> Any:
-        """Return a real one outside of a program."""
-        return super().__new__(cls) if current() is not None else _REAL_RUNNER(**options)
-
-    def __init__(self, **_: object) -> None:
-        """Take what a real one takes."""
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        """Do nothing."""
-
-    def close(self) -> None:
-        """Do nothing."""
-
-    def get_loop(self) -> Any:
-        """Return the loop."""
-        return _new_loop()
-
-    def run(self, coro: Coroutine[Any, Any, _T], *, context: Context | None = None) -> _T:
-        """Run a coroutine."""
-        if context is None:
-            return _wait(coro)
-        context.run(HERE.set, HERE.get())
-        context.run(CHOSEN.set, CHOSEN.get())
-        task: asyncio.Task[_T] = _new_loop().create_task(coro, context=context)
-        return _wait(_result(task))
+def _loop() -> Loop:
+    loop: Loop = Running.world.loop
+    return loop
 
 
 async def _result(work: Awaitable[_T]) -> _T:
     return await work
 
 
-def _new_loop() -> Any:
-    """Return the simulation's loop."""
-    return _REAL_NEW_LOOP() if _process() is None else current_host().world.loop
+async def _run_task(work: Awaitable[_T], tasks: Tasks, context: Context) -> _T:
+    """Run the main task of an `asyncio.run`."""
+
+    async def main() -> Any:
+        try:
+            return await work, None
+        except (SystemExit, KeyboardInterrupt) as error:  # they would stop the shared loop
+            return None, error
+
+    context = _loop().adopt(context)
+    context.run(SCOPE.set, tasks)
+    try:
+        result, error = await _loop().create_task(main(), context=context)
+    finally:
+        if asyncio.iscoroutine(work) and not getattr(work, "cr_suspended", True):
+            work.close()  # cancelled before its first step
+    if error is not None:
+        raise error
+    return result  # type: ignore[no-any-return]
 
 
-def _set_policy(policy: Any) -> None:
-    """Do nothing for a program: there is one loop, as by `uvloop.install`."""
-    if _process() is None:
-        _REAL_SET_POLICY(policy)
+async def _cancel(tasks: Tasks) -> None:
+    """Cancel the remaining tasks, and wait for them."""
+    if left := [task for task in tasks if task.cancel()]:
+        await asyncio.wait(left)
 
 
-# --- what a program does with the loop
+async def run_main(work: Awaitable[_T]) -> _T:
+    """Run a program's coroutine like `asyncio.run`: afterwards, cancel the remaining tasks."""
+    tasks: Tasks = {}
+    try:
+        result = await _run_task(work, tasks, copy_context())
+    except (Exception, SystemExit, KeyboardInterrupt, asyncio.CancelledError):
+        await _cancel(tasks)
+        raise
+    await _cancel(tasks)
+    return result
 
 
-def _run_until_complete(loop: Loop, future: Awaitable[_T]) -> _T:
-    if _process() is None:
-        done: _T = _UNTIL_COMPLETE(loop, future)
-        return done
+def _wait(work: Coroutine[Any, Any, _T]) -> _T:
+    thread = current()
+    if thread is None:
+        work.close()
+        refuse("a blocking call in an async function")
+    thread.runs_loop = True
+    try:
+        result: _T = thread.wait(work)
+    except futures.CancelledError:
+        raise asyncio.CancelledError from None
+    finally:
+        thread.runs_loop = False
+    return result
+
+
+class _Runner:
+    """Replaces `asyncio.Runner`."""
+
+    def __init__(self, **_: object) -> None:
+        self._tasks: Tasks = {}
+        self._context = copy_context()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Cancel the remaining tasks."""
+        if self._tasks:
+            _wait(_cancel(self._tasks))
+
+    def get_loop(self) -> Loop:
+        """Return the simulation's event loop."""
+        return _loop()
+
+    def run(self, coro: Coroutine[Any, Any, _T], *, context: Context | None = None) -> _T:
+        """Run a coroutine, and return its result."""
+        try:
+            return _wait(
+                _run_task(coro, self._tasks, self._context if context is None else context)
+            )
+        finally:
+            if not getattr(coro, "cr_suspended", True):
+                coro.close()
+
+
+def _run(main: Coroutine[Any, Any, _T], **_: Any) -> _T:
+    with _Runner() as runner:
+        return runner.run(main)
+
+
+class _TaskSet(set[asyncio.Task[Any]]):
+    """A set of tasks that iterates in order of creation; a plain set's order is not repeatable."""
+
+    def __init__(self, tasks: Iterable[asyncio.Task[Any]]) -> None:
+        self._order = list(tasks)
+        super().__init__(self._order)
+
+    def __iter__(self) -> Iterator[asyncio.Task[Any]]:
+        return iter(dict.fromkeys(t for t in (*self._order, *super().__iter__()) if t in self))
+
+    def __sub__(self, other: Any) -> _TaskSet:
+        return _TaskSet(task for task in self if task not in other)
+
+
+def _all_tasks(loop: object = None) -> _TaskSet:  # noqa: ARG001 - there is only one loop
+    tasks = SCOPE.get()
+    tasks = _process().tasks if tasks is None else tasks
+    return _TaskSet(task for task in tasks if not task.done())
+
+
+class LoopLocals:
+    """Gives each process its own copy of the state that AnyIO keeps per event loop.
+
+    Otherwise one host's requests would run in the worker threads of another host.
+    """
+
+    def __init__(self) -> None:
+        self._saved: dict[Process, object] = {}
+        self._running: Process | None = None
+
+    def enter(self, process: Process) -> None:
+        """Switch to the state of another process."""
+        known = getattr(sys.modules.get("anyio.lowlevel"), "_run_vars", None)
+        if known is not None:
+            if self._running is not None:
+                self._saved[self._running] = known.pop(_loop(), None)
+            if state := self._saved.get(process):
+                known[_loop()] = state
+        self._running = process
+
+
+# --- the methods of the loop, as a program sees them
+
+
+def _run_until_complete(_: Loop, future: Awaitable[_T]) -> _T:
     return _wait(future if asyncio.iscoroutine(future) else _result(future))
 
 
 def _run_forever(loop: Loop) -> None:
-    process = _process()
-    if process is None:
-        _FOREVER(loop)
-        return
-    stopped = loop.create_future()
+    process, stopped = _process(), loop.create_future()
     process.stops.append(stopped)
     try:
         _wait(_result(stopped))
@@ -118,73 +188,57 @@ def _run_forever(loop: Loop) -> None:
         process.stops.remove(stopped)
 
 
-def _stop(loop: Loop) -> None:
-    process = _process()
-    if process is None:
-        _STOP(loop)
-        return
-    for stopped in process.stops:
+def _stop(_: Loop) -> None:
+    for stopped in _process().stops:
         if not stopped.done():
             stopped.set_result(None)
 
 
 def _is_running(loop: Loop) -> bool:
-    process = _process()
-    if process is None or current() is None:
-        return _IS_RUNNING(loop)
-    return bool(process.stops)
+    return _IS_RUNNING(loop) if current() is None else bool(_process().stops)
 
 
-def _set_exception_handler(loop: Loop, handler: Callable[..., object] | None) -> None:
-    process = _process()
-    if process is None:
-        _SET_HANDLER(loop, handler)
-    else:
-        process.handler = handler
+def _set_exception_handler(_: Loop, handler: Callable[..., object] | None) -> None:
+    _process().handler = handler
 
 
-def _close(loop: Loop) -> None:
-    if _process() is None:
-        _CLOSE(loop)
+def _method(name: str, fake: Callable[..., Any]) -> Change:
+    original = getattr(Loop, name)
+
+    def method(*args: Any, **options: Any) -> Any:
+        return (original if program() is None else fake)(*args, **options)
+
+    return Loop, name, method
 
 
-async def _shutdown(loop: Loop) -> None:
-    if _process() is None:
-        await _SHUTDOWN(loop)
-
-
-_REAL_RUN: Final[Callable[..., Any]] = asyncio.run
-_REAL_RUNNER: Final = asyncio.Runner
-_REAL_NEW_LOOP: Final = asyncio.new_event_loop
-_REAL_SET_POLICY: Final[Any] = getattr(asyncio, "set_event_loop_policy", None)
-_UNTIL_COMPLETE: Final[Callable[..., Any]] = Loop.run_until_complete
-_FOREVER: Final = Loop.run_forever
-_STOP: Final = Loop.stop
-_IS_RUNNING: Final = Loop.is_running
-_SET_HANDLER: Final[Callable[..., Any]] = Loop.set_exception_handler
-_CLOSE: Final = Loop.close
-_SHUTDOWN: Final = Loop.shutdown_asyncgens
-
-
-def others() -> list[tuple[Any, str, object]]:
-    """Return the changes of another loop, which a program has imported."""
+def uvloop_changes() -> list[Change]:
+    """Return the patches for uvloop, if it has been imported."""
     uvloop = sys.modules.get("uvloop")
     if uvloop is None:
         return []
-    return [(uvloop, "run", _run), (uvloop, "new_event_loop", _new_loop)]
+    return [
+        replacing(uvloop, "run", _run, when=current),
+        replacing(uvloop, "new_event_loop", _loop, when=program),
+    ]
 
 
-#: What is replaced: a module or class, a name of it, and the simulated thing.
+_FUNCTIONS: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
+    (asyncio, "new_event_loop", _loop),
+    (asyncio, "set_event_loop_policy", lambda _: None),
+    (asyncio, "all_tasks", _all_tasks),
+    (asyncio.tasks, "all_tasks", _all_tasks),
+)
+
 CHANGES: Final = (
-    (asyncio, "run", _run),
-    (asyncio, "Runner", _Runner),
-    (asyncio, "new_event_loop", _new_loop),
-    (asyncio, "set_event_loop_policy", _set_policy),
-    (Loop, "run_until_complete", _run_until_complete),
-    (Loop, "run_forever", _run_forever),
-    (Loop, "stop", _stop),
-    (Loop, "is_running", _is_running),
-    (Loop, "set_exception_handler", _set_exception_handler),
-    (Loop, "close", _close),
-    (Loop, "shutdown_asyncgens", _shutdown),
+    replacing(asyncio, "run", _run, when=current),
+    replacing(asyncio, "Runner", _Runner, when=current),
+    *(replacing(*each, when=program) for each in _FUNCTIONS if hasattr(*each[:2])),
+    _method("run_until_complete", _run_until_complete),
+    _method("run_forever", _run_forever),
+    _method("stop", _stop),
+    _method("is_running", _is_running),
+    _method("set_exception_handler", _set_exception_handler),
+    _method("close", lambda _: None),
+    _method("shutdown_asyncgens", lambda _: asyncio.sleep(0)),
+    _method("shutdown_default_executor", lambda *_: asyncio.sleep(0)),
 )

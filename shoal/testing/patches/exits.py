@@ -1,4 +1,4 @@
-"""How simulated processes end by themselves, and the signals that they wait for in vain."""
+"""Signals, `os._exit` and `atexit` inside a simulation."""
 
 from __future__ import annotations
 
@@ -9,122 +9,132 @@ import errno
 import os
 import signal
 from collections.abc import Callable
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, NoReturn
 
 from shoal.testing.errors import refuse
-from shoal.testing.sim.loop import HERE, Part
-from shoal.testing.sim.thread import Killed, current
+from shoal.testing.patches.state import Running, replacing
+from shoal.testing.sim.host import Host
+from shoal.testing.sim.process import HERE, Process, program
+from shoal.testing.sim.thread import SimulatedThread, current, halt
 
 
-def _register(function: Callable[..., Any], *args: Any, **options: Any) -> Callable[..., Any]:
-    """Have a function called when the program ends by itself, as `atexit` does it."""
+def _process() -> Process:
     here = HERE.get()
-    if here is None:
-        return _REAL_REGISTER(function, *args, **options)
-    here.process.exits.append((function, args, options))
+    assert here is not None
+    return here.process
+
+
+def _register(function: Callable[..., Any], /, *args: Any, **options: Any) -> Callable[..., Any]:
+    _process().exits.append((function, args, options))
     return function
 
 
 def _unregister(function: Callable[..., Any]) -> None:
-    here = HERE.get()
-    if here is None:
-        _REAL_UNREGISTER(function)
-    else:
-        here.process.exits[:] = [each for each in here.process.exits if each[0] != function]
+    process = _process()
+    process.exits[:] = [each for each in process.exits if each[0] != function]
 
 
-_REAL_REGISTER: Final = atexit.register
-_REAL_UNREGISTER: Final = atexit.unregister
+def _exit(code: int) -> NoReturn:
+    _process().leave(code)
+    halt()
 
 
-def _program() -> Part | None:
-    """Return whose code runs, unless it is the test's."""
-    here = HERE.get()
-    return None if here is None or here.process.is_test else here
+# --- signals
 
 
-def _exit(code: int) -> Any:
-    """End the simulated process at once, as `os._exit` does."""
-    here, strand = _program(), current()
-    if here is None:
-        return _REAL_EXIT(code)
-    if strand is not None:
-        strand.wait(_never(lambda: here.process.leave(code)))
-    here.process.leave(code)
-    raise Killed
+def deliver(host: Host, number: int) -> bool:
+    """Send a signal to a host's process; return False if the process has no handler for it."""
+    process, world = host.process, host.world
+    handler = process.signal_handlers.get(number, signal.SIG_DFL)
+    callback = process.loop_signal_handlers.get(number)
+    if handler is signal.SIG_IGN and callback is None:
+        return True
+    thread = process.main_thread
+    in_thread = callback is None and thread is not None and not thread.runs_loop
+    if callback is None and callable(handler):
+        callback = partial(handler, signal.Signals(number), None)
+    if callback is None and not any(hasattr(each, "signals") for each in process.signal_waiters):
+        return False
+    work = _handle(process, number, callback or bool, in_thread=in_thread)
+    world.inside(host, lambda: world.loop.spawn(work), process.application)
+    return True
 
 
-async def _never(begin: Callable[[], object] = bool) -> None:
-    begin()
-    await asyncio.get_running_loop().create_future()
-
-
-def _kill(process: int, number: int) -> None:
-    """Have a simulated process end itself, or its group; it finds no other on its host."""
-    if _program() is None:
-        _REAL_KILL(process, number)
-    elif process not in (0, -1, os.getpid()):
-        raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
-    elif number:
-        _exit(128 + number)
-
-
-def _kill_group(group: int, number: int) -> None:
-    """Do what `os.killpg` does, for the only group of a simulated host."""
-    if _program() is None:
-        _REAL_KILL_GROUP(group, number)
-    else:
-        _kill(0, number)
+async def _handle(
+    process: Process, number: int, callback: Callable[[], object], *, in_thread: bool
+) -> None:
+    """Run a signal handler; an exception from it is raised in the main thread."""
+    try:
+        await SimulatedThread(callback).run() if in_thread else callback()
+    except (Exception, SystemExit, KeyboardInterrupt) as error:  # noqa: BLE001
+        process.interrupt(error)
+        return
+    for waiter in process.signal_waiters:
+        if not waiter.done():
+            waiter.set_result(number)
 
 
 def _raise(number: int = signal.SIGINT) -> None:
-    """Do what `signal.raise_signal` and `_thread.interrupt_main` do."""
-    if _program() is None:
-        _REAL_RAISE(number)
-    else:
+    if not deliver(Running.world.hosts[_process().host], number):
         _exit(128 + number)
 
 
-_REAL_RAISE: Final = signal.raise_signal
-_REAL_EXIT: Final = os._exit
-_REAL_KILL: Final = os.kill
-_REAL_KILL_GROUP: Final[Any] = getattr(os, "killpg", None)
+def _kill(process: int, number: int) -> None:
+    """Send a signal to the running process; its host has no other."""
+    if process not in (0, -1, os.getpid()):
+        raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
+    if number:
+        _raise(number)
 
 
-def _signal(number: Any, handler: Any) -> Any:
-    """Do nothing on a simulated host: its processes are killed without notice."""
-    return _REAL_SIGNAL(number, handler) if HERE.get() is None else signal.SIG_DFL
+def _get_handler(number: int) -> Any:
+    default = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
+    return _process().signal_handlers.get(number, default)
 
 
-_REAL_SIGNAL: Final = signal.signal
+def _set_handler(number: int, handler: Any) -> Any:
+    previous = _get_handler(number)
+    _process().signal_handlers[number] = handler
+    return previous
 
 
-def _waiting(name: str) -> Callable[..., Any]:
-    """Return what waits for a signal, and on a simulated host for ever."""
-    original: Any = getattr(signal, name, None)
+class _SignalWait(asyncio.Future[int]):
+    """The future of a thread in `signal.sigwait`, which receives signals without a handler."""
 
-    def wait(*signals: Any) -> Any:
-        strand = current()
-        if strand is not None:
-            return strand.wait(_never())
-        if _program() is not None:
-            refuse("a blocking call in an async function")
-        return original(*signals)
-
-    return wait
+    signals = True
 
 
-#: What is replaced: a module, a name of it, and the simulated thing.
-CHANGES: Final = (
-    (signal, "signal", _signal),
-    (signal, "pause", _waiting("pause")),
-    (signal, "sigwait", _waiting("sigwait")),
+def _wait(kind: type[asyncio.Future[int]], *_: object) -> Any:
+    thread, process = current(), _process()
+    if thread is None:
+        refuse("a blocking call in an async function")
+
+    async def wait() -> int:
+        process.signal_waiters.append(waiter := kind())
+        try:
+            return await waiter
+        finally:
+            process.signal_waiters.remove(waiter)
+
+    return thread.wait(wait())
+
+
+_FUNCTIONS: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
+    (signal, "pause", partial(_wait, asyncio.Future)),
+    (signal, "sigwait", partial(_wait, _SignalWait)),
     (signal, "raise_signal", _raise),
     (_thread, "interrupt_main", _raise),
     (os, "_exit", _exit),
     (os, "abort", lambda: _exit(128 + signal.SIGABRT)),
     (os, "kill", _kill),
-    (os, "killpg", _kill_group),
-    (atexit, "register", _register),
-    (atexit, "unregister", _unregister),
+    (os, "killpg", lambda _, number: _kill(0, number)),
+)
+
+CHANGES: Final = (
+    *(replacing(*each, when=program) for each in _FUNCTIONS if hasattr(*each[:2])),
+    replacing(signal, "signal", _set_handler),
+    replacing(signal, "getsignal", _get_handler),
+    replacing(atexit, "register", _register),
+    replacing(atexit, "unregister", _unregister),
 )

@@ -1,42 +1,241 @@
-"""What programs hold of real files; the system takes it back when a process ends, however."""
+"""Files inside a simulation: each process's working directory, `open` and `fsync`.
+
+The files are real. These replacements only report to the host's `Disk` what the program opens and
+syncs, and release a process's files when it ends.
+"""
 
 from __future__ import annotations
 
+import builtins
+import io
+import os
 import sqlite3
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
 from typing import Any, Final
 from weakref import ref
 
-from shoal.testing.patches.stdio import speaker
+from attrs import define
+
+from shoal.testing.patches.clocks import sleep
+from shoal.testing.patches.state import Change, Running, replacing
+from shoal.testing.sim.calls import source_line
+from shoal.testing.sim.host import SYNCING, Host
+from shoal.testing.sim.process import HERE, Process, program
+from shoal.testing.sim.thread import Killed, halt
+
+_OPEN: Final[Any] = io.open
+_OS_OPEN: Final = os.open
+_CLOSE: Final = os.close
+_CHDIR: Final = os.chdir
+_CONNECT: Final[Any] = sqlite3.connect
+
+_WRITING: Final = os.O_WRONLY | os.O_RDWR | os.O_CREAT
+_SYNCHRONOUS: Final = getattr(os, "O_DSYNC", 0)
+
+
+@define
+class _Descriptor:
+    """A descriptor that a process has opened on its host's disk.
+
+    Attributes:
+        process: The owner.
+        status: Identifies the file, because the descriptor may be closed and reused unnoticed.
+        file: The file object that owns the descriptor, if there is one.
+    """
+
+    process: Process
+    status: os.stat_result
+    file: Callable[[], Any] | None = None
+
+    def is_open(self, number: int) -> bool:
+        try:
+            is_same = os.path.samestat(os.fstat(number), self.status)
+        except OSError:
+            return False
+        return is_same and (self.file is None or not getattr(self.file(), "closed", True))
+
+
+_descriptors: dict[int, _Descriptor] = {}
+
+
+def _host() -> Host:
+    process = program()
+    assert process is not None
+    if process.is_dead and not Running.world.loop.is_ending:
+        raise Killed  # from a `finally` block that a killed process would never have reached
+    host: Host = Running.world.hosts[process.host]
+    return host
+
+
+def _locate(path: Any, *, listing: bool = False) -> Path | None:
+    """Return the absolute path if it lies on the running host's disk."""
+    if not isinstance(path, str | bytes | os.PathLike):
+        return None
+    return _host().disk.locate(os.fsdecode(path), listing=listing)
+
+
+def _opening(path: Any, flags: int, open_file: Callable[[], Any]) -> Any:
+    """Open a file, and report it to the disk if it is opened for writing."""
+    found, host = _locate(path), _host()
+    if found is not None and flags & _WRITING:
+        host.disk.track(found, is_durable=True, truncates=bool(flags & os.O_TRUNC))
+    opened = open_file()
+    number = opened if isinstance(opened, int) else opened.fileno()
+    known = _descriptors.pop(number, None)
+    if found is not None and flags & _SYNCHRONOUS:
+        host.disk.exempt(found)
+    elif found is not None and flags & _WRITING:
+        host.disk.track(found, is_durable=False)
+    elif flags & _WRITING and not isinstance(path, int) and Path(os.fsdecode(path)).is_file():
+        host.world.shared_files.setdefault(os.fsdecode(path))
+    if found is not None or (known is not None and isinstance(path, int)):
+        file = None if isinstance(opened, int) else ref(opened)
+        process = program()
+        assert process is not None
+        _descriptors[number] = _Descriptor(process, os.fstat(number), file)
+        if _release_files not in (getattr(each, "func", None) for each in process.held):
+            process.held.append(partial(_release_files, process))
+    return opened
+
+
+def _open(file: Any, mode: str = "r", *args: Any, **options: Any) -> Any:
+    flags = (_WRITING if set(mode) & set("wax+") else 0) | (os.O_TRUNC if "w" in mode else 0)
+    return _opening(file, flags, lambda: _OPEN(file, mode, *args, **options))
+
+
+def _os_open(path: Any, flags: int, mode: int = 0o777, *, dir_fd: int | None = None) -> Any:
+    if dir_fd is not None:
+        return _OS_OPEN(path, flags, mode, dir_fd=dir_fd)
+    return _opening(path, flags, lambda: _OS_OPEN(path, flags, mode))
+
+
+def _close(fd: int) -> None:
+    _descriptors.pop(fd, None)
+    _CLOSE(fd)
+
+
+def _owned(process: Process) -> list[tuple[int, _Descriptor]]:
+    return [
+        (number, each)
+        for number, each in _descriptors.items()
+        if each.process is process and each.is_open(number)
+    ]
+
+
+def flush_files(process: Process) -> None:
+    """Flush a process's open files, as Python does at a normal exit."""
+    for _, each in _owned(process):
+        if each.file is not None:
+            with suppress(OSError, ValueError):
+                each.file().flush()
+
+
+def _release_files(process: Process) -> None:
+    """Release the locks and discard the buffers of a process that has ended.
+
+    The descriptors stay valid, because the process's objects may still close them.
+    """
+    for number, each in _owned(process):
+        null = _OS_OPEN(os.devnull, os.O_RDWR)
+        os.dup2(null, number, inheritable=False)
+        _CLOSE(null)
+        each.status = os.fstat(number)
+
+
+def close_files() -> None:
+    """Close the files that the processes of a finished simulation left open."""
+    while _descriptors:
+        number, each = _descriptors.popitem()
+        if each.is_open(number):
+            with suppress(OSError, ValueError):
+                _CLOSE(number) if each.file is None else each.file().close()
+
+
+def _fsync(fd: Any) -> None:
+    number, host = fd if isinstance(fd, int) else fd.fileno(), _host()
+    os.fstat(number)  # raises for a closed descriptor
+    process = host.process
+    if host.is_ambushed(SYNCING):
+        host.strike(SYNCING, f"during fsync{source_line()}")
+        if process.is_dead:
+            halt()
+    sleep(host.sync_time())
+    host.disk.sync(number)
+
+
+def _sync_all() -> None:
+    _host().disk.sync_all()
+
+
+def _chdir(path: Any) -> None:
+    here = HERE.get()
+    assert here is not None
+    if not here.process.is_test:
+        _locate(path)
+    _CHDIR(path)
+    here.process.cwd = os.getcwd()  # noqa: PTH109
+
+
+def enter_directory(process: Process) -> None:
+    """Change to a process's working directory."""
+    with suppress(FileNotFoundError):  # the program has deleted it, or the disk was lost
+        _CHDIR(process.cwd)
+
+
+def _reading(name: str, *, listing: bool = False) -> Change:
+    """Return a patch for a function of `os` that must also find the files of the project."""
+    original = getattr(os, name)
+
+    def read(path: Any = ".", *args: Any, **options: Any) -> Any:
+        if options.get("dir_fd") is None:
+            _locate(path, listing=listing)
+        return original(path, *args, **options)
+
+    return replacing(os, name, read, when=program)
 
 
 class _Connection(sqlite3.Connection):
-    """One that can be referred to weakly."""
+    """A connection that supports weak references."""
 
 
-def _connect(*args: Any, **options: Any) -> Any:
-    """Do what `sqlite3.connect` does; an open transaction ends with its process."""
-    here = speaker()
-    if here is None:
-        return _REAL_CONNECT(*args, **options)
-    if len(args) < 5:  # by position it would be the fifth, and the factory the sixth
-        options["check_same_thread"] = False  # another thread closes it
-    if len(args) < 6:
+def _connect(database: Any, *args: Any, **options: Any) -> Any:
+    """Open an SQLite database; an open transaction is rolled back when the process ends."""
+    if len(args) < 4:  # otherwise it is given by position, like the factory below
+        options["check_same_thread"] = False  # the event loop's thread closes the connection
+    if len(args) < 5:
         options.setdefault("factory", _Connection)
-    connection = _REAL_CONNECT(*args, **options)
+    host, found = _host(), _locate(database)
+    connection = _CONNECT(database, *args, **options)
+    if found is not None:
+        host.disk.exempt(found)
     known = ref(connection)
 
     def close() -> None:
         if (left := known()) is not None:
             left.close()
 
-    here.process.held.append(close)
+    host.process.held.append(close)
     return connection
 
 
-_REAL_CONNECT: Final[Any] = sqlite3.connect
-
-#: What is replaced: a module, a name of it, and the simulated thing.
-CHANGES: Final = (
+_FUNCTIONS: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
+    (builtins, "open", _open),
+    (io, "open", _open),
+    (os, "open", _os_open),
+    (os, "close", _close),
+    (os, "fsync", _fsync),
+    (os, "fdatasync", _fsync),
+    (os, "sync", _sync_all),
     (sqlite3, "connect", _connect),
     (sqlite3.dbapi2, "connect", _connect),
+)
+
+CHANGES: Final = (
+    *(replacing(*each, when=program) for each in _FUNCTIONS if hasattr(*each[:2])),
+    replacing(os, "chdir", _chdir),
+    *map(_reading, ("stat", "lstat", "access")),
+    *(_reading(name, listing=True) for name in ("listdir", "scandir")),
 )

@@ -1,10 +1,12 @@
-"""The program's own modules: each process has its copies of them, in `sys.modules` too.
+"""Gives each simulated process its own copies of the program's modules.
 
-Own is what lies as source outside of Python, of installed packages and of Shoal, and is no test.
+The program consists of all source modules outside the standard library, Shoal and installed
+packages, except tests, and of the installed distribution that contains its `main` function.
 """
 
 from __future__ import annotations
 
+import csv
 import importlib
 import os
 import sys
@@ -16,6 +18,7 @@ from functools import cache
 from importlib import import_module
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import find_spec
+from inspect import unwrap
 from operator import attrgetter
 from pathlib import Path
 from types import FunctionType, ModuleType
@@ -23,7 +26,7 @@ from typing import Any, Final
 
 from shoal.testing.patches.mocks import patches, watch
 from shoal.testing.patches.stdio import Logs
-from shoal.testing.sim.loop import HERE, Process
+from shoal.testing.sim.process import HERE, Process
 
 #: Where Python's own modules lie, and Shoal's.
 _PYTHON: Final = tuple(f"{sysconfig.get_path(name)}{os.sep}" for name in ("stdlib", "platstdlib"))
@@ -33,8 +36,8 @@ _SHOAL: Final = tuple(
     if spec is not None and spec.origin is not None
 )
 
-#: Installed packages that keep in their modules what a process registers. It has them to itself,
-#: too. The others are shared: to import them anew for each process would take too long.
+#: Installed packages that keep per-process registries in their globals, so that each process needs
+#: its own copy. All others are shared, because importing them for each process would be too slow.
 _REGISTRIES: Final = frozenset({"aiocache", "blinker", "prometheus_client", "pubsub", "schedule"})
 
 
@@ -58,7 +61,7 @@ def is_python(path: str) -> bool:
 
 @cache
 def is_own(path: str) -> bool:
-    """Return whether a file, or a folder, is none of these."""
+    """Return whether a path is outside the standard library, Shoal and installed packages."""
     return Path(path).is_absolute() and not (
         is_shoal(path) or is_installed(path) or is_python(path)
     )
@@ -73,29 +76,64 @@ def _is_registry(name: str) -> bool:
     return name.partition(".")[0] in _REGISTRIES
 
 
-def is_program(name: str, module: object) -> bool:
-    """Return whether a module is one of a program's own, by its name and where it lies."""
-    spec = getattr(module, "__spec__", None)
-    if not isinstance(spec, ModuleSpec) or spec.name != name or _is_test(name):
+#: The installed packages and modules that the running simulation treats as the program.
+_installed: list[str] = []
+
+
+def is_program_file(path: str) -> bool:
+    """Return whether a file or directory belongs to the program."""
+    return is_own(path) or f"{path}{os.sep}".startswith(tuple(_installed))
+
+
+def is_program_spec(spec: ModuleSpec) -> bool:
+    """Return whether each process imports its own copy of a module."""
+    if _is_test(spec.name):
         return False
-    if spec.origin is None:  # a package without a file
-        return any(map(is_own, spec.submodule_search_locations or ()))
-    return spec.origin.endswith(".py") and (is_own(spec.origin) or _is_registry(name))
+    if spec.origin is None:  # a namespace package
+        return any(map(is_program_file, spec.submodule_search_locations or ()))
+    return spec.origin.endswith(".py") and (is_program_file(spec.origin) or _is_registry(spec.name))
+
+
+def is_program(name: str, module: object) -> bool:
+    """Return whether an entry of `sys.modules` belongs to the program."""
+    spec = getattr(module, "__spec__", None)
+    return isinstance(spec, ModuleSpec) and spec.name == name and is_program_spec(spec)
+
+
+def is_program_name(name: str) -> bool:
+    """Return whether an imported module belongs to the program."""
+    return is_program(name, sys.modules.get(name))
+
+
+@cache
+def _distribution(path: str) -> list[str]:
+    """Return the top-level packages and modules that were installed together with a file."""
+    file = Path(path)
+    site = next(each for each in file.parents if each.name.endswith("-packages"))
+    relative = file.relative_to(site)
+    names = {relative.parts[0]}
+    for record in site.glob("*.dist-info/RECORD"):
+        text = record.read_text(encoding="utf-8", errors="replace")
+        if relative.as_posix() in text:
+            files = [row[0] for row in csv.reader(text.splitlines()) if row]
+            if relative.as_posix() in files:
+                names |= {each.partition("/")[0] for each in files if each.endswith(".py")}
+    return [f"{site / name}{os.sep}" for name in sorted(names - {".."})]
 
 
 def watch_all() -> None:
-    """Note from now on what a test patches in the program's modules."""
+    """Start recording what a test patches in the program's modules."""
     watch([module for name, module in list(sys.modules.items()) if is_program(name, module)])
 
 
 class Modules:
-    """What `sys.modules` has of the program, which is something else for each process.
+    """The program's entries in `sys.modules`, which are swapped whenever another process runs.
 
-    So each finds its own copies there, as `pickle` does, or an import inside of a function.
+    `pickle` and imports inside functions therefore find the running process's copies.
 
     Args:
         test: The test's process, which has the modules that are imported already.
-        test_module: The name of the test's own module, which is nobody else's.
+        test_module: The name of the test's own module, which all processes share.
     """
 
     def __init__(self, test: Process, test_module: str) -> None:
@@ -108,8 +146,19 @@ class Modules:
         watch(test.modules.values())
         sys.meta_path.insert(0, self)
 
+    def include(self, main: object) -> None:
+        """Treat the distribution that contains the program's function as part of the program."""
+        function = getattr(main, "callback", None) or main  # a command of `click`
+        home = unwrap(function).__module__ if type(function) is FunctionType else ""
+        path = getattr(sys.modules.get(home), "__file__", None) or ""
+        if is_installed(path) and not (is_shoal(path) or is_program_file(path) or _is_test(home)):
+            _installed.extend(_distribution(path))
+            self._last = ""
+            self.note()
+            watch(self._test.modules.values())
+
     def enter(self, process: Process) -> None:
-        """Have the modules of another process there."""
+        """Switch `sys.modules` to another process."""
         if next(reversed(sys.modules)) != self._last:
             self.note()
         for name in self._running.modules:
@@ -124,7 +173,7 @@ class Modules:
         self._logs.enter(process)
 
     def note(self) -> None:
-        """Note what the running process has imported: it comes last in `sys.modules`."""
+        """Record the running process's new imports, which come last in `sys.modules`."""
         for name in reversed(sys.modules):
             if name == self._last:
                 break
@@ -132,7 +181,7 @@ class Modules:
                 self._running.modules[name] = sys.modules[name]
 
     def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
-        """Find a module where the test has it from, as an import asks for it."""
+        """Find a module at the location from which the test imported it."""
         known = self._test.modules.get(name)
         return None if known is None else copy_of(known.__spec__)
 
@@ -151,14 +200,14 @@ class Modules:
         return None
 
     def share(self) -> None:
-        """Have the running process work with the test's modules, as a function of the test does."""
+        """Give the running process the test's modules, for a program defined in the test."""
         self._running.modules.update(self._test.modules)
         self.enter(self._running)
 
     def rename(self) -> None:
-        """Have the test's functions mean the running process's copies, where it has some.
+        """Point the globals of the test's module at the running process's copies.
 
-        Else it would not catch what they raise.
+        Otherwise the process could not catch the exceptions that the test's functions raise.
         """
         for name, value in list(self._test_names.items()):
             copied = self.copied(value)
@@ -196,14 +245,15 @@ class Modules:
                     setattr(getattr(copy, owner) if owner else copy, key, self.copied(value))
 
     def close(self) -> None:
-        """Have everything there as it was."""
+        """Restore the test's modules."""
         self.enter(self._test)
         self._logs.close()
         sys.meta_path.remove(self)
+        _installed.clear()
 
 
 def _lock(name: str) -> Any:
-    """Return what has others wait for an import: each process has its own."""
+    """Return the lock of a module's import; each process has its own."""
     here = HERE.get()
     if here is not None:
         name = f"{name} of {here.process.host}.{here.process.life}"
@@ -212,7 +262,7 @@ def _lock(name: str) -> Any:
 
 def _code(loader: SourceFileLoader, name: str) -> Any:
     """Return the code of a module; the program's are imported often, so their loaders keep it."""
-    if HERE.get() is None or not (is_own(loader.path) or _is_registry(name)):
+    if HERE.get() is None or not (is_program_file(loader.path) or _is_registry(name)):
         return _REAL_CODE(loader, name)
     kept = vars(loader)
     if _CODE not in kept:
@@ -225,7 +275,6 @@ _REAL_LOCK: Final[Any] = getattr(_BOOTSTRAP, "_get_module_lock", None)
 _REAL_CODE: Final = SourceFileLoader.get_code
 _CODE: Final = "_shoal_code"
 
-#: What is replaced: a module or class, a name of it, and the simulated thing.
 CHANGES: Final = (
     (_BOOTSTRAP, "_get_module_lock", _lock),
     (SourceFileLoader, "get_code", _code),

@@ -1,97 +1,154 @@
-"""What a simulated process is called: the name and the address of its host, and its number."""
+"""The state that each simulated process has to itself: environment, host name, ID and hash seed."""
 
 from __future__ import annotations
 
+import builtins
 import os
 import platform
 import socket
+import sys
 import uuid
+from collections.abc import Iterator, Mapping, MutableMapping
+from hashlib import blake2b
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
-from shoal.testing.errors import refuse
-from shoal.testing.sim.host import Host, current
-from shoal.testing.sim.loop import HERE
-from shoal.testing.sim.thread import outside
+from shoal.testing.patches.imports import is_program_file
+from shoal.testing.patches.state import Running, replacing
+from shoal.testing.sim.process import Process, outside, program
+
+_ENVIRON: Final = os.environ
+_HASH: Final = hash
+_UNAME: Final[Any] = getattr(os, "uname", None)
+_PLATFORM: Final = platform.uname
+_UUID1: Final = uuid.uuid1
 
 
-def _host() -> Host | None:
-    """Return the host whose program runs; None for the test."""
-    here = HERE.get()
-    return None if here is None or here.process.is_test else current()
+class Environment(MutableMapping[str, str]):
+    """Replaces `os.environ`: each process starts with a copy of the test's variables."""
+
+    def __init__(self) -> None:
+        self._own: WeakKeyDictionary[Process, dict[str, str]] = WeakKeyDictionary()
+
+    def _here(self) -> MutableMapping[str, str]:
+        process = program()
+        if process is None:
+            return _ENVIRON
+        if process not in self._own:
+            self._own[process] = dict(_ENVIRON)
+        return self._own[process]
+
+    def __getitem__(self, name: str) -> str:
+        return self._here()[name]
+
+    def __setitem__(self, name: str, value: str) -> None:
+        if not isinstance(value, str):
+            raise TypeError(f"str expected, not {type(value).__name__}")
+        self._here()[name] = value
+
+    def __delitem__(self, name: str) -> None:
+        del self._here()[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(list(self._here()))
+
+    def __len__(self) -> int:
+        return len(self._here())
+
+    def __repr__(self) -> str:
+        return repr(self._here())
+
+    def copy(self) -> dict[str, str]:
+        """Return all variables."""
+        return dict(self)
+
+    def __or__(self, other: Mapping[str, str]) -> dict[str, str]:
+        return {**self, **other}
+
+    def __ror__(self, other: Mapping[str, str]) -> dict[str, str]:
+        return {**other, **self}
 
 
-def _number(host: Host) -> int:
-    return int(host.address.rpartition(".")[2])
+# --- identity
+
+
+def _host() -> Any:
+    process = program()
+    assert process is not None
+    return Running.world.hosts[process.host]
 
 
 def _pid() -> int:
-    """Return another number for each life of each host."""
-    host = _host()
-    return _REAL_PID() if host is None else 1000 * _number(host) + host.process.life
-
-
-def _hostname() -> str:
-    host = _host()
-    return _REAL_HOSTNAME() if host is None else host.name
-
-
-def _full_name(name: str = "") -> str:
-    return _REAL_FULL_NAME(name) if _host() is None else name or _hostname()
-
-
-def _address(name: str) -> str:
-    """Look up a host."""
-    host = _host()
-    if host is None:
-        return _REAL_ADDRESS(name)
-    if name in ("", "localhost"):
-        return host.address
-    if name not in host.world.hosts:
-        refuse("the network", host.world.loop)
-    found: str = host.world.hosts[name].address
-    return found
+    process = program()
+    assert process is not None
+    return int(1000 * _host().number + process.life)
 
 
 def _uname() -> Any:
-    system, name, *rest = _REAL_UNAME()
-    return os.uname_result((system, _hostname() if _host() else name, *rest))
+    system, _, *rest = _UNAME()
+    return os.uname_result((system, _host().name, *rest))
 
 
 def _platform() -> platform.uname_result:
-    real = _REAL_PLATFORM()
-    if _host() is None:
-        return real
-    found = platform.uname_result(
-        real.system, _hostname(), real.release, real.version, real.machine
-    )
+    name = _host().name
     with outside():
-        vars(found)["processor"] = real.processor  # which asks a subprocess
+        real = _PLATFORM()
+        found = platform.uname_result(real.system, name, real.release, real.version, real.machine)
+        vars(found)["processor"] = real.processor  # which starts a subprocess
     return found
 
 
+def _mac_address() -> int:
+    return int(0x020000000000 + _host().number)  # from the locally administered range
+
+
 def _uuid1(node: int | None = None, clock_seq: int | None = None) -> uuid.UUID:
-    """Return one with the virtual time; what the system generates has the real one."""
-    host = _host()
-    if host is not None and node is None:
-        node = 0x020000000000 + _number(host)  # an address that nobody makes cards with
-    return _REAL_UUID1(node, clock_seq)
+    return _UUID1(_mac_address() if node is None else node, clock_seq)
 
 
-_REAL_PID: Final = os.getpid
-_REAL_HOSTNAME: Final = socket.gethostname
-_REAL_FULL_NAME: Final = socket.getfqdn
-_REAL_ADDRESS: Final = socket.gethostbyname
-_REAL_UNAME: Final[Any] = getattr(os, "uname", None)
-_REAL_PLATFORM: Final = platform.uname
-_REAL_UUID1: Final = uuid.uuid1
+# --- hash
 
-#: What is replaced: a module, a name of it, and the simulated thing.
-CHANGES: Final = (
+#: The hash functions that depend on the interpreter's hash seed.
+_SEEDED: Final = (str.__hash__, bytes.__hash__, tuple.__hash__, frozenset.__hash__)
+
+
+def _hash(value: object, /) -> int:
+    """Return a hash that differs between processes. The order of sets is not affected."""
+    process, caller = program(), sys._getframe(1)  # noqa: SLF001 - there is no other way
+    if (
+        process is None
+        or caller.f_code.co_name == "__hash__"  # sets and dicts compare it with the real hash
+        or not is_program_file(caller.f_globals.get("__file__") or "")
+    ):
+        return _HASH(value)
+    return _keyed_hash(value, Running.key + f"{process.host}.{process.life}".encode())
+
+
+def _keyed_hash(value: object, key: bytes) -> int:
+    if type(value).__hash__ not in _SEEDED:
+        return _HASH(value)
+    if isinstance(value, tuple):
+        return _HASH(tuple(_keyed_hash(each, key) for each in value))
+    if isinstance(value, frozenset):
+        return _HASH(frozenset(_keyed_hash(each, key) for each in value))
+    data = value.encode(errors="surrogatepass") if isinstance(value, str) else value
+    assert isinstance(data, bytes)
+    return int.from_bytes(blake2b(data, digest_size=8, key=key[:64]).digest(), "big", signed=True)
+
+
+_FUNCTIONS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (os, "getpid", _pid),
     (os, "uname", _uname),
     (platform, "uname", _platform),
-    (socket, "gethostname", _hostname),
-    (socket, "getfqdn", _full_name),
-    (socket, "gethostbyname", _address),
+    (socket, "gethostname", lambda: _host().name),
+    (socket, "getfqdn", lambda name="": name or _host().name),
+    (uuid, "getnode", _mac_address),
     (uuid, "uuid1", _uuid1),
+)
+
+CHANGES: Final = (
+    (os, "environ", Environment()),
+    # With PYTHONHASHSEED=0 all real processes have the same hashes, too.
+    *([(builtins, "hash", _hash)] if sys.flags.hash_randomization else []),
+    *(replacing(*each, when=program) for each in _FUNCTIONS if hasattr(*each[:2])),
 )

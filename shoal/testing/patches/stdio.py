@@ -1,21 +1,22 @@
-"""What programs write, by `print`, streams or `logging`: each line is heard with its process."""
+"""Captures what programs write with `print`, the standard streams and `logging`."""
 
 from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from shoal.testing.sim.loop import HERE, Part, Process
+from shoal.testing.sim.process import HERE, Part, Process
 
-#: Called with whose line it is, the line, and whether it is an error.
-Hear = Callable[[Part, str, bool], None]
+#: Called with the writer, the text, and whether the text went to standard error.
+Listener = Callable[[Part, str, bool], None]
 
 
 def speaker() -> Part | None:
-    """Return whose program runs; None for the test, and for Shoal's own thread."""
+    """Return the running application; None in the test and on Shoal's I/O thread."""
     here = HERE.get()
     if here is None or here.process.is_test or here is here.process.engine:
         return None
@@ -23,7 +24,7 @@ def speaker() -> Part | None:
 
 
 class Stream:
-    """Stands for `sys.stdout` or `sys.stderr`.
+    """Replaces `sys.stdout` or `sys.stderr`.
 
     Loggers may keep it for longer than a simulation.
 
@@ -34,12 +35,12 @@ class Stream:
     def __init__(self, name: str) -> None:
         self.name = name
         self._real: Any = None
-        self._hear: Hear = lambda *_: None
+        self._listener: Listener = lambda *_: None
         self._begun: WeakKeyDictionary[Process, str] = WeakKeyDictionary()
 
-    def begin(self, hear: Hear) -> None:
-        """Stand for what is there now; `hear` gets the lines of programs."""
-        self._real, self._hear = getattr(sys, self.name), hear
+    def begin(self, listener: Listener) -> None:
+        """Wrap the current stream, and pass the programs' lines to `listener`."""
+        self._real, self._listener = getattr(sys, self.name), listener
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._there(), name)
@@ -50,11 +51,11 @@ class Stream:
 
     @property
     def buffer(self) -> Any:
-        """What takes bytes."""
+        """The binary stream."""
         return self._there().buffer if speaker() is None else _Buffer(self)
 
     def write(self, text: str) -> int:
-        """Write; what has no end of a line waits for it."""
+        """Write text; an incomplete line is buffered."""
         here = speaker()
         if here is None:
             return int(self._there().write(text))
@@ -64,22 +65,22 @@ class Stream:
         if begun:
             self._begun[here.process] = begun
         if end:
-            self._hear(here, lines, self.name == "stderr")
+            self._listener(here, lines, self.name == "stderr")
         return len(text)
 
     def writelines(self, lines: list[str]) -> None:
-        """Write several."""
+        """Write several strings."""
         for line in lines:
             self.write(line)
 
     def flush(self) -> None:
-        """Hand over what the test wrote."""
+        """Flush the test's own output."""
         if speaker() is None:
             self._there().flush()
 
 
 class _Buffer:
-    """Stands for `sys.stdout.buffer`."""
+    """Replaces `sys.stdout.buffer`."""
 
     def __init__(self, stream: Stream) -> None:
         self._stream = stream
@@ -96,8 +97,8 @@ class _Buffer:
 STREAMS: Final = (Stream("stdout"), Stream("stderr"))
 
 
-def printer(hear: Hear) -> Callable[..., None]:
-    """Return what stands for `print`."""
+def printer(listener: Listener) -> Callable[..., None]:
+    """Return the replacement for `print`."""
     original = print
 
     def printed(*values: object, sep: str | None = " ", file: Any = None, **options: Any) -> None:
@@ -106,19 +107,23 @@ def printer(hear: Hear) -> Callable[..., None]:
         if here is None or here.process.is_test or file not in (None, sys.stdout, sys.stderr):
             original(*values, sep=sep, file=file, **options)
         else:
-            hear(here, (" " if sep is None else sep).join(map(str, values)), is_error)
+            listener(here, (" " if sep is None else sep).join(map(str, values)), is_error)
 
     return printed
 
 
 class Logs:
-    """The loggers and handlers of each process; the test's handlers hear them, too.
+    """The loggers and handlers of each process; the test's handlers listener them, too.
 
     Args:
         test: The test's process, which has those that are there already.
     """
 
+    #: The test's loggers while a simulation runs; libraries register theirs here.
+    shared: dict[str, Any] | None = None
+
     def __init__(self, test: Process) -> None:
+        Logs.shared = logging.root.manager.loggerDict
         root = logging.root
         self._test, self._level = test, root.level
         self._states: WeakKeyDictionary[Process, tuple[list[Any], dict[str, Any]]]
@@ -127,7 +132,7 @@ class Logs:
         self._above.handlers = root.handlers
 
     def enter(self, process: Process) -> None:
-        """Have `logging` work for a process."""
+        """Switch `logging` to another process."""
         state = self._states.get(process)
         if state is None:
             state = self._states[process] = [], {}
@@ -136,7 +141,20 @@ class Logs:
         root.parent = None if process is self._test else self._above
 
     def close(self) -> None:
-        """Have everything as it was."""
+        """Restore the test's loggers."""
         self.enter(self._test)
+        Logs.shared = None
         if logging.root.level != self._level:
             logging.root.setLevel(self._level)
+
+
+@contextmanager
+def shared_loggers() -> Iterator[None]:
+    """Make the loggers that the body creates outlive the running process."""
+    manager = logging.root.manager
+    own = manager.loggerDict
+    manager.loggerDict = own if Logs.shared is None else Logs.shared
+    try:
+        yield
+    finally:
+        manager.loggerDict = own

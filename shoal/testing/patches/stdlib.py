@@ -1,229 +1,182 @@
-"""The system as programs see it while they are simulated: clocks, randomness, `print`, threads.
+"""Installs the replacements of the standard library for the duration of one simulation.
 
-The standard library's own functions are replaced for the time of a run, and restored after it; so
-are those that the program's modules have by `from time import time` and the like. Code that runs on
-no simulated host gets the originals.
+A replacement calls the original when the running code belongs to no simulated process. While a
+library is imported, all patches are removed, so that no library keeps a replacement afterwards.
 """
 
 from __future__ import annotations
 
-import asyncio
 import builtins
-import datetime as dt
+import importlib
 import multiprocessing.process
 import os
-import queue
 import random
 import signal
-import socket
 import subprocess
 import sys
-import threading
-import time
-import uuid
-from collections.abc import Iterator
+import tempfile
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from copy import copy
+from importlib.machinery import ModuleSpec
 from random import Random
 from types import ModuleType
 from typing import Any, Final
-from unittest.mock import patch
 
 from shoal.engine import mailbox
 from shoal.engine.mailbox import Mailbox
 from shoal.testing.errors import refuse
-from shoal.testing.patches.aliases import Change, borrowed
-from shoal.testing.patches.environment import Environment
-from shoal.testing.patches.event_loops import CHANGES as RUNNERS
-from shoal.testing.patches.event_loops import others
-from shoal.testing.patches.exits import CHANGES as ENDS
-from shoal.testing.patches.files import CHANGES as FILES
-from shoal.testing.patches.hashing import hasher
-from shoal.testing.patches.imports import CHANGES as MODULES
-from shoal.testing.patches.process import CHANGES as IDENTITY
-from shoal.testing.patches.stdio import STREAMS, Hear, printer
-from shoal.testing.patches.threads import CHANGES as THREADS
-from shoal.testing.patches.threads import forget, is_simulated, starter
-from shoal.testing.sim.loop import HERE, Loop, Part
-from shoal.testing.sim.thread import current
+from shoal.testing.patches import (
+    clocks,
+    event_loops,
+    exits,
+    files,
+    imports,
+    process,
+    sockets,
+    threads,
+)
+from shoal.testing.patches.aliases import aliases
+from shoal.testing.patches.state import Change, Running, is_simulated, replacing
+from shoal.testing.patches.stdio import STREAMS, Listener, printer, shared_loggers
+from shoal.testing.sim.process import HERE, outside
+from shoal.testing.sim.world import World
 
-#: What `time.time()` is when a simulation begins: 2026-01-01.
-EPOCH = 1767225600.0
-
-#: What can't be simulated, and the word for it.
+#: The functions that cannot be simulated, each with the subject of its error message.
 GUARDED: Final = (
     (multiprocessing.process.BaseProcess, "start", "a subprocess"),
     (subprocess.Popen, "__init__", "a subprocess"),
     (os, "system", "a subprocess"),
     (os, "fork", "a subprocess"),
     (os, "posix_spawn", "a subprocess"),
-    (socket.socket, "__init__", "the network"),
-    (socket, "getaddrinfo", "the network"),
-    (socket, "gethostbyaddr", "the network"),
     (signal, "alarm", "an alarm"),
     (signal, "setitimer", "an alarm"),
 )
 
-#: How often a program looks at the clock before that takes time: a millionth of a second each.
-LOOKS: Final = 1000
+_BOOTSTRAP: Final[Any] = importlib._bootstrap  # noqa: SLF001 - there is no public hook
+_LOAD: Final = _BOOTSTRAP._load_unlocked  # noqa: SLF001
+_MISSING: Final = object()
 
 
-class _Running:
-    """The simulation that runs, or ran last.
+class _Patches:
+    """The patches of one simulation, which can be removed and installed again."""
 
-    Attributes:
-        loop: Has the time.
-        rng: Makes everything that is random.
-        key: Makes `hash` another one with each seed.
-    """
+    def __init__(self) -> None:
+        self._saved: list[Change] = []
+        self._fakes: dict[int, object] = {}
+        self._scanned: set[str] = set()
 
-    loop: Loop
-    rng: Random
-    key: bytes
+    def install(self, changes: Iterable[Change]) -> None:
+        """Install patches, also in the modules that have imported the originals by name."""
+        changes = list(changes)
+        for owner, name, fake in changes:
+            if (isinstance(owner, ModuleType) and callable(fake)) or name == "environ":
+                self._fakes.setdefault(id(getattr(owner, name)), fake)
+        modules = {name: each for name, each in sys.modules.items() if name not in self._scanned}
+        self._scanned.update(modules)
+        changes += aliases(modules.values(), self._fakes)
+        self._saved += [(owner, name, _swap(owner, name, fake)) for owner, name, fake in changes]
+
+    def remove(self) -> list[Change]:
+        """Restore the originals, and return the removed patches in order of installation."""
+        saved, self._saved = self._saved, []
+        removed = [(owner, name, _swap(owner, name, value)) for owner, name, value in saved[::-1]]
+        return removed[::-1]
+
+    def load(self, spec: ModuleSpec) -> Any:
+        """Import a module: the program's inside the simulation, any other outside of it."""
+        if not is_simulated() or imports.is_program_spec(spec):
+            return _LOAD(spec)
+        had_uvloop, state = "uvloop" in sys.modules, random.getstate()
+        removed = self.remove()
+        try:
+            with outside(), shared_loggers():
+                return _LOAD(spec)
+        finally:
+            random.setstate(state)
+            # The program's own modules get the replacements by importing them.
+            self._scanned.update(filter(imports.is_program_name, list(sys.modules)))
+            self._saved = [(owner, name, _swap(owner, name, fake)) for owner, name, fake in removed]
+            with outside():
+                self.install([] if had_uvloop else event_loops.uvloop_changes())
+
+
+def _swap(owner: Any, name: str, value: object) -> object:
+    """Set an attribute, bypassing a module's `__setattr__`, and return its previous value."""
+    if isinstance(owner, ModuleType):
+        previous = vars(owner).get(name, _MISSING)
+        vars(owner).pop(name, None) if value is _MISSING else vars(owner).update({name: value})
+        return previous
+    previous = vars(owner).get(name, _MISSING) if isinstance(owner, type) else getattr(owner, name)
+    delattr(owner, name) if value is _MISSING else setattr(owner, name, value)
+    return previous
 
 
 @contextmanager
-def simulated(loop: Loop, rng: Random, hear: Hear) -> Iterator[None]:
-    """Replace what programs ask of the system.
+def simulated(world: World, rng: Random, listener: Listener) -> Iterator[None]:
+    """Replace the programs' view of the operating system.
 
     Args:
-        loop: Has the time.
-        rng: Makes everything that is random.
-        hear: Called with what a host's program prints, and whether as an error.
+        world: The simulation.
+        rng: The source of all randomness that programs see.
+        listener: Receives the output of the programs.
     """
-    state = random.getstate()
-    random.seed(rng.getrandbits(64))
-    _Running.loop, _Running.rng, _Running.key = loop, rng, copy(rng).randbytes(16)
-    try:
-        with ExitStack() as stack:
-            changes = [*CHANGES, *others()]
-            elsewhere = list(borrowed(changes))
-            for where, name, value in changes:
-                stack.enter_context(patch.object(where, name, value))
-            for where, name, value in elsewhere:
-                stack.callback(_put, where, name, getattr(where, name))
-                _put(where, name, value)
-            stack.enter_context(patch.object(builtins, "print", printer(hear)))
-            for stream in STREAMS:
-                stream.begin(hear)
-                stack.enter_context(patch.object(sys, stream.name, stream))
-            stack.enter_context(patch.object(sys, "argv", sys.argv))  # each program has its own
-            for name in [name for name in vars(uuid) if name.startswith("_last_timestamp")]:
-                stack.enter_context(patch.object(uuid, name, None))  # of another run
-            yield
-    finally:
-        forget()
-        random.setstate(state)
+    with ExitStack() as stack:
+        stack.callback(random.setstate, random.getstate())
+        random.seed(rng.getrandbits(64))
+        stack.callback(setattr, Running, "world", None)
+        Running.world, Running.rng, Running.key = world, rng, copy(rng).randbytes(16)
+        stack.callback(threads.forget_pools)
+        stack.callback(files.close_files)
+        stack.enter_context(clocks.wall_clock())
+        for stream in STREAMS:
+            stream.begin(listener)
+        patches = _Patches()
+        stack.callback(patches.remove)
+        with outside():
+            patches.install(
+                [*CHANGES, *_per_run(listener), (_BOOTSTRAP, "_load_unlocked", patches.load)]
+            )
+        yield
 
 
-def _put(where: Any, name: str, value: object) -> None:
-    """Set a name of a module, or of a class, and not as a test's patch."""
-    if isinstance(where, ModuleType):
-        vars(where)[name] = value
-    else:
-        setattr(where, name, value)
-
-
-# --- clocks
-
-_REAL: Final = {name: getattr(time, name) for name in dir(time)}
-_DATETIME: Final = dt.datetime
-
-
-def _look(here: Part) -> float:
-    """Return the virtual time; it passes for those, too, who only look at the clock until then."""
-    now = _Running.loop.time()
-    if now != here.looked_at:
-        here.looked_at, here.looks = now, 0
-    here.looks += 1
-    if here.looks >= LOOKS:
-        here.busy_until = now + LOOKS * 1e-6
-    return now
-
-
-def _time() -> float:
-    here = HERE.get()
-    if here is None:
-        return float(_REAL["time"]())
-    return EPOCH + _look(here) + here.process.clock
-
-
-def _monotonic() -> float:
-    here = HERE.get()
-    return float(_REAL["monotonic"]()) if here is None else _look(here)
-
-
-def _sleep(seconds: float) -> None:
-    here, strand = HERE.get(), current()
-    if here is None:
-        _REAL["sleep"](seconds)
-    elif seconds < 0:
-        raise ValueError("sleep length must be non-negative")
-    elif strand is not None:
-        strand.wait(asyncio.sleep(seconds))
-    else:
-        here.busy_until = _Running.loop.time() + seconds
-
-
-def _read(clock: int) -> float:
-    if HERE.get() is None:
-        return float(_REAL["clock_gettime"](clock))
-    return _time() if clock == time.CLOCK_REALTIME else _monotonic()
-
-
-class _Kind(type):
-    """Has all dates count as simulated ones, whoever made them."""
-
-    def __instancecheck__(cls, value: object) -> bool:
-        return isinstance(value, _DATETIME)
-
-
-class _Datetime(dt.datetime, metaclass=_Kind):
-    """The present time is the simulated one."""
-
-    @classmethod
-    def now(cls, tz: dt.tzinfo | None = None) -> _Datetime:
-        return cls.fromtimestamp(_time(), tz)
-
-    @classmethod
-    def utcnow(cls) -> _Datetime:
-        return cls.fromtimestamp(_time(), dt.UTC).replace(tzinfo=None)
-
-    @classmethod
-    def today(cls) -> _Datetime:
-        return cls.now()
+def _per_run(listener: Listener) -> Iterator[Change]:
+    yield from event_loops.uvloop_changes()
+    yield builtins, "print", printer(listener)
+    yield from ((sys, stream.name, stream) for stream in STREAMS)
+    yield sys, "argv", sys.argv  # each process sets its own
+    yield tempfile, "_name_sequence", None  # a generator that an earlier run has seeded
+    if not all(map(os.path.isabs, sys.path)):  # the working directory changes
+        yield sys, "path", list(map(os.path.abspath, sys.path))
 
 
 # --- randomness
 
 
-def _urandom(size: int) -> bytes:
-    return _REAL_URANDOM(size) if HERE.get() is None else _Running.rng.randbytes(size)
+def _random_bytes(size: int, *_: int) -> bytes:
+    return Running.rng.randbytes(size)
 
 
-_REAL_URANDOM: Final = os.urandom
+def _seed(self: Random, a: Any = None, version: int = 2) -> None:
+    _REAL_SEED(self, Running.rng.getrandbits(64) if a is None and is_simulated() else a, version)
 
-# --- what can't be simulated
+
+_REAL_SEED: Final = Random.seed
 
 
-def _guards() -> Iterator[Change]:
-    def guard(kind: Any, method: str, what: str) -> Change:
-        original = getattr(kind, method)
+def _guard(owner: Any, name: str, what: str) -> Change:
+    original: Callable[..., Any] = getattr(owner, name)
 
-        def guarded(*args: Any, **options: Any) -> Any:
-            if is_simulated():
-                refuse(what, _Running.loop)
-            return original(*args, **options)
+    def guarded(*args: Any, **options: Any) -> Any:
+        if is_simulated():
+            refuse(what, Running.world.loop)
+        return original(*args, **options)
 
-        return kind, method, guarded
-
-    for kind, method, what in GUARDED:
-        if hasattr(kind, method):
-            yield guard(kind, method, what)
+    return owner, name, guarded
 
 
 class _Mailboxes:
-    """One for each thread of a process: who stands still or dies keeps nobody else's."""
+    """One mailbox for each part of a process, so that a paused process blocks no other."""
 
     @property
     def mailbox(self) -> Mailbox | None:
@@ -236,35 +189,27 @@ class _Mailboxes:
             here.mailbox = new
 
 
-#: What is replaced: a module or class, a name of it, and the simulated thing.
-CHANGES: Final = tuple(
+CHANGES: Final[tuple[Change, ...]] = tuple(
     change
     for change in (
-        (dt, "datetime", _Datetime),
-        (time, "time", _time),
-        (time, "time_ns", lambda: int(_time() * 1e9)),
-        (time, "sleep", _sleep),
-        (time, "clock_gettime", _read),
-        (time, "clock_gettime_ns", lambda clock: int(_read(clock) * 1e9)),
-        (time, "monotonic", _monotonic),
-        (time, "monotonic_ns", lambda: int(_monotonic() * 1e9)),
-        (time, "perf_counter", _monotonic),
-        (time, "perf_counter_ns", lambda: int(_monotonic() * 1e9)),
-        (os, "environ", Environment()),
-        (builtins, "hash", hasher(lambda: _Running.key)),
-        (os, "urandom", _urandom),
-        (random, "_urandom", _urandom),  # behind `SystemRandom` and `secrets`
-        *ENDS,
-        *FILES,
-        *IDENTITY,
-        *THREADS,
-        (threading.Thread, "start", starter(lambda: _Running.loop)),
-        *MODULES,
-        *RUNNERS,
-        (threading, "_time", _monotonic),
-        (queue, "time", _monotonic),
+        *(
+            replacing(os, name, _random_bytes)
+            for name in ("urandom", "getrandom")
+            if hasattr(os, name)
+        ),
+        replacing(random, "_urandom", _random_bytes),  # used by `SystemRandom` and `secrets`
+        (Random, "seed", _seed),
+        (random, "seed", _seed.__get__(random._inst)),  # type: ignore[attr-defined]  # noqa: SLF001
+        *clocks.CHANGES,
+        *event_loops.CHANGES,
+        *exits.CHANGES,
+        *files.CHANGES,
+        *imports.CHANGES,
+        *process.CHANGES,
+        *sockets.CHANGES,
+        *threads.CHANGES,
         (mailbox, "_here", _Mailboxes()),
-        *_guards(),
+        *(_guard(*each) for each in GUARDED if hasattr(*each[:2])),
     )
     if hasattr(*change[:2])
 )

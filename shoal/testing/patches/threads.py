@@ -1,6 +1,6 @@
-"""`threading` on simulated hosts: each thread is a strand, and waits for others in virtual time.
+"""The `threading` module inside a simulation: threads wait for each other in virtual time.
 
-Events, conditions, queues, futures and pools are the standard library's own: all wait by locks.
+Events, conditions, queues, futures and pools are the standard library's own, built on these locks.
 """
 
 from __future__ import annotations
@@ -9,37 +9,22 @@ import _thread
 import asyncio
 import functools
 import queue
-import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import thread as pools
 from contextlib import suppress
 from typing import Any, Final
 
-from shoal.testing.errors import refuse
-from shoal.testing.patches.imports import is_own
-from shoal.testing.sim.loop import HERE, Loop, Process
-from shoal.testing.sim.thread import SimulatedThread, current, outside
+from shoal.testing.errors import describe, is_operational, refuse
+from shoal.testing.patches.state import Running, is_simulated
+from shoal.testing.sim.process import HERE, Process, outside
+from shoal.testing.sim.thread import SimulatedThread, current
+from shoal.testing.sim.trace import Kind
 
 _START: Final = threading.Thread.start
 _JOIN: Final = threading.Thread.join
 _IS_ALIVE: Final = threading.Thread.is_alive
 _INIT: Final = threading.Thread.__init__
-
-
-def is_simulated() -> bool:
-    """Return whether the running code is a host's; what libraries do on import is not."""
-    if HERE.get() is None:
-        return False
-    frame, imported = sys._getframe(), ""  # noqa: SLF001 - `inspect.stack` reads all sources
-    while frame.f_back is not None:
-        frame = frame.f_back
-        code = frame.f_code
-        if code.co_name == "<module>":
-            imported = code.co_filename
-        elif code.co_name == "_find_and_load" and "importlib" in code.co_filename:
-            return is_own(imported)
-    return True
 
 
 class Lock:
@@ -54,17 +39,17 @@ class Lock:
         self._waiters: list[asyncio.Future[None]] = []
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
-        """Take it, if need be when others have released it."""
+        """Acquire the lock, waiting in virtual time if necessary."""
         if self._lock.acquire(blocking=False):
             return True
         if not blocking:
             return False
         if HERE.get() is None:
             return self._lock.acquire(timeout=timeout)
-        strand = current()
-        if strand is None:
+        simulated = current()
+        if simulated is None:
             refuse("a blocking call in an async function")
-        return bool(strand.wait(self._wait(None if timeout < 0 else timeout)))
+        return bool(simulated.wait(self._wait(None if timeout < 0 else timeout)))
 
     async def _wait(self, seconds: float | None) -> bool:
         with suppress(TimeoutError):
@@ -80,14 +65,14 @@ class Lock:
         return False
 
     def release(self) -> None:
-        """Give it back."""
+        """Release the lock."""
         self._lock.release()
         for turn in self._waiters:
             if not turn.done():
                 turn.set_result(None)
 
     def locked(self) -> bool:
-        """Return whether somebody has it."""
+        """Return whether the lock is held."""
         return self._lock.locked()
 
     def __enter__(self) -> bool:
@@ -98,7 +83,7 @@ class Lock:
 
 
 class RLock(threading._PyRLock):  # type: ignore[name-defined,misc]  # noqa: SLF001
-    """A `threading.RLock`, in the same way."""
+    """A `threading.RLock` that waits in virtual time."""
 
     def __new__(cls) -> Any:
         """Return a real one outside of a simulation."""
@@ -106,7 +91,7 @@ class RLock(threading._PyRLock):  # type: ignore[name-defined,misc]  # noqa: SLF
 
 
 class SimpleQueue(queue._PySimpleQueue):  # type: ignore[name-defined,misc]  # noqa: SLF001
-    """A `queue.SimpleQueue`, in the same way."""
+    """A `queue.SimpleQueue` that waits in virtual time."""
 
     def __new__(cls) -> Any:
         """Return a real one outside of a simulation."""
@@ -118,85 +103,85 @@ _SIMPLE_QUEUE: Final = queue.SimpleQueue
 
 
 def _init(thread: threading.Thread, *args: Any, **options: Any) -> None:
-    with outside():  # what it has for itself is real
+    with outside():  # the thread's internal locks are real
         _INIT(thread, *args, **options)
 
 
-def _strand(thread: threading.Thread) -> SimulatedThread[None] | None:
-    strand: SimulatedThread[None] | None = vars(thread).get("_simulated")
-    return strand
+def _simulated(thread: threading.Thread) -> SimulatedThread[None] | None:
+    simulated: SimulatedThread[None] | None = vars(thread).get("_simulated")
+    return simulated
 
 
-def starter(loop: Callable[[], Loop]) -> Callable[[threading.Thread], None]:
-    """Return what starts a thread; `loop` returns the simulation's event loop."""
-
-    def start(thread: threading.Thread) -> None:
-        here = HERE.get()
-        if here is None or not is_simulated():
-            _START(thread)
-            return
-        if _strand(thread) is not None:
-            raise RuntimeError("threads can only be started once")
-        strand = SimulatedThread(thread.run, thread)
-        vars(thread)["_simulated"] = strand
-        here.process.threads.append(thread)
-        loop().create_task(_live(strand, thread.name))
-
-    return start
+def _start(thread: threading.Thread) -> None:
+    here = HERE.get()
+    if here is None:
+        _START(thread)
+        return
+    if _simulated(thread) is not None:
+        raise RuntimeError("threads can only be started once")
+    simulated = SimulatedThread(thread.run, thread)
+    vars(thread)["_simulated"] = simulated
+    here.process.threads.append(thread)
+    Running.world.loop.spawn(_live(simulated, thread.name, here.process))
 
 
-async def _live(strand: SimulatedThread[None], name: str) -> None:
-    """Run a thread; its error ends nothing else."""
+async def _live(simulated: SimulatedThread[None], name: str, process: Process) -> None:
+    """Run a thread. An error that no fault explains fails the test."""
+    world = Running.world
     try:
-        await strand.run()
+        await simulated.run()
     except SystemExit:
         pass
-    except Exception as error:  # noqa: BLE001 - any may come
-        # As `threading.excepthook` does.
-        print(f"Exception in thread {name}: {type(error).__name__}: {error}", file=sys.stderr)  # noqa: T201
+    except Exception as error:  # noqa: BLE001 - it is the program's
+        text = f"Exception in thread {name}: {describe(error)}"
+        event = world.record(process.host, Kind.STDERR, text)
+        if not is_operational(error) and not world.loop.is_ending:
+            error.add_note(f"Raised on {process.host} by the thread {name}.")
+            world.trace.marked.append(event)
+            world.loop.fail(error)
 
 
 def _join(thread: threading.Thread, timeout: float | None = None) -> None:
-    strand, own = _strand(thread), current()
-    if strand is None or HERE.get() is None:
+    simulated, own = _simulated(thread), current()
+    if simulated is None or HERE.get() is None:
         _JOIN(thread, timeout)
-    elif strand is own:
+    elif simulated is own:
         raise RuntimeError("cannot join current thread")
-    elif not strand.has_ended.is_set():
+    elif not simulated.has_ended.is_set():
         if own is None:
             refuse("a blocking call in an async function")
-        own.wait(_wait(strand, timeout))
+        own.wait(_wait(simulated, timeout))
 
 
-async def _wait(strand: SimulatedThread[None], seconds: float | None) -> None:
+async def _wait(simulated: SimulatedThread[None], seconds: float | None) -> None:
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):
-            await strand.has_ended.wait()
+            await simulated.has_ended.wait()
 
 
 def _is_alive(thread: threading.Thread) -> bool:
-    strand = _strand(thread)
-    return _IS_ALIVE(thread) if strand is None else not strand.has_ended.is_set()
+    simulated = _simulated(thread)
+    return _IS_ALIVE(thread) if simulated is None else not simulated.has_ended.is_set()
 
 
-async def last(process: Process) -> None:
-    """Wait for a program's threads, as Python does before it ends; daemons then stand still."""
+async def join_threads(process: Process) -> None:
+    """Wait for a program's threads, as Python does before it exits; then stop the daemons."""
     for thread in process.threads:
         if (work := pools._threads_queues.get(thread)) is not None:  # noqa: SLF001
             work.put(None)
-        strand = _strand(thread)
-        if strand is not None and not thread.daemon:
-            await strand.has_ended.wait()
+        simulated = _simulated(thread)
+        if simulated is not None and not thread.daemon:
+            await simulated.has_ended.wait()
     for thread in process.threads:
-        if (strand := _strand(thread)) is not None:
-            strand.is_stopped = True
+        if (simulated := _simulated(thread)) is not None:
+            simulated.is_stopped = True
 
 
-def forget() -> None:
+def forget_pools() -> None:
     """Forget the threads of pools that a simulation had: Python would wait for them at its end."""
     known: Any = pools._threads_queues  # noqa: SLF001 - there is no other way
     for thread in list(known):
-        if _strand(thread) is not None:
+        if _simulated(thread) is not None:
             del known[thread]
 
 
@@ -205,7 +190,7 @@ LOCKS: Final = (type(_thread.allocate_lock()), type(threading.RLock()))
 
 
 def locks(owner: Any, name: str, value: object) -> Iterator[tuple[Any, str, object]]:
-    """Return the changes of a module's lock, or of those that its class has."""
+    """Return the patches that replace a module's lock, or the locks of one of its classes."""
     if type(value) in LOCKS:
         yield owner, name, _substitute(value)
     elif issubclass(type(value), type) and value.__module__ == getattr(owner, "__name__", None):
@@ -234,7 +219,6 @@ def _get(cached: Any, instance: object, owner: type | None = None) -> Any:
 
 _GET: Final = functools.cached_property.__get__
 
-#: What is replaced: a module or class, a name of it, and the simulated thing.
 CHANGES: Final = (
     (threading, "Lock", Lock),
     (threading, "_allocate_lock", Lock),
@@ -242,6 +226,7 @@ CHANGES: Final = (
     (queue, "SimpleQueue", SimpleQueue),
     (functools.cached_property, "__get__", _get),
     (threading.Thread, "__init__", _init),
+    (threading.Thread, "start", _start),
     (threading.Thread, "join", _join),
     (threading.Thread, "is_alive", _is_alive),
 )

@@ -1,15 +1,19 @@
-"""`faults`: a test that runs many times, and the report of a failure."""
+"""The `faults` decorator: it runs a test once per seed, and shrinks and reports a failure."""
 
 from __future__ import annotations
 
 import gc
 import os
+import re
 import time
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import nullcontext, suppress
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import ExitStack, nullcontext, suppress
 from os import PathLike
+from pathlib import Path
 from random import Random
 from typing import Any, Final, overload
+
+from attrs import frozen
 
 from shoal.engine.backend import CHOSEN
 from shoal.testing.cluster import Cluster
@@ -18,27 +22,29 @@ from shoal.testing.patches.imports import watch_all
 from shoal.testing.patches.stdlib import simulated
 from shoal.testing.runner.frameworks import Test, formed, is_failure
 from shoal.testing.runner.parallel import check_all
-from shoal.testing.runner.report import drawn, format_failure, moment, note
-from shoal.testing.sim.fault_plan import Fault, plan
-from shoal.testing.sim.loop import HERE
+from shoal.testing.runner.replay import recording
+from shoal.testing.runner.report import first_difference, format_failure, mark, moment
+from shoal.testing.runner.summary import Coverage, summarise, verify
+from shoal.testing.sim.fault_plan import KINDS, Fault, plan
+from shoal.testing.sim.process import HERE
 from shoal.testing.sim.world import World
 
-#: The variable of the environment that repeats one seed.
+#: The environment variables that repeat one seed, choose the seeds, and run each seed twice.
 SEED: Final = "SHOAL_SEED"
+SEEDS: Final = "SHOAL_SEEDS"
+DETERMINISM: Final = "SHOAL_CHECK_DETERMINISM"
 
-#: The variable of the environment by which Python repeats what it has by `hash`.
+#: The environment variable that fixes the hashes of strings, and thereby the order of sets.
 HASHES: Final = "PYTHONHASHSEED"
 
-#: How often a failure is tried with fewer faults.
+#: The limits of shrinking: the number of attempts, and the CPU seconds after which none starts.
 TRIES: Final = 24
+SHRINK_TIME: Final = 15.0
 
-#: Seconds of this process after which no further one is begun.
-PATIENCE: Final = 15.0
-
-#: New objects after which Python looks for garbage in a run: seldom, as most live until its end.
+#: The threshold of the garbage collector in a run. It is high because most objects live to the end.
 GARBAGE: Final = 100_000
 
-#: The name of the host that the test itself runs on.
+#: The name of the host on which the test itself runs.
 TEST: Final = "test"
 
 
@@ -52,6 +58,8 @@ def faults(
     servers: int = 3,
     seeds: int | Iterable[int] = 10,
     picture: str | PathLike[str] | None = None,
+    without: Iterable[str] = (),
+    check_determinism: bool = False,
 ) -> Callable[[Test], Callable[..., None]]: ...
 
 
@@ -62,42 +70,84 @@ def faults(
     servers: int = 3,
     seeds: int | Iterable[int] = 10,
     picture: str | PathLike[str] | None = None,
+    without: Iterable[str] = (),
+    check_determinism: bool = False,
 ) -> Callable[..., Any]:
-    """Turn an async function that takes a `Cluster` into a test that runs it once for each seed.
+    """Turn an async function that takes a `Cluster` into a test that runs once for each seed.
 
-    What else it takes comes from the runner, as for any test: fixtures, parameters, `self`.
+    The test runner supplies the function's other parameters, such as fixtures and `self`. After the
+    last seed, the test prints a summary of the faults that were injected.
 
     Args:
-        test: The function, if this is written without brackets.
-        servers: How many hosts there are: n1, n2 and so on.
-        seeds: The seeds, or how many.
-        picture: Where to write a page that plays the seconds around a failure.
+        test: The function, if the decorator is used without parentheses.
+        servers: The number of hosts. They are called n1, n2 and so on.
+        seeds: The number of seeds, or the seeds themselves. `SHOAL_SEEDS` overrides this.
+        picture: The path of an HTML replay that is written if the test fails.
+        without: The kinds of faults to leave out, such as `["disk"]`.
+        check_determinism: Run each seed twice, and fail at the first event that differs.
+            `SHOAL_CHECK_DETERMINISM=1` enables this for all tests.
 
     Raises:
-        ValueError: There is no server, or no seed.
+        ValueError: There is no server or no seed, or `without` contains an unknown kind.
     """
     names = tuple(f"n{number}" for number in range(1, servers + 1))
     chosen = range(1, seeds + 1) if isinstance(seeds, int) else tuple(seeds)
     if not names or not chosen:
         raise ValueError(f"a test needs a server and a seed, not {servers=} and {seeds=}")
+    excluded = frozenset([without] if isinstance(without, str) else without)
+    if unknown := sorted(excluded - KINDS.keys()):
+        raise ValueError(f"unknown kind of fault {unknown[0]!r}; the kinds are {list(KINDS)}")
 
     def run(test: Test, command: str) -> None:
-        only, is_short, kept = os.environ.get(SEED, "").partition(":")
-        if only:
-            numbers = [int(number) for number in kept.split(",") if number]
-            check(test, int(only), names, numbers if is_short else None, picture, command)
+        __tracebackhide__ = True
+        twice = check_determinism or os.environ.get(DETERMINISM, "") not in ("", "0")
+        runner = _Runner(test, names, excluded, twice, picture, command)
+        if (repeated := _repeated_seed()) is not None:
+            print(summarise([runner.check(*repeated)]))  # noqa: T201 - the runner captures it
             return
-        check_all(
-            lambda seed: check(test, seed, names, None, picture, command),
-            chosen,
-            look=lambda seed: play(test, seed, names),
-        )
+        covered = check_all(runner.check, _requested_seeds() or chosen, look=runner.run)
+        print(summarise(covered))  # noqa: T201
+        verify(covered)
 
     def decorate(test: Test) -> Callable[..., None]:
         watch_all()
         return formed(test, run)
 
     return decorate if test is None else decorate(test)
+
+
+def _repeated_seed() -> tuple[int, list[int] | None] | None:
+    """Return the seed in `SHOAL_SEED`, and the numbers of the faults to keep, if any are given."""
+    text = os.environ.get(SEED, "").strip()
+    if not text:
+        return None
+    if not re.fullmatch(r"-?\d+(:(\d+(,\d+)*)?)?", text):
+        raise ValueError(f"{SEED} must be like 7 or 7:0,3 (a seed and its faults), not {text!r}")
+    seed, has_numbers, kept = text.partition(":")
+    return int(seed), [int(number) for number in kept.split(",") if number] if has_numbers else None
+
+
+def _requested_seeds() -> range | None:
+    """Return the seeds in `SHOAL_SEEDS`."""
+    text = os.environ.get(SEEDS, "").strip()
+    if not text:
+        return None
+    match = re.fullmatch(r"(?:(\d+)-)?(\d+)", text)
+    if match is None or not (seeds := range(int(match[1] or 1), int(match[2]) + 1)):
+        raise ValueError(f"{SEEDS} must be a count like 200 or a range like 101-200, not {text!r}")
+    return seeds
+
+
+class Failed(Exception):
+    """A run failed; `__cause__` is the error.
+
+    Attributes:
+        cluster: The cluster of the run.
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        super().__init__("the test failed")
+        self.cluster = cluster
 
 
 def play(
@@ -107,6 +157,7 @@ def play(
     kept: Sequence[int] | None = None,
     picture: tuple[str | PathLike[str], float] | None = None,
     planned: Sequence[Fault] | None = None,
+    without: Collection[str] = (),
 ) -> Cluster:
     """Run a test with one seed.
 
@@ -114,133 +165,157 @@ def play(
         test: The test.
         seed: Decides everything that is random.
         names: The names of the hosts.
-        kept: The numbers of the faults that happen; None for all.
-        picture: Where to write a page if it fails, and the second that it has to show.
-        planned: What fails, in the place of what the seed would choose.
+        kept: The numbers of the faults to inject; None for all.
+        picture: The path of the replay to write if the test fails, and the time to show.
+        planned: The faults to inject instead of the seed's.
+        without: The kinds of faults to leave out.
 
     Raises:
         Failed: The test failed; `__cause__` is its error.
     """
+    __tracebackhide__ = True
     rng = Random(seed)
     plan_seed = rng.getrandbits(32)
     world = World(rng.getrandbits(32), (*names, TEST))
-    host = world.hosts[TEST]
-    host.begin().is_test = True
-
-    every: list[Fault] = []  # of all the test's calls of `run`, whose numbers go on
+    every: list[Fault] = []  # the faults are numbered across all calls of `run`
 
     def choose(seconds: float) -> list[Fault]:
         if planned is not None:
             return [fault for fault in planned if fault.at < seconds]
         faults = plan(Random(plan_seed + len(every)), names, seconds)
-        chosen = [
-            fault
-            for number, fault in enumerate(faults, len(every))
-            if kept is None or number in kept
-        ]
+        faults = [fault for fault in faults if fault.kind not in without]
+        numbered = enumerate(faults, len(every))
         every.extend(faults)
-        return chosen
+        return [fault for number, fault in numbered if kept is None or number in kept]
 
-    cluster = Cluster(world, choose, test.__module__)
-    here, chosen = HERE.set(host.process.application), CHOSEN.set(host)
-    often, *rest = gc.get_threshold()
-    gc.set_threshold(max(often, GARBAGE) if often else 0, *rest)
-    try:
-        with simulated(world.loop, Random(rng.getrandbits(32)), cluster.heard):
-            try:
-                with nullcontext() if picture is None else drawn(cluster, world.network, *picture):
-                    world.loop.run_until_complete(test(cluster))
-                assert cluster.has_run, "no program ran: the test needs `await cluster.run(main)`"
-            except BaseException as error:
-                if is_failure(error):
-                    note(cluster, error)
-                    raise Failed(cluster) from error
-                raise
-            finally:
-                cluster.close()
-    finally:
-        HERE.reset(here)
-        CHOSEN.reset(chosen)
-        gc.set_threshold(often, *rest)
+    with ExitStack() as stack:
+        stack.enter_context(world.mounted())
+        host = world.hosts[TEST]
+        process = host.begin()
+        process.is_test, process.cwd = True, str(Path.cwd())
+        cluster = Cluster(world, choose, test.__module__)
+        if picture is not None:
+            picture = Path(picture[0]).absolute(), picture[1]
+        stack.callback(HERE.reset, HERE.set(process.application))
+        stack.callback(CHOSEN.reset, CHOSEN.set(host))
+        often, *rest = gc.get_threshold()
+        stack.callback(gc.set_threshold, often, *rest)
+        gc.set_threshold(max(often, GARBAGE) if often else 0, *rest)
+        stack.enter_context(simulated(world, Random(rng.getrandbits(32)), cluster._capture))  # noqa: SLF001
+        stack.callback(cluster._close)  # noqa: SLF001
+        try:
+            with nullcontext() if picture is None else recording(world, *picture):
+                world.loop.run_until_complete(_verified(test, cluster))
+        except BaseException as error:
+            if is_failure(error):
+                mark(world.trace, error)
+                raise Failed(cluster) from error
+            raise
+        finally:
+            world.duration = world.network.now
     return cluster
 
 
-class Failed(Exception):
-    """A test failed; `__cause__` is its error.
+async def _verified(test: Test, cluster: Cluster) -> None:
+    __tracebackhide__ = True
+    await test(cluster)
+    cluster._verify()  # noqa: SLF001
+
+
+@frozen
+class _Runner:
+    """Runs the seeds of one test.
 
     Attributes:
-        cluster: What happened.
+        test: The test, which takes only the cluster.
+        names: The names of the hosts.
+        without: The kinds of faults to leave out.
+        twice: Whether to run each seed twice and compare the traces.
+        picture: The path of the replay of a failure.
+        command: The command that runs only this test.
     """
 
-    def __init__(self, cluster: Cluster) -> None:
-        super().__init__("the test failed")
-        self.cluster = cluster
+    test: Test
+    names: Sequence[str]
+    without: Collection[str]
+    twice: bool
+    picture: str | PathLike[str] | None
+    command: str
 
+    def _play(self, seed: int, kept: Sequence[int] | None, picture: Any = None) -> Cluster:
+        __tracebackhide__ = True
+        return play(self.test, seed, self.names, kept, picture, without=self.without)
 
-def check(
-    test: Test,
-    seed: int,
-    names: Sequence[str],
-    kept: Sequence[int] | None,
-    picture: str | PathLike[str] | None,
-    command: str,
-) -> None:
-    """Run a test with one seed; if it fails, raise its error with a report.
+    def run(self, seed: int, kept: Sequence[int] | None = None) -> Coverage:
+        """Run one seed; raise `Failed` if it fails."""
+        __tracebackhide__ = True
+        world = self._play(seed, kept)._world  # noqa: SLF001
+        if self.twice:
+            self._compare(seed, world, self._replay(seed, kept))
+        return Coverage.of(world)
 
-    The report has the command that runs the test alone.
-    """
-    try:
-        play(test, seed, names, kept)
-    except Failed as failed:
+    @staticmethod
+    def _compare(seed: int, world: World, again: Cluster) -> None:
+        if difference := first_difference(world, again._world):  # noqa: SLF001
+            raise AssertionError(f"seed {seed} is not deterministic: {difference}") from None
+
+    def check(self, seed: int, kept: Sequence[int] | None = None) -> Coverage:
+        """Run one seed; if it fails, raise the test's error with a report."""
+        __tracebackhide__ = True
+        try:
+            return self.run(seed, kept)
+        except Failed as caught:
+            failed = caught
         numbers = list(range(len(failed.cluster.faults)) if kept is None else kept)
+        if self.twice:
+            self._compare(seed, failed.cluster._world, self._replay(seed, kept))  # noqa: SLF001
         if kept is None and not isinstance(failed.__cause__, CannotSimulate):
-            failed, numbers = shorten(test, seed, names, failed, numbers)
-        error = failed.__cause__
+            failed, numbers = self._shrink(seed, failed, numbers)
+        error, command = failed.__cause__, self.command
         assert error is not None
-        which = ",".join(map(str, numbers))
-        if HASHES in os.environ:  # which decides the order of a set of texts
+        if HASHES in os.environ:
             command = f"{HASHES}={os.environ[HASHES]} {command}"
-        error.add_note(
-            f"Repeat it: {SEED}={seed}:{which} {command}\n{format_failure(failed.cluster)}"
-        )
-        if picture is not None:
+        which = ",".join(map(str, numbers))
+        report = format_failure(failed.cluster)
+        error.add_note(f"Repeat it: {SEED}={seed}:{which} {command}\n{report}")
+        if self.picture is not None:
             with suppress(Failed):
-                play(test, seed, names, numbers, (picture, moment(failed.cluster)))
-            error.add_note(f"To watch it, open {picture}")
-        raise error from None
+                self._play(seed, numbers, (self.picture, moment(failed.cluster)))
+            error.add_note(f"To watch a replay, open {self.picture}")
+        raise error
 
+    def _replay(self, seed: int, kept: Sequence[int] | None) -> Cluster:
+        try:
+            return self._play(seed, kept)
+        except Failed as failed:
+            return failed.cluster
 
-def shorten(
-    test: Test, seed: int, names: Sequence[str], failed: Failed, numbers: list[int]
-) -> tuple[Failed, list[int]]:
-    """Return a failure of the same kind with fewer faults, and their numbers."""
-    until, seen = time.process_time() + PATIENCE, moment(failed.cluster)
-    early = [number for number in numbers if failed.cluster.faults[number].at <= seen]
-    if len(early) < len(numbers) and (again := _fails(test, seed, names, failed, early)):
-        failed, numbers = again, early
-    tries, size = TRIES, max(1, len(numbers) // 2)
-    while tries and numbers:
-        at = 0
-        while at < len(numbers) and tries:
-            fewer = numbers[:at] + numbers[at + size :]
-            tries = tries - 1 if time.process_time() < until else 0
-            if again := _fails(test, seed, names, failed, fewer):
-                failed, numbers = again, fewer
-            else:
-                at += size
-        if size == 1:
-            break
-        size = max(1, size // 2)
-    return failed, numbers
+    def _shrink(self, seed: int, failed: Failed, numbers: list[int]) -> tuple[Failed, list[int]]:
+        """Return a failure of the same type with fewer faults, and the numbers of those faults."""
+        until, seen = time.process_time() + SHRINK_TIME, moment(failed.cluster)
+        early = [number for number in numbers if failed.cluster.faults[number].at <= seen]
+        if len(early) < len(numbers) and (again := self._fails(seed, failed, early)):
+            failed, numbers = again, early
+        tries, size = TRIES, max(1, len(numbers) // 2)
+        while tries and numbers:
+            at = 0
+            while at < len(numbers) and tries:
+                fewer = numbers[:at] + numbers[at + size :]
+                tries = tries - 1 if time.process_time() < until else 0
+                if again := self._fails(seed, failed, fewer):
+                    failed, numbers = again, fewer
+                else:
+                    at += size
+            if size == 1:
+                break
+            size = max(1, size // 2)
+        return failed, numbers
 
-
-def _fails(
-    test: Test, seed: int, names: Sequence[str], failed: Failed, numbers: Sequence[int]
-) -> Failed | None:
-    """Return the failure with some of the faults, if it is of the same kind."""
-    try:
-        play(test, seed, names, numbers)
-    except Failed as again:
-        if type(again.__cause__) is type(failed.__cause__):
-            return again
-    return None
+    def _fails(self, seed: int, failed: Failed, numbers: Sequence[int]) -> Failed | None:
+        """Run with some of the faults, and return the failure if it has the same type."""
+        try:
+            self._play(seed, numbers)
+        except Failed as again:
+            if type(again.__cause__) is type(failed.__cause__):
+                return again
+        return None

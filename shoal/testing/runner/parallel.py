@@ -1,62 +1,64 @@
-"""Seeds side by side: each core has its share of them.
+"""Runs seeds in parallel, with one share of the seeds for each core.
 
-One share stays in this process; forks of it take the others, as nothing of a test can be sent to a
-new process.
+One share stays in this process. Forks run the others, because a test cannot be pickled.
 """
 
 from __future__ import annotations
 
 import os
+import pickle
 import signal
 import sys
 import threading
 from collections.abc import Callable, Sequence
 from multiprocessing.connection import wait
-from typing import cast
+from typing import TypeVar, cast
 
-#: Fewer seeds than this for each process are not worth a fork.
+#: A fork is only worthwhile for at least this many seeds.
 SHARE_MIN = 5
 
-#: What a process tells when no seed fails there.
-PASSED = b"passed"
-
-Try = Callable[[int], object]
+_T = TypeVar("_T")
 
 
-def check_all(check: Try, seeds: Sequence[int], *, look: Try) -> None:
-    """Call `check` with each seed, and raise what it raises.
+def check_all(
+    check: Callable[[int], _T], seeds: Sequence[int], *, look: Callable[[int], _T]
+) -> list[_T]:
+    """Run each seed and return the results, or raise the error of a seed that fails.
 
     Args:
-        check: Raises an error with a report.
+        check: Runs a seed in this process, and raises an error with a report.
         seeds: The seeds.
-        look: Only raises: for the other processes, whose failures are checked here.
+        look: Runs a seed in a fork. If it raises, `check` repeats that seed.
 
     Raises:
-        AssertionError: A seed fails only in another process.
-        ChildProcessError: Something has ended another process.
+        AssertionError: A seed fails in a fork but not in this process.
+        ChildProcessError: A fork was killed.
     """
     count = _processes(len(seeds))
     forks = [_fork(look, seeds[number::count]) for number in range(1, count)]
-    silent = [pipe for _, pipe in forks]
+    pending = [pipe for _, pipe in forks]
+    results: list[_T] = []
     failed: list[int] = []
     try:
         for seed in seeds[::count]:
-            failed += _hear(silent, 0.0)
+            failed += _collect(pending, results, 0.0)
             if failed:
                 break
-            check(seed)
-        while silent and not failed:
-            failed += _hear(silent, None)
+            results.append(check(seed))
+        while pending and not failed:
+            failed += _collect(pending, results, None)
     finally:
         for process, pipe in forks:
             os.close(pipe)
-            os.kill(process, signal.SIGKILL)  # not yet waited for, so the number is still its own
+            os.kill(process, signal.SIGKILL)  # not yet reaped, so the ID is still the fork's
             os.waitpid(process, 0)
     for seed in failed:
         check(seed)
         raise AssertionError(
-            f"seed {seed} fails, but not after other seeds: what does the test keep of a run?"
+            f"seed {seed} fails or passes depending on the seeds that ran before it: "
+            "the test keeps state between runs"
         )
+    return results
 
 
 def _processes(seeds: int) -> int:
@@ -67,34 +69,40 @@ def _processes(seeds: int) -> int:
     return max(1, min(len(os.sched_getaffinity(0)), seeds // SHARE_MIN))
 
 
-def _fork(look: Try, seeds: Sequence[int]) -> tuple[int, int]:
-    """Start a process for some seeds; return its number, and the pipe that tells which fails."""
-    heard, told = os.pipe()
+def _fork(look: Callable[[int], object], seeds: Sequence[int]) -> tuple[int, int]:
+    """Start a fork; return its ID and a pipe that delivers its results or its failing seed."""
+    reading, writing = os.pipe()
     process = os.fork()
     if process:
-        os.close(told)
-        return process, heard
+        os.close(writing)
+        return process, reading
     try:
+        results: list[object] = []
+        outcome: object = results
         for seed in seeds:
             try:
-                look(seed)
-            except BaseException:  # noqa: BLE001 - the first process repeats it
-                os.write(told, b"%d" % seed)
+                results.append(look(seed))
+            except BaseException:  # noqa: BLE001 - the parent repeats the seed
+                outcome = seed
                 break
-        else:
-            os.write(told, PASSED)
+        with os.fdopen(writing, "wb") as pipe:
+            pickle.dump(outcome, pipe)
     finally:
         os._exit(0)
 
 
-def _hear(silent: list[int], timeout: float | None) -> list[int]:
-    """Return the seeds that fail in other processes, by pipes that have told nothing before."""
+def _collect(pending: list[int], results: list[_T], timeout: float | None) -> list[int]:
+    """Add the results of the forks that have finished, and return the seeds that failed there."""
     failed = []
-    for pipe in cast("list[int]", wait(silent, timeout)):
-        silent.remove(pipe)
-        told = os.read(pipe, 100)
-        if not told:
-            raise ChildProcessError("a process that tried some of the seeds was ended")
-        if told != PASSED:
-            failed.append(int(told))
+    for pipe in cast("list[int]", wait(pending, timeout)):
+        pending.remove(pipe)
+        with os.fdopen(pipe, "rb", closefd=False) as file:
+            try:
+                outcome = pickle.load(file)  # noqa: S301 - from our own fork
+            except EOFError:
+                raise ChildProcessError("a process that ran some of the seeds was killed") from None
+        if isinstance(outcome, int):
+            failed.append(outcome)
+        else:
+            results += outcome
     return failed

@@ -1,161 +1,169 @@
-"""What a failure tells: in words, and as a page that plays the seconds before it."""
+"""The text report of a failure: the faults, and the events that explain the error."""
 
 from __future__ import annotations
 
 import re
-from bisect import bisect_right
-from collections import deque
-from collections.abc import Iterator
-from contextlib import contextmanager
-from os import PathLike
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from itertools import zip_longest
+from typing import Final
 
-import raft.testing.tracing
-from memberlist.testing.tracer import Record, Tracer
-from memberlist.testing.tracing import packet
-from shoal.testing.holders import PRINTS, REPORTS
-from shoal.visualise.film import Film, Stage
-from shoal.visualise.page import page
-from shoal.visualise.watching import RECORDS_MAX, last_seconds
+from shoal.testing.cluster import Cluster
+from shoal.testing.sim.calls import Call
+from shoal.testing.sim.trace import Event, Kind, Trace
+from shoal.testing.sim.world import World
 
-if TYPE_CHECKING:
-    from shoal.testing.cluster import Cluster
-    from shoal.testing.sim.network import Network
+#: The maximum number of events in a report, apart from the marked events and their context.
+EVENTS_MAX: Final = 40
 
-#: Lines of a report that tell what happened, and those beside each that matters.
-STORY: Final = 40
-BESIDE: Final = 2
+#: The lines of output before and after an important event, and the store calls before it.
+CONTEXT: Final = 2
+CALLS: Final = 4
 
-#: Seconds that a page shows before what matters, and after it.
-BEFORE: Final = 20.0
-AFTER: Final = 2.0
+#: The maximum number of marked events that a report shows.
+MARKED_MAX: Final = 8
 
-#: How many lines may have a word of an error's text that tells what it is about: a key, a number.
+#: A word of an error message identifies a key or a job if at most this many lines contain it.
 RARE: Final = 8
 
-#: Where an error's text no longer says what is wrong: there `pytest` explains it.
+#: The start of the explanation that pytest appends to the message of an `assert`.
 _EXPLAINED: Final = re.compile(r"\n[ +]*(?:where .* = |Full diff:|Use -v|\.\.\.Full output)")
 _WORD: Final = re.compile(r"\w+(?:[.-]\w+)*")
+_ALARMING: Final = re.compile(r"\b(ERROR|CRITICAL|WARNING)\b|^[\w.]*(Error|Exception)\b")
+_OUTPUT: Final = (Kind.STDOUT, Kind.STDERR)
 
-_ABOUT: Final = "What the programs did, and their servers' messages. Step back to see how it began."
+_DISK_ADVICE: Final = (
+    "This failure involves the loss of a disk. If the program is not meant to survive that, pass "
+    '`without=["disk"]` to `faults`.'
+)
 
 
 def format_failure(cluster: Cluster) -> str:
-    """Return what failed in a cluster, and what each process did then."""
+    """Return the faults of a failed run, and the events around the failure."""
+    world = cluster._world  # noqa: SLF001
     lines = ["Faults:", *(f"  {fault.at:8.3f} s  {fault}" for fault in cluster.faults)]
-    lines += ["  none" for _ in range(not cluster.faults)]
-    lines += ["What happened:"]
-    story = sorted(cluster.story, key=lambda event: event[0])
-    before = 0
-    for number in _shown(story, cluster.moments):
-        if number > before:
+    if not cluster.faults:
+        lines.append("  none")
+    if world.injected["disk"] and not any(host.directories for host in world.programs()):
+        lines.append(_DISK_ADVICE)
+    lines.append("What happened:")
+    shown, has_gap = _select(world.trace), False
+    for event in world.trace.events:
+        if event not in shown:
+            has_gap |= event.kind is not Kind.CALL
+            continue
+        if has_gap:
             lines.append("       ...")
-        before = number + 1
-        at, host, what = story[number]
-        lines.append(f"  {at:8.3f} s  {host} {what}")
+        has_gap = False
+        sign = ">" if event in world.trace.marked else " "
+        lines.append(f"{sign} {_format(event)}")
     return "\n".join(lines)
 
 
-def note(cluster: Cluster, error: BaseException) -> None:
-    """Note when the programs wrote of what a test's error is about, unless a check has noted it."""
-    if cluster.moments or not cluster.has_returned:  # a program that fails ends the story
+def _format(event: Event) -> str:
+    return f"{event.at:8.3f} s  {event.host} {event.text}"
+
+
+def mark(trace: Trace, error: BaseException) -> None:
+    """Mark the lines that mention the subject of a test's error, unless a check has marked any."""
+    if trace.marked:
         return
-    written: dict[str, list[float]] = {}
-    for at, _, what in cluster.story:
-        if what.startswith((PRINTS, REPORTS)):
-            for word in set(_WORD.findall(what.partition(" ")[2])):
-                written.setdefault(word, []).append(at)
+    written: dict[str, list[Event]] = {}
+    for event in trace.of(*_OUTPUT):
+        for word in set(_WORD.findall(str(event.detail))):
+            written.setdefault(word, []).append(event)
     text = str(error)
     explained = re.findall(r"(?:where|and) +(\S+) = ", text)  # the results of `len` and the like
-    for part in text.split("\nassert ", 1):  # first what the test says itself
+    for part in text.split("\nassert ", 1) if isinstance(error, AssertionError) else ():
         for word in reversed(_WORD.findall(_EXPLAINED.split(part)[0])):
             if word not in explained and len(written.get(word, ())) in range(1, RARE + 1):
-                cluster.moments += written[word]
+                trace.marked += written[word]
                 return
 
 
-def _marks(story: list[tuple[float, str, str]], moments: list[float]) -> list[int]:
-    """Return which events matter: where a check has failed, and what is no ordinary output."""
-    times = [at for at, *_ in story]
-    marks = {bisect_right(times, moment) - 1 for moment in moments}
-    marks |= {
-        number
-        for number, (at, _, what) in enumerate(story)
-        if at > 0.0 and not what.startswith((PRINTS, REPORTS))
-    }
-    return sorted(marks - {-1})
+def _is_notable(event: Event) -> bool:
+    return event.at > 0.0 and event.kind not in (*_OUTPUT, Kind.CALL)
 
 
-def _shown(story: list[tuple[float, str, str]], moments: list[float]) -> list[int]:
-    marks = _marks(story, moments) or [len(story) - 1 - BESIDE]
-    end = bisect_right(story, max(moments), key=lambda event: event[0]) if moments else len(story)
-    shown = {
-        number
-        for mark in marks
-        for number in range(mark - BESIDE, mark + BESIDE + 1)
-        if 0 <= number < min(len(story), end + BESIDE)
-    }
-    return sorted(shown)[-STORY:]
+def _select(trace: Trace) -> set[Event]:
+    """Return the events that a report shows."""
+    story = [event for event in trace.events if event.kind is not Kind.CALL]
+    places = {event: place for place, event in enumerate(story)}
+    marked = sorted(dict.fromkeys(trace.marked), key=places.__getitem__)[-MARKED_MAX:]
+
+    def around(event: Event) -> list[Event]:
+        return story[max(0, places[event] - CONTEXT) : places[event] + CONTEXT + 1]
+
+    # Later events explain a lost value; earlier events explain a duplicate.
+    end = len(story) if len(marked) < 2 else places[marked[-1]] + 1
+    notable = [event for event in story[:end] if _is_notable(event)]
+    if len(marked) == 1:
+        notable.sort(key=lambda event: -abs(event.at - marked[0].at))
+    alarming = [
+        event
+        for event in story[:end]
+        if event.kind is Kind.STDERR and _ALARMING.search(str(event.detail))
+    ]
+    background: dict[Event, None] = {}
+    for event in reversed(notable):
+        if len(background) < EVENTS_MAX:
+            background |= dict.fromkeys(around(event))
+    shown = {*background, *alarming[-CALLS:], *(each for event in marked for each in around(event))}
+    if not marked:
+        shown.update(story[-2 * CONTEXT - 1 :])
+    hits = [event for event in background if event.kind is Kind.HIT]
+    for event in (*marked, *hits[:2]):
+        shown.update(_calls_before(trace, event))
+    return shown | set(_calls_about(trace, marked))
+
+
+def _calls_before(trace: Trace, event: Event) -> list[Event]:
+    """Return the last store calls of an event's process."""
+    calls: list[Event] = []
+    for earlier in reversed(trace.events[: trace.events.index(event)]):
+        if earlier.host == event.host:
+            if earlier.kind is Kind.START or len(calls) == CALLS:
+                break
+            if earlier.kind is Kind.CALL:
+                calls.append(earlier)
+    return calls
+
+
+def _calls_about(trace: Trace, marked: list[Event]) -> list[Event]:
+    """Return the store calls whose arguments contain a rare word of the marked lines."""
+    words = {word for event in marked if event.kind in _OUTPUT for word in _words(event.detail)}
+    found: dict[str, list[Event]] = {word: [] for word in sorted(words)}
+    for event in trace.of(Kind.CALL) if words else ():
+        assert isinstance(event.detail, Call)
+        for word in words.intersection(_words(event.detail.arguments)):
+            found[word].append(event)
+    return [event for events in found.values() if len(events) <= RARE for event in events][:RARE]
+
+
+def _words(value: object) -> list[str]:
+    return _WORD.findall(str(value))
 
 
 def moment(cluster: Cluster) -> float:
-    """Return the time that a picture of the failure has to show."""
-    story = sorted(cluster.story, key=lambda event: event[0])
-    if cluster.moments:
-        return max(cluster.moments)
-    marks = _marks(story, [])
-    return story[marks[-1]][0] if marks else cluster.now
+    """Return the time of a failure, as far as the trace shows it."""
+    trace = cluster._world.trace  # noqa: SLF001
+    events = trace.marked or [event for event in trace.events if _is_notable(event)]
+    return max((event.at for event in events), default=cluster.now)
 
 
-@contextmanager
-def drawn(
-    cluster: Cluster, network: Network, path: str | PathLike[str], at: float
-) -> Iterator[None]:
-    """If the body fails, write a page that plays the seconds around a moment."""
-    records: deque[Record] = deque(maxlen=RECORDS_MAX)
+def first_difference(one: World, other: World) -> str:
+    """Describe the first event in which two runs differ; return "" if they are identical."""
 
-    def write(record: Record) -> None:
-        if record["kind"] != "event" and record["time"] <= at + AFTER:
-            records.append(record)
+    def lines(world: World) -> list[str]:
+        root = str(world.programs()[0].directory.parent)  # a new temporary directory for each run
+        return [_format(event).replace(root, "...") for event in world.trace.events]
 
-    def state(name: str) -> Record:
-        store = network.machines[name].store
-        if store is None:
-            return {}
-        known = raft.testing.tracing.state(store.raft)
-        return {key: _named(known[key]) for key in ("role", "term", "leader")}
-
-    tracer = Tracer(network, write, message=_message, state=state, effects=())
-    try:
-        yield
-    except BaseException as error:  # `pytest.fail` raises no `Exception`
-        tracer.stop()
-        told = [
-            {"time": when, "node": host, "kind": "event", "type": "Told", "text": what}
-            for when, host, what in cluster.story
-            if when <= at + AFTER
-        ]
-        for record in told:  # a fault is no node of the picture
-            if record["node"] not in cluster.hosts:
-                record.update(node="", text=f"{record['node']} {record['text']}")
-        why = str(error).partition("\n")[0]
-        broken = {"time": at, "node": "", "kind": "broken", "rule": type(error).__name__}
-        every = [*records, *told, {**broken, "why": why}]
-        shown = deque(sorted(every, key=lambda record: float(record["time"])))
-        film = Film("failure", title="A simulation failed", about=_ABOUT, speed=0.5)
-        film.stages.append(Stage(records=last_seconds(shown, BEFORE + AFTER)))
-        Path(path).write_text(page([film]), encoding="utf-8")
-        raise
-    finally:
-        tracer.stop()
-
-
-def _message(method: str, args: tuple[Any, ...]) -> Record:
-    """Return the contents of a message between servers, or of a packet of the gossip."""
-    return raft.testing.tracing.message(args[0]) if method == "receive" else packet(args[0])
-
-
-def _named(value: Any) -> Any:
-    """Return a text with the names of hosts in the place of their servers' ids."""
-    return re.sub(r"\.[0-9a-f]{12}\b", "", value) if isinstance(value, str) else value
+    first = lines(one)
+    for number, (left, right) in enumerate(zip_longest(first, lines(other))):
+        if left != right:
+            before = "".join(f"\n  both    {line}" for line in first[max(0, number - 3) : number])
+            return (
+                f"two runs first differ at event {number + 1}:{before}"
+                f"\n  first   {left or '(the run ends)'}\n  second  {right or '(the run ends)'}"
+                "\nCommon causes are state that the test or a library keeps between runs, `id()`, "
+                "and iteration over a set of objects."
+            )
+    return ""

@@ -1,38 +1,40 @@
-"""Everything that fails in a cluster, and the plan of one run."""
+"""The kinds of faults, and the random plan of faults for one run."""
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Callable, Sequence
 from random import Random
-from typing import TYPE_CHECKING
+from typing import Final
 
 from attrs import frozen
 
-from shoal.testing.holders import ENDS, GOES_ON, STOPS
-from shoal.testing.sim.host import AFTER, BEFORE, Host
-
-if TYPE_CHECKING:
-    from shoal.testing.sim.world import World
+from shoal.testing.patches.exits import deliver
+from shoal.testing.sim.host import AFTER, BEFORE, SYNCING, Host
+from shoal.testing.sim.trace import FAULT, Kind
+from shoal.testing.sim.world import World
 
 Start = Callable[[Host], None]
-Happen = Callable[["World", Host, float, Start], None]
 
-#: The faults that find most.
-WORST = ("late process", "late pause")
+#: Injects a fault on a host for some seconds, and returns whether it took effect.
+Inject = Callable[[World, Host, float, Start], bool]
 
-#: Seconds without faults at the beginning, but for one in every other run, and at the end.
-CALM = (10.0, 30.0)
+#: Seconds without faults at the start of a run (except for one in half of the runs) and at its end.
+CALM: Final = (10.0, 30.0)
+
+#: After a disk loss, no fault starts for this many seconds, so that the host can catch up.
+CATCH_UP: Final = 10.0
 
 
 @frozen
 class Fault:
-    """Something fails, and works again after a while.
+    """A fault that is injected at a given time and ends after a while.
 
     Attributes:
-        at: Seconds after the beginning of the run.
-        kind: A key of `KINDS`.
-        host: Where.
-        seconds: For how long.
+        at: The start, in seconds after the start of the run.
+        kind: The name of the kind, such as "pause" or "power".
+        host: The name of the affected host. Some kinds ignore it.
+        seconds: The duration; for the kind "clock", the offset of the clock.
     """
 
     at: float
@@ -41,199 +43,312 @@ class Fault:
     seconds: float
 
     def __str__(self) -> str:
-        return KINDS[self.kind][0].format(self.seconds, host=self.host)
+        return KINDS[self.kind].text.format(self.seconds, host=self.host)
 
     def happen(self, world: World, start: Start) -> None:
-        """Let it happen, and have it end in time."""
-        KINDS[self.kind][1](world, world.hosts[self.host], self.seconds, start)
+        """Inject the fault, and schedule its end."""
+        world.record(FAULT, Kind.NOTE, str(self))
+        kind, host = KINDS[self.kind], world.hosts[self.host]
+        if kind.point is None:
+            _inject(self.kind, world, host, self.seconds, start)
+            return
+
+        def strike(victim: Host, where: str) -> None:
+            if (left := min(self.seconds, world.calm - world.network.now)) > 0 and victim.runs:
+                world.record(victim.name, Kind.HIT, where)
+                _inject(self.kind, world, victim, left, start)
+
+        world.ambushes[kind.point] = strike
+
+
+def _inject(kind: str, world: World, host: Host, seconds: float, start: Start) -> None:
+    if KINDS[kind].inject(world, host, seconds, start):
+        _count(world, kind, world.calm - world.network.now if kind == "clock" else seconds)
+
+
+def _count(world: World, kind: str, seconds: float) -> None:
+    world.injected[kind] += 1
+    world.healed = max(world.healed, world.network.now + seconds)
 
 
 def plan(rng: Random, names: Sequence[str], seconds: float) -> list[Fault]:
-    """Return what fails in a run of so many seconds."""
+    """Return the faults for a run that lasts `seconds`, in order of time."""
+    first = _first_faults(rng, names, seconds)
+    faults = first + _second_faults(rng, names, first, seconds - CALM[1])
+    return sorted(faults, key=lambda fault: fault.at)
+
+
+def _first_faults(rng: Random, names: Sequence[str], seconds: float) -> list[Fault]:
     faults: list[Fault] = []
     at = over = CALM[0] + rng.uniform(0.0, 5.0)
-    # What a program does once, at its first start, may take a moment only.
+    # What a program does only at its first start may take less than a second.
     if at < seconds - CALM[1] and rng.random() < 0.5:
         first, lasts = 10 ** rng.uniform(-1.0, 1.0), rng.uniform(0.1, 10.0)
         faults.append(Fault(round(first, 3), rng.choice(WORST), rng.choice(names), round(lasts, 3)))
         over = max(over, first + lasts)
     while at < seconds - CALM[1]:
-        kind = rng.choice([*KINDS, *WORST, *WORST])
-        if kind == "disk" and at < over:  # all others have to have what it had
+        kind = rng.choice([*FIRST, *WORST, *WORST])
+        if kind == "disk" and at < over:  # the other hosts must have all of its data
             at = over
             continue
-        least, greatest = KINDS[kind][2]
-        lasts = min(rng.uniform(least, greatest), seconds - CALM[1] - at)
+        lasts = min(rng.uniform(*KINDS[kind].seconds), seconds - CALM[1] - at)
         faults.append(Fault(round(at, 3), kind, rng.choice(names), round(lasts, 3)))
-        if kind == "clock":  # its seconds are no time that passes
+        if kind == "clock":  # its seconds are an offset, not a duration
             lasts = 0.0
         over = max(over, at + lasts)
         if kind == "disk":
-            at = over = over + 10.0
-        else:  # the next one may begin meanwhile
+            at = over = over + CATCH_UP
+        else:  # the next fault may overlap this one
             at = rng.choice((at + 0.2 * lasts, over))
         at += rng.choice((0.0, 2.0, 8.0, 20.0))
     return faults
 
 
-def _process(world: World, host: Host, seconds: float, start: Start) -> None:
-    if host.runs:
-        world.tell(host.name, ENDS)
-        world.kill(host)
-        world.later(seconds, start, host)
+def _second_faults(
+    rng: Random, names: Sequence[str], first: Sequence[Fault], end: float
+) -> list[Fault]:
+    """Return faults that strike while the cluster recovers from one of the first faults."""
+    disks = [fault for fault in first if fault.kind == "disk"]
+    faults = []
+    for fault in first:
+        at = fault.at + abs(fault.seconds) + 10 ** rng.uniform(-2.0, 0.7)
+        kind, host = rng.choice(SECOND), rng.choice((fault.host, rng.choice(names)))
+        lasts = min(rng.uniform(*KINDS[kind].seconds), end - at)
+        is_safe = all(
+            at + lasts + CATCH_UP < disk.at or at > disk.at + disk.seconds + CATCH_UP
+            for disk in disks
+        )
+        if rng.random() < 0.75 and is_safe and at > CALM[0] and lasts >= KINDS[kind].seconds[0]:
+            faults.append(Fault(round(at, 3), kind, host, round(lasts, 3)))
+    return faults
 
 
-def _disk(world: World, host: Host, seconds: float, start: Start) -> None:
-    others = [other for other in world.programs() if other is not host]
-    if all(other.runs for other in others):  # a majority has to stay
-        _process(world, host, seconds, start)
-        host.lose_disk()
+# --- processes and hosts
 
 
-def _all(world: World, _: Host, seconds: float, start: Start) -> None:
-    for host in world.programs():
-        _process(world, host, seconds, start)
+def _kill(world: World, host: Host, seconds: float, start: Start) -> bool:
+    if not host.runs:
+        return False
+    world.record(host.name, Kind.KILL)
+    world.kill(host)
+    world.later(seconds, start, host)
+    return True
 
 
-def _pause(world: World, host: Host, seconds: float, _: Start) -> None:
-    if host.runs:
-        process = host.process
-        host.pause()
-        world.tell(host.name, STOPS)
-
-        def resume() -> None:
-            if host.process is process and not process.is_dead:
-                host.resume()
-                world.tell(host.name, GOES_ON)
-
-        world.later(seconds, resume)
+def _power(world: World, host: Host, seconds: float, start: Start) -> bool:
+    host.is_off |= host.runs
+    was_running = _kill(world, host, seconds, start)
+    if losses := host.disk.cut_power(host.rng):
+        more = f"; and {len(losses) - 3} more files" if len(losses) > 3 else ""
+        world.record(host.name, Kind.NOTE, f"loses unsynced data: {'; '.join(losses[:3])}{more}")
+    return was_running
 
 
-def _sleep(world: World, host: Host, seconds: float, start: Start) -> None:
-    """Stop a machine with its clocks: the program's work goes on where it was."""
+def _all(world: World, _: Host, seconds: float, start: Start) -> bool:
+    return sum(_power(world, host, seconds, start) for host in world.programs()) > 0
+
+
+def _disk(world: World, host: Host, seconds: float, start: Start) -> bool:
+    if not all(other.runs for other in world.programs() if other is not host):
+        return False  # a quorum must keep its data
+    _kill(world, host, seconds, start)
+    host.lose_disk()
+    return True
+
+
+def _twice(world: World, host: Host, seconds: float, start: Start) -> bool:
+    """Cut the power, and cut it again within the first moments of the new process."""
+    down = seconds / 4
+    up = min(10 ** host.rng.uniform(-2.5, 0.0), down)
+    world.later(down + up, _power, world, host, seconds - down - up, start)
+    return _power(world, host, down, start)
+
+
+def _terminate(world: World, host: Host, seconds: float, start: Start) -> bool:
+    """Send SIGTERM, and SIGKILL if the process is still running after the grace period."""
+    process = host.process
+    if not host.runs or process.has_ended:
+        return False
+    process.is_terminating = True
+    world.record(host.name, Kind.NOTE, "receives SIGTERM")
+    if not deliver(host, signal.SIGTERM):
+        return _kill(world, host, seconds, start)
+
+    def restart() -> None:
+        if host.process is process and host.runs:
+            if not process.has_ended:
+                world.record(host.name, Kind.KILL)
+            world.kill(host)
+        start(host)
+
+    world.later(seconds, restart)
+    return True
+
+
+def _suspend(world: World, host: Host, seconds: float, resume: Callable[[], object]) -> bool:
+    process = host.process
+    world.record(host.name, Kind.PAUSE)
+
+    def end() -> None:
+        if host.process is process and not process.is_dead:
+            resume()
+            world.record(host.name, Kind.RESUME)
+
+    world.later(seconds, end)
+    return True
+
+
+def _pause(world: World, host: Host, seconds: float, _: Start) -> bool:
+    if not host.runs:
+        return False
+    host.pause()
+    return _suspend(world, host, seconds, host.resume)
+
+
+def _sleep(world: World, host: Host, seconds: float, start: Start) -> bool:
+    """Suspend a host with its timers, as when a virtual machine is frozen."""
     if host.runs:
         world.loop.delay(host.process.application, seconds)
-        _pause(world, host, seconds, start)
+    return _pause(world, host, seconds, start)
 
 
-def _late(fault: Happen) -> Happen:
-    """Return a fault that waits for the worst moment: a call is done, and nobody has heard."""
-
-    def wait(world: World, _: Host, seconds: float, start: Start) -> None:
-        world.ambushes[AFTER] = _ambush(world, fault, seconds, start)
-
-    return wait
+def _block(world: World, host: Host, seconds: float, _: Start) -> bool:
+    if not host.runs:
+        return False
+    host.process.application.busy_until = world.network.now + seconds
+    return _suspend(world, host, seconds, bool)
 
 
-def _early(world: World, _: Host, seconds: float, start: Start) -> None:
-    """Stop who is about to call: it has looked whether it may, and does it much later."""
-    world.ambushes[BEFORE] = _ambush(world, _pause, seconds, start)
-
-
-def _ambush(
-    world: World, fault: Happen, seconds: float, start: Start
-) -> Callable[[Host, str], None]:
-    def strike(host: Host, where: str) -> None:
-        if (left := min(seconds, world.calm - world.network.now)) > 0:
-            world.tell(host.name, f"is hit {where}")
-            fault(world, host, left, start)
-
-    return strike
-
-
-def _block(world: World, host: Host, seconds: float, _: Start) -> None:
-    if host.runs:
-        process = host.process
-        process.application.busy_until = world.network.now + seconds
-        world.tell(host.name, STOPS)
-
-        def go_on() -> None:
-            if host.process is process and not process.is_dead:
-                world.tell(host.name, GOES_ON)
-
-        world.later(seconds, go_on)
-
-
-def _cut(world: World, host: Host, seconds: float, _: Start) -> None:
-    world.isolate(host)
-    world.later(seconds, world.network.heal)
-
-
-def _cut_out(world: World, host: Host, seconds: float, _: Start) -> None:
-    for name in host.members:
-        for other in world.members:
-            if other not in host.members:
-                world.network.cut(name, other)
-    world.later(seconds, world.network.heal)
-
-
-def _loss(world: World, _: Host, seconds: float, __: Start) -> None:
-    network = world.network
-    usual = network.latency
-    network.conditions(loss=0.2, reordering=0.3, duplication=0.1, latency=(0.005, 0.05))
-    calm = {"loss": 0.0, "reordering": 0.0, "duplication": 0.0}
-    world.later(seconds, lambda: network.conditions(latency=usual, **calm))
-
-
-def _slow_disk(world: World, host: Host, seconds: float, _: Start) -> None:
+def _slow_disk(world: World, host: Host, seconds: float, _: Start) -> bool:
     host.disk_delay = 0.5
     world.later(seconds, lambda: setattr(host, "disk_delay", 0.0))
+    return True
 
 
-def _clock(world: World, host: Host, seconds: float, _: Start) -> None:
+def _clock(world: World, host: Host, seconds: float, _: Start) -> bool:
     def set_to(ahead: float) -> None:
         host.clock = host.process.clock = ahead
 
     set_to(seconds)
     world.later(world.calm - world.network.now, set_to, 0.0)
+    return True
 
 
-def _answer(world: World, host: Host, seconds: float, _: Start) -> None:
-    """Cut off the server that executes the next write, before it answers."""
-    del host
+# --- the network
+
+
+def _cut(world: World, host: Host, seconds: float, _: Start) -> bool:
+    world.isolate(host)
+    world.later(seconds, world.network.heal)
+    return True
+
+
+def _cut_out(world: World, host: Host, seconds: float, _: Start) -> bool:
+    own = dict.fromkeys([host.name, *host.members])
+    for name in own:
+        for other in dict.fromkeys([*world.hosts, *world.members]):
+            if other not in own:
+                world.network.cut(name, other)
+    world.later(seconds, world.network.heal)
+    return True
+
+
+def _loss(world: World, _: Host, seconds: float, __: Start) -> bool:
+    world.network.degrade()
+    world.later(seconds, world.network.recover)
+    return True
+
+
+def _reset(world: World, host: Host, _: float, __: Start) -> bool:
+    return world.sockets.reset_all(host)
+
+
+def _answer(world: World, _: Host, seconds: float, __: Start) -> bool:
+    """Isolate the server that executes the next write, before it responds."""
 
     def lose(server: str) -> bool:
         world.on_write = lambda _: False
         left = min(seconds, world.calm - world.network.now)
         if left > 0 and server in world.members:
-            world.isolate(world.members[server].host)
+            host = world.members[server].host
+            world.record(host.name, Kind.NOTE, "is partitioned before it responds to a write")
+            world.isolate(host)
             world.later(left, world.network.heal)
+            _count(world, "answer", left)
         return left > 0
 
     world.on_write = lose
+    return False
 
 
-#: The words for each fault, what it does, and the least and the greatest seconds that it lasts.
-KINDS: dict[str, tuple[str, Happen, tuple[float, float]]] = {
-    "process": ("{host} is killed, and back after {:g} s", _process, (0.1, 10.0)),
-    "all": ("all are killed, and back after {:g} s", _all, (0.1, 5.0)),
-    "disk": ("{host} loses its disk, and is back after {:g} s", _disk, (1.0, 10.0)),
-    "pause": ("{host} stands still for {:g} s", _pause, (0.5, 20.0)),
-    "sleep": (
-        "{host} sleeps for {:g} s with all its timers, and then goes on where it was",
-        _sleep,
-        (2.0, 20.0),
+def _watch(world: World, host: Host, seconds: float, _: Start) -> bool:
+    host.process.watches_lost_until = world.network.now + seconds
+    return False  # counted when a watch is actually lost
+
+
+@frozen
+class FaultKind:
+    """One kind of fault.
+
+    Attributes:
+        text: The description in reports; a format string for the duration and `host`.
+        inject: Injects the fault.
+        seconds: The minimum and maximum duration.
+        point: If set, the fault waits for the next program that reaches this point.
+    """
+
+    text: str
+    inject: Inject
+    seconds: tuple[float, float]
+    point: str | None = None
+
+
+_NEXT: Final = "the next process to get a result or send data"
+
+KINDS: Final = {
+    "process": FaultKind("kill {host}, and restart it after {:g} s", _kill, (0.1, 10.0)),
+    "all": FaultKind("cut the power of all hosts for {:g} s", _all, (0.1, 5.0)),
+    "disk": FaultKind("{host} loses its disk, and restarts after {:g} s", _disk, (1.0, 10.0)),
+    "pause": FaultKind("pause {host} for {:g} s", _pause, (0.5, 20.0)),
+    "sleep": FaultKind("suspend {host} and its timers for {:g} s", _sleep, (2.0, 20.0)),
+    "late process": FaultKind(
+        f"kill {_NEXT}, and restart it after {{:g}} s", _kill, (0.1, 10.0), AFTER
     ),
-    "late process": (
-        "whoever gets the next result is killed before, and back after {:g} s",
-        _late(_process),
-        (0.1, 10.0),
+    "late pause": FaultKind(f"pause {_NEXT} for {{:g}} s", _pause, (2.0, 20.0), AFTER),
+    "early pause": FaultKind(
+        "pause the next process to call Shoal for {:g} s", _pause, (2.0, 20.0), BEFORE
     ),
-    "late pause": (
-        "whoever gets the next result stands still before, for {:g} s",
-        _late(_pause),
-        (2.0, 20.0),
+    "block": FaultKind("block the program on {host} for {:g} s", _block, (0.5, 10.0)),
+    "cut": FaultKind("partition {host} from the other hosts for {:g} s", _cut, (0.5, 15.0)),
+    "cut out": FaultKind("drop all packets from {host} for {:g} s", _cut_out, (0.5, 15.0)),
+    "loss": FaultKind("lose, delay and duplicate packets for {:g} s", _loss, (2.0, 15.0)),
+    "slow disk": FaultKind("slow down the disk of {host} for {:g} s", _slow_disk, (1.0, 15.0)),
+    "clock": FaultKind("offset the clock of {host} by {:+g} s", _clock, (-30.0, 30.0)),
+    "answer": FaultKind(
+        "partition the leader for {:g} s, between a write and its response", _answer, (2.0, 10.0)
     ),
-    "early pause": ("whoever calls next stands still before, for {:g} s", _early, (2.0, 20.0)),
-    "block": ("{host} computes for {:g} s without `await`", _block, (0.5, 10.0)),
-    "cut": ("{host} is cut off for {:g} s", _cut, (0.5, 15.0)),
-    "cut out": ("{host} can't send for {:g} s", _cut_out, (0.5, 15.0)),
-    "loss": ("packets are lost and delayed for {:g} s", _loss, (2.0, 15.0)),
-    "slow disk": ("{host} has a slow disk for {:g} s", _slow_disk, (1.0, 15.0)),
-    "clock": ("{host} has its clock set to {:+g} s", _clock, (-30.0, 30.0)),
-    "answer": (
-        "the leader is cut off between a write and its answer, for {:g} s",
-        _answer,
-        (2.0, 10.0),
+    "power": FaultKind("cut the power of {host} for {:g} s", _power, (0.1, 5.0)),
+    "late power": FaultKind(f"cut the power of {_NEXT} for {{:g}} s", _power, (0.1, 5.0), AFTER),
+    "sync power": FaultKind(
+        "cut the power of the next host to call fsync for {:g} s", _power, (0.1, 5.0), SYNCING
+    ),
+    "twice": FaultKind(
+        "cut the power of {host}, and again while it recovers, for {:g} s in all",
+        _twice,
+        (1.0, 5.0),
+    ),
+    "terminate": FaultKind(
+        "send SIGTERM to {host}, and restart it after {:g} s", _terminate, (2.0, 10.0)
+    ),
+    "reset": FaultKind("reset the TCP connections of {host}", _reset, (0.0, 0.0)),
+    "watch": FaultKind(
+        "let the watches of {host} fall behind for {:g} s, then lose them", _watch, (1.0, 8.0)
     ),
 }
+
+#: The kinds that strike during the recovery from another fault, and the kinds of that other fault.
+SECOND: Final = ("power", "late power", "sync power", "twice", "terminate", "reset", "watch", "all")
+FIRST: Final = tuple(kind for kind in KINDS if kind == "all" or kind not in SECOND)
+
+#: The kinds that find the most mistakes; they are chosen three times as often as the others.
+WORST: Final = ("late process", "late pause")

@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import closing
 from contextvars import Context
+from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
@@ -15,28 +16,32 @@ from raft.testing import Disk
 from shoal.engine.backend import CHOSEN
 from shoal.node.cluster.bootstrap import BootstrapState
 from shoal.testing.errors import refuse
-from shoal.testing.sim.loop import HERE, Process
-from shoal.testing.sim.thread import current as current_strand
+from shoal.testing.sim.calls import Call, current_call
+from shoal.testing.sim.disk import Disk as Files
+from shoal.testing.sim.process import HERE, Process
+from shoal.testing.sim.thread import current as current_thread
+from shoal.testing.sim.trace import Kind
 
 if TYPE_CHECKING:
     from shoal.member.core import MemberCore
 
 _T = TypeVar("_T")
 
-#: Where a program can be hit.
+#: The points at which a fault can wait for a program.
 BEFORE: Final = "before a call"
 AFTER: Final = "between a call and its result"
+SYNCING: Final = "during fsync"
 
-#: Least and greatest seconds that a sync takes.
+#: The minimum and maximum seconds that a sync takes.
 SYNC = (0.0005, 0.01)
 
 
 class Directory:
-    """What a host's disk has in one directory; it outlives processes.
+    """The persistent state of one Shoal server; it outlives processes.
 
     Attributes:
         disk: The log.
-        memory: The server's cluster and pledges.
+        memory: The server's bootstrap state.
         was_there: Whether an earlier process left them.
     """
 
@@ -76,9 +81,7 @@ class Writer:
             self._begin()
 
     def _begin(self) -> None:
-        host = self._host
-        seconds = host.rng.uniform(*SYNC) + host.disk_delay
-        asyncio.get_running_loop().call_later(seconds, self._finish)
+        asyncio.get_running_loop().call_later(self._host.sync_time(), self._finish)
 
     def _finish(self) -> None:
         function, argument = self._work[0]
@@ -98,24 +101,24 @@ class Writer:
 
 
 class Host:
-    """A host, and the engine that members and nodes of its process start on.
+    """A simulated host. It is also the engine on which its process's members and nodes run.
 
     Args:
-        world: The `World` that it belongs to.
-        name: Its name.
-        number: Gives it an address.
-        rng: Decides how long its disk takes, and what that loses.
+        world: The `World` that the host belongs to.
+        name: The host's name.
+        number: Determines the host's address.
+        rng: Decides how long a sync takes, and what a crash loses.
 
     Attributes:
-        world: The same.
-        name: The same.
-        address: Its IP.
-        process: The program that runs on it, or ran last.
-        clock: Seconds by which its `time.time()` is ahead.
-        disk_delay: Seconds that each sync takes longer.
-        directories: Its disk.
-        members: The names in the network of the members that its process has.
-        thread: The context of what comes to Shoal's own thread from outside.
+        address: The host's IP address.
+        process: The process that is running, or that ran last.
+        clock: Seconds by which the host's `time.time()` is ahead.
+        disk: The program's own files.
+        disk_delay: Additional seconds that each sync takes.
+        directories: The state of Shoal's servers on this host, by their `directory` argument.
+        is_off: Whether the host has no power.
+        members: The names of the process's members and nodes in the network.
+        thread: The context for inputs that reach Shoal's I/O thread from the network.
     """
 
     is_forked = False
@@ -123,7 +126,11 @@ class Host:
     def __init__(self, world: Any, name: str, number: int, rng: Random) -> None:
         self.world = world
         self.name = name
-        self.address = f"127.0.0.{number}"  # so that nobody is warned of strangers
+        self.number = number
+        # A loopback address, so that nodes do not warn of unencrypted traffic.
+        self.address = f"127.0.1.{number}"
+        self.disk: Files
+        self.is_off = False
         self.rng = rng
         self.clock = self.disk_delay = 0.0
         self.process = Process(name, 0, 0.0)
@@ -145,25 +152,36 @@ class Host:
         hosts = [host for host in self.world.hosts.values() if not host.process.is_test]
         return [f"{host.address}:7946" for host in hosts if host is not self]
 
+    @property
+    def directory(self) -> Path:
+        """The host's own directory, in which each of its processes starts."""
+        return self.disk.root
+
+    def sync_time(self) -> float:
+        """Return the seconds that the next sync takes."""
+        return self.rng.uniform(*SYNC) + self.disk_delay
+
     def begin(self) -> Process:
-        """Begin a new life."""
+        """Create a new process."""
+        self.is_off = False
         self.process = Process(self.name, self.process.life + 1, self.clock)
+        self.process.cwd = str(self.directory)
         self.thread = Context()
         self.thread.run(HERE.set, self.process.engine)
         self.thread.run(CHOSEN.set, self)
         return self.process
 
-    def directory(self, path: object) -> Directory:
-        """Return what the disk has in a directory."""
+    def log_directory(self, path: object) -> Directory:
+        """Return the state of the Shoal server that uses a directory."""
         if str(path) not in self.directories:
             self._disks += 1
             self.directories[str(path)] = Directory(f"{self.name}.{self._disks:012x}")
         return self.directories[str(path)]
 
-    def kill(self) -> None:
-        """End the process at once, with its members; what was not synced may be lost."""
-        self.process.is_dead = True
+    def release(self) -> None:
+        """Free the process's files, sockets and members; unsynced log entries may be lost."""
         self.process.close()
+        self.world.sockets.close_all(self.process, abort=self.is_off)
         for writer in self.writers:
             writer.cut()
         self.writers.clear()
@@ -175,15 +193,16 @@ class Host:
     def lose_disk(self) -> None:
         """Replace the disk by an empty one."""
         self.directories.clear()
+        self.disk.erase()
 
     def pause(self) -> None:
-        """Stop the process, as a machine that sleeps."""
+        """Suspend the process."""
         self.process.is_paused = True
         for member in self.members:
             self.world.network.pause(member)
 
     def resume(self) -> None:
-        """Let the process go on."""
+        """Resume the process."""
         self.process.is_paused = False
         for member in self.members:
             self.world.network.resume(member)
@@ -194,49 +213,65 @@ class Host:
 
     @property
     def is_here(self) -> bool:
-        """Whether the running code is on Shoal's own thread."""
+        """Whether the running code is on Shoal's I/O thread."""
         here = HERE.get()
         return here is None or here is here.process.engine
 
-    async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        """Run a coroutine on Shoal's own thread."""
+    async def run(self, work: Coroutine[Any, Any, _T], call: Call | None = None) -> _T:
+        """Run a coroutine on Shoal's I/O thread, and record the program's call in the trace."""
         if self.is_here:
             return await work
+        call = call or current_call(work)
         try:
-            await self._pass(BEFORE)
+            if self.is_ambushed(BEFORE):
+                self.strike(BEFORE, f"before it calls {call.signature}")
+                await asyncio.sleep(0)  # the fault takes effect before the program continues
         except BaseException:
             work.close()
             raise
+        self.world.record(self.name, Kind.CALL, call)
         token = HERE.set(self.process.engine)
         try:
             task = asyncio.get_running_loop().create_task(work)
         finally:
             HERE.reset(token)
-        result = await task
-        await self._pass(AFTER)
+        try:
+            result = call.outcome = await task
+        except Exception as error:
+            call.outcome = error
+            raise
+        if self.is_ambushed(AFTER):
+            self.strike(AFTER, f"before it gets the result of {call.signature}")
+            await asyncio.sleep(0)
         return result
 
-    async def _pass(self, where: str) -> None:
-        """Pass a place where something may wait for the next program."""
-        ambushes = self.world.ambushes
-        if where in ambushes and not self.process.is_test:
-            ambushes.pop(where)(self, where)
-            await asyncio.sleep(0)  # what happened shows here, before the program goes on
+    def is_ambushed(self, point: str) -> bool:
+        """Return whether a fault is waiting for the next program that reaches a point."""
+        process = self.process
+        return point in self.world.ambushes and not (process.is_test or process.is_dead)
+
+    def strike(self, point: str, where: str) -> None:
+        """Inject the fault that is waiting at a point."""
+        self.world.ambushes.pop(point)(self, where)
+
+    def strike_soon(self, point: str, where: str) -> None:
+        """Inject the fault that is waiting at a point, after the running callback."""
+        self.world.later(0.0, self.world.ambushes.pop(point), self, where)
 
     def wait(self, work: Coroutine[Any, Any, _T], *, until: float | None = None) -> _T:
-        """Run a coroutine on Shoal's own thread, and have a blocking program wait for it."""
-        strand = current_strand()
-        if strand is None:
+        """Run a coroutine on Shoal's I/O thread, and block the program's thread until it ends."""
+        thread = current_thread()
+        if thread is None:
             work.close()
             refuse("a blocking call in an async function")
-        asked = work if until is None else _limited(work, until)
-        with closing(work), closing(asked):  # a killed process begins nothing
-            return cast("_T", strand.wait(self.run(asked)))
+        limited = work if until is None else _limited(work, until)
+        with closing(work), closing(limited):  # a killed process starts neither
+            return cast("_T", thread.wait(self.run(limited, current_call(work))))
 
     def ask(self, question: Callable[[], _T]) -> _T:
-        """Call a function on Shoal's own thread."""
-        if (strand := current_strand()) is not None:
-            return cast("_T", strand.wait(self._answer(question)))
+        """Call a function on Shoal's I/O thread."""
+        if (thread := current_thread()) is not None:
+            return cast("_T", thread.wait(self._answer(question)))
         token = HERE.set(self.process.engine)
         try:
             return question()
@@ -249,7 +284,7 @@ class Host:
         return self.ask(question)
 
     def core(self, kind: type[_T]) -> type[_T]:
-        """Return the simulated twin of a member's or a node's core."""
+        """Return the simulated version of a member's or a node's core."""
         return cast("type[_T]", self.world.cores[cast("type[MemberCore]", kind)])
 
 

@@ -1,148 +1,148 @@
-"""An event loop in virtual time, for several processes at once.
+"""An event loop in virtual time that several simulated processes share.
 
-Every callback belongs to the process whose code scheduled it. So one process can be paused, blocked
-or killed in the middle of its work, while the others go on.
+Every callback belongs to the process whose code scheduled it, so one process can be paused, blocked
+or killed while the others continue. Transports, servers and TLS are asyncio's own; they run on
+simulated sockets.
 """
 
 from __future__ import annotations
 
 import asyncio
+import socket
+from asyncio import all_tasks
+from asyncio.selector_events import BaseSelectorEventLoop
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
 from contextlib import suppress
-from contextvars import Context, ContextVar
+from contextvars import Context, copy_context
+from functools import partial
 from heapq import heapify, heappop, heappush
 from math import inf
 from random import Random
-from threading import Thread
-from types import ModuleType
-from typing import Any, NoReturn
+from threading import get_ident
+from typing import Any, NoReturn, TypeVar
 
+from shoal.engine.backend import CHOSEN
 from shoal.engine.executor import Threads
-from shoal.engine.mailbox import Mailbox
-from shoal.testing.errors import Stuck, refuse
+from shoal.testing.errors import Stuck, is_operational, refuse
 from shoal.testing.sim.network import Network
+from shoal.testing.sim.process import HERE, SCOPE, Part, Process, Tasks, detached, program
+from shoal.testing.sim.sockets import READ, WRITE, Endpoint, Sockets
 
+_T = TypeVar("_T")
 
-class Process:
-    """One life of a program on a host.
+#: Virtual seconds that tasks get to finish after the test.
+SHUTDOWN_TIMEOUT = 100.0
 
-    Attributes:
-        host: The name of its host.
-        life: The number of the life, from 1.
-        is_dead: Whether it was killed: nothing of it runs any more.
-        is_paused: Whether it stands still, as if the machine slept.
-        is_test: Whether it is the test itself, which nothing happens to.
-        has_ended: Whether its program is done.
-        clock: Seconds by which `time.time()` is ahead on this host.
-        exits: What the program has registered by `atexit`.
-        threads: Those that the program has started.
-        held: Called at its end, to close what the system would.
-        handler: Called with the errors of its callbacks, if it wants that.
-        stops: Set for threads that run an event loop until it is stopped.
-        modules: Its copies of the program's own modules.
-        names: What names of the test's module mean to it, where that is something else.
-        leave: Ends it at once, with an exit code.
-    """
-
-    def __init__(self, host: str, life: int, clock: float) -> None:
-        self.host = host
-        self.life = life
-        self.clock = clock
-        self.is_dead = self.is_paused = self.is_test = self.has_ended = False
-        self.exits: list[tuple[Callable[..., object], tuple[Any, ...], dict[str, Any]]] = []
-        self.threads: list[Thread] = []
-        self.held: list[Callable[[], object]] = []
-        self.handler: Callable[..., object] | None = None
-        self.stops: list[asyncio.Future[None]] = []
-        self.modules: dict[str, ModuleType] = {}
-        self.names: dict[str, object] = {}
-        self.leave: Callable[[int], None] = lambda _: None
-        self.application = Part(self)
-        #: Shoal's own thread: it goes on while the application blocks its event loop.
-        self.engine = Part(self)
-
-    def close(self) -> None:
-        """Give back what the process has of the real system."""
-        while self.held:
-            self.held.pop()()
-
-    def exit(self) -> None:
-        """Do what the program has registered for its end."""
-        while self.exits:
-            function, args, options = self.exits.pop()
-            function(*args, **options)
-
-
-class Part:
-    """What runs on one thread of a process.
-
-    Attributes:
-        process: The process.
-        busy_until: Until when a call without `await` keeps the thread.
-        waiting: Callbacks that are due, and can't run now.
-        looked_at: What the clock said when the program looked last.
-        looks: How often it has said so.
-        mailbox: What others hand to it.
-    """
-
-    def __init__(self, process: Process) -> None:
-        self.process = process
-        self.busy_until = self.looked_at = 0.0
-        self.looks = 0
-        self.waiting: deque[asyncio.Handle] = deque()
-        self.mailbox: Mailbox | None = None
+#: After `TURNS` iterations at one instant, each further iteration takes `TURN` seconds. Otherwise
+#: time would never pass for a program that polls with `asyncio.sleep(0)`.
+TURNS, TURN = 1000, 0.01
 
 
 def _is_step(handle: asyncio.Handle) -> bool:
-    """Return whether a callback is a task that goes on."""
+    """Return whether a callback resumes a task."""
     return isinstance(getattr(handle._callback, "__self__", None), asyncio.Task)  # type: ignore[attr-defined]  # noqa: SLF001
 
 
-#: Virtual seconds that tasks get to end after the test.
-FAREWELL = 100.0
+class _NoSelector:
+    """Replaces the selector: simulated sockets report their readiness themselves."""
 
-#: How often programs may go on at one moment before each time takes `TURN` seconds. Else one that
-#: polls by `asyncio.sleep(0)` would never see the time pass.
-TURNS, TURN = 1000, 0.01
+    def get_key(self, descriptor: int) -> NoReturn:
+        raise KeyError(descriptor)
 
-#: Whose code runs; None for the test itself.
-HERE: ContextVar[Part | None] = ContextVar("part", default=None)
+    def close(self) -> None:
+        """Do nothing."""
 
 
-class Loop(asyncio.BaseEventLoop):
+class _Interest:
+    """A callback of `add_reader` or `add_writer`; it is called as long as the socket is ready."""
+
+    def __init__(self, loop: Loop, endpoint: Endpoint, event: int, handle: Any) -> None:
+        self._loop, self._endpoint, self._event, self._handle = loop, endpoint, event, handle
+        self._is_scheduled = False
+
+    def __call__(self) -> None:
+        if not self._is_scheduled and self._endpoint.events & self._event:
+            self._is_scheduled = True
+            self._loop.call_soon(self._dispatch, context=self._handle._context)  # noqa: SLF001
+
+    def _dispatch(self) -> None:
+        self._is_scheduled = False
+        endpoint = self._endpoint
+        if endpoint.watchers.get(self._event) is self and endpoint.events & self._event:
+            self._handle._callback(*self._handle._args)  # noqa: SLF001
+            if endpoint.watchers.get(self._event) is self:
+                self()
+
+
+class Loop(BaseSelectorEventLoop):
     """The event loop of a whole simulation.
 
     Args:
-        network: Passes the time, and has the members.
-        rng: Decides the order of tasks that are ready together.
+        network: Advances the time and delivers packets.
+        sockets: The simulated sockets.
+        rng: Decides the order of tasks that are ready at the same time.
 
     Attributes:
-        enter: Called with a process whose code runs next, after that of another.
+        enter: Called with a process before its code runs, if another process ran last.
+        is_ending: Whether the test is over and the remaining tasks are being cancelled.
     """
 
-    def __init__(self, network: Network, rng: Random) -> None:
-        super().__init__()
+    def __init__(self, network: Network, sockets: Sockets, rng: Random) -> None:
+        super().__init__(_NoSelector())  # type: ignore[arg-type]
         self._network = network
+        self._sockets = sockets
         self._rng = rng
         self._ready: deque[asyncio.Handle]
-        # (time, counter, timer): by themselves timers would be compared in Python.
+        # (time, counter, timer): tuples compare much faster than timers.
         self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
         self._count = self._turns = 0
         self._failure: BaseException | None = None
-        self._is_ending = False
+        self.is_ending = False
         self._running: Process | None = None
+        self._context = detached()
+        self._thread = get_ident()
         self.enter: Callable[[Process], object] = bool
         self._lost: list[asyncio.Handle] = []
         self._ghosts: set[asyncio.Task[Any]] = set()
-        self.set_exception_handler(self._note)
+        self._spawned: set[asyncio.Task[Any]] = set()
+        self.set_exception_handler(self._handle_exception)
 
     def time(self) -> float:
-        """Return the time, as the running code has it."""
+        """Return the virtual time as the running code sees it."""
         here = HERE.get()
         now: float = self._network.now
         return now if here is None or here.busy_until <= now else here.busy_until
+
+    # --- scheduling
+
+    def adopt(self, context: Context | None) -> Context:
+        """Return a context that belongs to a process.
+
+        Servers such as uvicorn start each request in an empty context. That context is assigned to
+        the process whose callback is running.
+        """
+        if context is None:
+            context = copy_context()
+        if HERE not in context:
+            context = context.copy()
+            for variable in (HERE, CHOSEN, SCOPE):
+                context.run(variable.set, self._context.get(variable))  # type: ignore[arg-type]
+        return context
+
+    def running_part(self) -> Part | None:
+        """Return the owner of the running callback, if this is the event loop's thread."""
+        return self._context.get(HERE) if get_ident() == self._thread else None
+
+    def _call_soon(
+        self, callback: Callable[..., object], args: Any, context: Context | None
+    ) -> asyncio.Handle:
+        if context is None or HERE not in context:
+            context = self.adopt(context)
+        handle = asyncio.Handle(callback, args, self, context)
+        self._ready.append(handle)
+        return handle
 
     def call_at(  # type: ignore[override]
         self,
@@ -151,70 +151,105 @@ class Loop(asyncio.BaseEventLoop):
         *args: Any,
         context: Context | None = None,
     ) -> asyncio.TimerHandle:
-        """Call a function at a time; those of one time in order."""
+        """Schedule a callback; callbacks for the same time run in the order of scheduling."""
         self._check_closed()  # type: ignore[attr-defined]
-        timer = asyncio.TimerHandle(when, callback, args, self, context)
+        timer = asyncio.TimerHandle(when, callback, args, self, self.adopt(context))
         self._count += 1
         heappush(self._timers, (when, self._count, timer))
         return timer
 
+    def create_task(  # type: ignore[override]
+        self, coro: Coroutine[Any, Any, _T], *, context: Context | None = None, **options: Any
+    ) -> asyncio.Task[_T]:
+        """Create a task, and register a task of the application with its process."""
+        context = self.adopt(context)
+        task = super().create_task(coro, context=context, **options)
+        part = context.get(HERE)
+        if part is not None and part is part.process.application:
+            tasks = context.get(SCOPE)
+            tasks = part.process.tasks if tasks is None else tasks
+            tasks[task] = None
+            task.add_done_callback(partial(self._finish, part.process, tasks), context=context)
+        return task
+
+    def _finish(self, process: Process, tasks: Tasks, task: asyncio.Task[Any]) -> None:
+        del tasks[task]
+        if task._log_traceback:  # noqa: SLF001 - `exception()` would mark the error as retrieved
+            process.failed_tasks.append((task, self._network.now))
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Start a task of the simulator in the running process; the program does not see it."""
+        context = self.adopt(None)
+        context.run(SCOPE.set, None)
+        task = asyncio.Task(work, loop=self, context=context)
+        self._spawned.add(task)
+        task.add_done_callback(self._spawned.discard)
+        return task
+
     def wake(self, part: Part) -> None:
-        """Let the callbacks run that waited for a thread."""
+        """Run the callbacks that were held back while a process was paused or blocked."""
         self._ready.extend(part.waiting)
         part.waiting.clear()
 
     def delay(self, part: Part, seconds: float) -> None:
-        """Have everything later that a thread waits for."""
+        """Postpone all timers of one part of a process."""
         for at, (when, number, timer) in enumerate(self._timers):
             if timer._context.get(HERE) is part:  # type: ignore[attr-defined]  # noqa: SLF001
                 timer._when = when + seconds  # type: ignore[attr-defined]  # noqa: SLF001
                 self._timers[at] = when + seconds, number, timer
         heapify(self._timers)
 
+    # --- failures, and the end
+
     def fail(self, error: BaseException) -> None:
-        """End the simulation with an error, unless it ends already."""
-        if not self._is_ending:
+        """End the simulation with an error, unless it is already ending."""
+        if not self.is_ending:
             self._failure = self._failure or error
 
     def keep(self) -> None:
-        """Keep the tasks of a process that is killed: Python would run their last lines."""
-        self._ghosts |= asyncio.all_tasks(self)
+        """Keep the tasks of a killed process alive: collecting them would run `finally` blocks."""
+        self._ghosts |= all_tasks(self)
 
     def end(self) -> None:
-        """End all tasks, those of killed processes too, and close."""
-        self._is_ending = True
+        """Cancel all tasks, including those of killed processes, and close the loop."""
+        self.is_ending = True
         self._failure = None
         self._ready.extend(filter(_is_step, self._lost))
-        left = {task for task in self._ghosts | asyncio.all_tasks(self) if not task.done()}
-        until = self._network.now + FAREWELL
-        self.call_at(until, self.stop, context=Context())
+        left = {task for task in self._ghosts | all_tasks(self) if not task.done()}
+        until = self._network.now + SHUTDOWN_TIMEOUT
+        self.call_at(until, self.stop, context=detached())
         while left and self._network.now < until:
             for task in left:
                 task.cancel()
             with suppress(BaseException):
-                self.run_until_complete(asyncio.wait(left, timeout=FAREWELL / 4))
-            left = {task for task in left if not task.done()}
-        for task in left:  # they refuse to end
+                self.run_until_complete(asyncio.wait(left, timeout=SHUTDOWN_TIMEOUT / 4))
+            left = {task for task in left | all_tasks(self) if not task.done()}
+        for task in left:  # they ignore cancellation
             task._log_destroy_pending = False  # type: ignore[attr-defined]  # noqa: SLF001
+        for transport in list(self._transports.values()):  # type: ignore[attr-defined]
+            transport._closing, transport._sock = True, None  # noqa: SLF001 - no ResourceWarning
         with suppress(BaseException):
             self.run_until_complete(self.shutdown_asyncgens())
         self.close()
 
-    def _note(self, _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """Fail with the error of a callback; a task's that nobody awaits is the program's."""
+    def _handle_exception(self, _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        """Fail the test if a callback or a protocol raises. The supervisor handles tasks."""
         error, handle = context.get("exception"), context.get("handle")
-        if handle is None or not isinstance(error, BaseException):
+        if not isinstance(error, BaseException) or "future" in context:
             return
-        part = handle._context.get(HERE)  # noqa: SLF001
-        if part is None or part.process.handler is None:
+        owner = self._context if handle is None else handle._context  # noqa: SLF001
+        part = owner.get(HERE)
+        if part is not None and part.process.is_dead:
+            return
+        if part is not None and part.process.handler is not None:
+            owner.copy().run(part.process.handler, self, context)
+        elif part is None or part is part.process.engine or not is_operational(error):
             self.fail(error)
-        else:
-            handle._context.copy().run(part.process.handler, self, context)  # noqa: SLF001
 
-    # --- what `BaseEventLoop` calls
+    # --- called by `BaseEventLoop`
 
     def _run_once(self) -> None:
-        """Run everything that is ready, after passing the time if nothing is."""
+        """Run all ready callbacks; if there are none, advance the time first."""
         self._turns += 1
         if not self._ready:
             self._pass_time()
@@ -233,11 +268,11 @@ class Loop(asyncio.BaseEventLoop):
         for at, handle in enumerate(batch, 1):
             self._step(handle)
             if self._failure is not None:
-                self._ready.extendleft(reversed(batch[at:]))  # they end with the others
+                self._ready.extendleft(reversed(batch[at:]))  # `end` cancels them
                 raise self._failure
 
     def _pass_time(self) -> None:
-        """Pass the time until something is ready or a timer is due."""
+        """Advance the time until a callback is ready or a timer is due."""
         timers, ready, network = self._timers, self._ready, self._network
         while not ready:
             while timers and timers[0][2]._cancelled:  # noqa: SLF001
@@ -245,11 +280,11 @@ class Loop(asyncio.BaseEventLoop):
             due = timers[0][0] if timers else inf
             if not network.step(due):
                 if due == inf:
-                    raise Stuck("nothing will ever happen: all tasks wait for each other")
+                    raise Stuck("deadlock: every task is waiting, and no timer is pending")
                 return
 
     def _mix(self, batch: list[asyncio.Handle]) -> None:
-        """Exchange the places of tasks. Other callbacks keep theirs, as asyncio promises."""
+        """Shuffle the tasks. Other callbacks keep their order, as asyncio guarantees."""
         places = [at for at, handle in enumerate(batch) if _is_step(handle)]
         if len(places) > 1:
             tasks = [batch[at] for at in places]
@@ -260,10 +295,11 @@ class Loop(asyncio.BaseEventLoop):
     def _step(self, handle: asyncio.Handle) -> None:
         if handle._cancelled:  # noqa: SLF001
             return
-        part = handle._context.get(HERE)  # type: ignore[attr-defined]  # noqa: SLF001
-        if part is not None and not self._is_ending:
+        context = handle._context  # type: ignore[attr-defined]  # noqa: SLF001
+        part = context.get(HERE)
+        if part is not None and not self.is_ending:
             process = part.process
-            if process.is_dead:
+            if process.is_dead or process.has_ended:
                 self._lost.append(handle)
                 return
             if process.is_paused:
@@ -271,56 +307,94 @@ class Loop(asyncio.BaseEventLoop):
                 return
             if part.busy_until > self._network.now:
                 if not part.waiting:
-                    self.call_at(part.busy_until, self.wake, part, context=Context())
+                    self.call_at(part.busy_until, self.wake, part, context=detached())
                 part.waiting.append(handle)
                 return
         if part is not None and part.process is not self._running:
             self._running = part.process
             self.enter(part.process)
-        handle._run()  # noqa: SLF001
+        self._context = context
+        try:
+            handle._run()  # noqa: SLF001
+        except SystemExit as error:  # a real event loop passes it on to the program's main thread
+            if part is None or part.process.is_test:
+                raise
+            part.process.interrupt(error)
 
     def _write_to_self(self) -> None:
-        """Do nothing: one thread runs at a time."""
+        """Do nothing: only one thread runs at a time."""
 
-    _check_thread = _write_to_self
-
-    def _process_events(self, event_list: object) -> None:
-        """Do nothing: there are no sockets."""
+    _check_thread = _make_self_pipe = _close_self_pipe = _write_to_self
 
     def run_in_executor(  # type: ignore[override]
         self, executor: Executor | None, function: Callable[..., Any], *args: Any
     ) -> asyncio.Future[Any]:
-        """Call a blocking function in a thread of the process."""
+        """Call a blocking function in a simulated thread of the process."""
         return asyncio.wrap_future((executor or Threads()).submit(function, *args), loop=self)
 
-    # --- what can't be simulated
+    # --- sockets
 
-    async def getaddrinfo(self, *_: Any, **__: Any) -> NoReturn:
-        """Refuse."""
-        refuse("the network")
+    def _watch(self, event: int, file: Any, callback: Callable[..., object], *args: Any) -> Any:
+        endpoint = self._sockets.find(file)
+        if endpoint is None:
+            refuse("a real file descriptor", self)
+        handle = asyncio.Handle(callback, args, self, self.adopt(None))
+        interest = endpoint.watchers[event] = _Interest(self, endpoint, event, handle)
+        interest()
+        return handle
 
-    async def _connect(self, *_: Any, **__: Any) -> NoReturn:
-        """Refuse."""
-        refuse("the network")
+    def _unwatch(self, event: int, file: Any) -> bool:
+        endpoint = self._sockets.find(file)
+        return endpoint is not None and endpoint.watchers.pop(event, None) is not None
 
-    create_connection = create_server = create_datagram_endpoint = _connect
-    create_unix_connection = create_unix_server = _connect
-    connect_read_pipe = connect_write_pipe = _connect
-    sock_accept = sock_connect = sock_recv = sock_sendall = _connect
+    def _add_reader(self, file: Any, callback: Callable[..., object], *args: Any) -> Any:
+        return self._watch(READ, file, callback, *args)
 
-    def add_reader(self, *_: Any) -> NoReturn:  # type: ignore[override]
-        """Refuse."""
-        refuse("the network")
+    def _add_writer(self, file: Any, callback: Callable[..., object], *args: Any) -> Any:
+        return self._watch(WRITE, file, callback, *args)
 
-    add_writer = add_reader  # type: ignore[assignment]
+    def _remove_reader(self, file: Any) -> bool:
+        return self._unwatch(READ, file)
 
-    def add_signal_handler(self, *_: Any) -> None:  # type: ignore[override]
-        """Do nothing: simulated processes are killed without notice."""
+    def _remove_writer(self, file: Any) -> bool:
+        return self._unwatch(WRITE, file)
+
+    async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+        """Resolve the name of a simulated host."""
+        return socket.getaddrinfo(host, port, **options)
+
+    async def getnameinfo(self, sockaddr: Any, flags: int = 0) -> Any:
+        """Return the name of a simulated host, and the port."""
+        return socket.getnameinfo(sockaddr, flags)
+
+    # --- signals
+
+    def add_signal_handler(self, sig: int, callback: Callable[..., object], *args: Any) -> None:  # type: ignore[override]
+        """Set the running process's handler for a signal."""
+        if (process := program()) is not None:
+            process.loop_signal_handlers[sig] = partial(self.adopt(None).run, callback, *args)
+
+    def remove_signal_handler(self, sig: int) -> bool:
+        """Remove the running process's handler for a signal; return whether it had one."""
+        process = program()
+        return process is not None and process.loop_signal_handlers.pop(sig, None) is not None
+
+    # --- not simulated
+
+    async def create_unix_connection(self, *_: Any, **__: Any) -> NoReturn:
+        """Raise `CannotSimulate`."""
+        refuse("a Unix socket", self)
+
+    create_unix_server = create_unix_connection
+
+    async def connect_read_pipe(self, *_: Any, **__: Any) -> NoReturn:
+        """Raise `CannotSimulate`."""
+        refuse("a real file descriptor", self)
+
+    connect_write_pipe = connect_read_pipe
 
     async def subprocess_exec(self, *_: Any, **__: Any) -> NoReturn:
-        """Refuse."""
-        refuse("a subprocess")
+        """Raise `CannotSimulate`."""
+        refuse("a subprocess", self)
 
-    async def subprocess_shell(self, *_: Any, **__: Any) -> NoReturn:
-        """Refuse."""
-        refuse("a subprocess")
+    subprocess_shell = subprocess_exec

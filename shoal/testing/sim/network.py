@@ -44,6 +44,7 @@ class Network(Cluster):
         )
         self._maker: Callable[[Address, float], Any]
         self._on_message = on_message
+        self._usual_latency = self.latency
 
     def step(self, end: float) -> bool:
         """Let the next thing happen if that is before `end`; else it is `end`, and return False."""
@@ -55,6 +56,22 @@ class Network(Cluster):
         if end > self.now and end != inf:
             self.now = end
         return False
+
+    def add_host(self, name: str) -> None:
+        """Register a host, so that its own sockets can be partitioned like members."""
+        self._entered[name] = None
+
+    def degrade(self) -> None:
+        """Start to lose, delay, reorder and duplicate packets."""
+        self.conditions(loss=0.2, reordering=0.3, duplication=0.1, latency=(0.005, 0.05))
+
+    def recover(self) -> None:
+        """Undo `degrade`."""
+        self.conditions(loss=0.0, reordering=0.0, duplication=0.0, latency=self._usual_latency)
+
+    def duplicates(self) -> bool:
+        """Return whether a datagram that is sent now arrives twice."""
+        return self._duplication > 0.0 and self.rng.random() < self._duplication
 
     def listen(self, name: str, at: Address, make: Callable[[Address, float], Any]) -> Any:
         """Start a machine, and return it."""

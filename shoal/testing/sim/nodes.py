@@ -11,6 +11,7 @@ import errno
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from random import Random, SystemRandom
+from tempfile import gettempdir
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from attrs import define, evolve
@@ -27,8 +28,10 @@ from shoal.node.core import NodeCore
 from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.server import StoreServer
 from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer
+from shoal.node.wire.responses import Answer, Done
+from shoal.node.wire.watch_messages import WatchResponse, encode_watch_response
 from shoal.testing.sim.host import Directory, Host, Writer, current
+from shoal.testing.sim.trace import Kind
 
 if TYPE_CHECKING:
     import socket
@@ -127,8 +130,11 @@ class Simulated(MemberCore):
 
     async def _resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
         """Find the addresses of hosts by their names."""
-        hosts = current().world.hosts
-        known = [(hosts[name].address if name in hosts else name, port) for name, port in seeds]
+        hosts = current().world.hosts.values()
+        names = {
+            name: host.address for host in hosts for name in (host.name, f"127.0.0.{host.number}")
+        }
+        known = [(names.get(name, name), port) for name, port in seeds]
         return await super()._resolve(known)
 
 
@@ -210,6 +216,12 @@ class SimulatedService(StoreServer):
         self.halt()
 
 
+def _create(directory: Path) -> None:
+    """Create a node's directory for the program's own files, unless it is a permanent one."""
+    if Path(directory).resolve().is_relative_to(Path(gettempdir()).resolve()):
+        Path(directory).mkdir(parents=True, exist_ok=True)
+
+
 class SimulatedNode(NodeCore, Simulated):
     """A node, with its store on a simulated disk if it has a directory."""
 
@@ -240,7 +252,8 @@ class SimulatedNode(NodeCore, Simulated):
         rare = max(own.heartbeat_interval, own.election_timeout / HEARTBEATS)
         self._consensus = evolve(own, heartbeat_interval=rare)
         host = current()
-        kept: Any = host.directory(directory)
+        _create(directory)
+        kept: Any = host.log_directory(directory)
         self._disk, self._memory = kept, cast("BootstrapFile", _Memory(kept))
         self._listener = cast("socket.socket", _Listener((host.address, 8300)))
 
@@ -257,10 +270,25 @@ class SimulatedNode(NodeCore, Simulated):
         )
 
 
+async def _loses_watch() -> bool:
+    """Delay a watch until the end of a "watch" fault; return whether there was such a fault."""
+    host = current()
+    world, until = host.world, host.process.watches_lost_until
+    if world.network.now >= until:
+        return False
+    await asyncio.sleep(until - world.network.now)
+    world.injected["watch"] += 1
+    world.healed = max(world.healed, until)
+    world.record(host.name, Kind.NOTE, "loses a watch")
+    return True
+
+
 class SimulatedRequests(StoreClient):
     """What a node asks other servers, over the simulated network."""
 
     async def _attempt(self, server: str, kind: RequestKind, data: bytes) -> Answer:
+        if kind is RequestKind.WATCH and await _loses_watch():
+            return Done(encode_watch_response(WatchResponse((), None)))
         if self._local is not None and server == self._local_id:
             return await self._send_local(self._local, kind, data)
         known = self._servers().get(server)

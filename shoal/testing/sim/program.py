@@ -1,26 +1,78 @@
-"""The program under test: its function as a process has it, and its arguments."""
+"""The program under test: its function, its arguments and its environment."""
 
 from __future__ import annotations
 
+import os
 import re
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from importlib import import_module
-from inspect import Parameter, isroutine, signature
+from inspect import Parameter, iscoroutinefunction, isroutine, signature
 from operator import attrgetter
 from typing import Any, Final
+
+from attrs import frozen
 
 from shoal.testing.patches.imports import Modules
 from shoal.testing.sim.host import Host
 
-#: What a program's parameters with these names get.
+#: The parameter names for which the simulator supplies a value.
 _NAME: Final = frozenset({"name", "host", "node", "node_name"})
 _ADDRESS: Final = frozenset({"address", "bind"})
 _OTHERS: Final = frozenset({"others", "join", "peers", "seeds"})
 
 #: A first parameter that gets all arguments, as in `main(argv=None)`.
 _ARGV: Final = re.compile(r"^(\w+_)?arg(s|v|uments):|\b(list|List|Sequence|Iterable)\[str\]")
+
+
+@frozen
+class Program:
+    """What `Cluster.run` was given.
+
+    Attributes:
+        main: The program's function.
+        modules: Provides each process's copies of the program's modules.
+        arguments: Returns the arguments for a host; None to derive them from `main`'s parameters.
+        environment: Returns the additional environment variables for a host.
+    """
+
+    main: Callable[..., Any]
+    modules: Modules
+    arguments: Callable[[Any], Sequence[Any]] | None
+    environment: Callable[[Any], Mapping[str, object]] | None
+
+    @property
+    def function(self) -> Callable[..., Any]:
+        """The function itself, without the arguments that `functools.partial` has bound."""
+        main = self.main
+        while isinstance(main, partial):
+            main = main.func
+        return main
+
+    @property
+    def is_async(self) -> bool:
+        """Whether the function is a coroutine function."""
+        return iscoroutinefunction(self.main)
+
+    def call(self, host: Host) -> Any:
+        """Import and call the function as a new process on a host would."""
+        if self.environment is not None:
+            for name, value in self.environment(host).items():
+                os.environ[name] = str(value)
+        given = arguments(self.main, host) if self.arguments is None else self.arguments(host)
+        sys.argv = [self.main.__module__, *map(str, given)]  # before `def main(argv=sys.argv)`
+        main = fresh(self.main, self.modules)
+        return call(main, [self.modules.copied(value) for value in given])
+
+    def usage_error(self, given: Sequence[str]) -> ValueError:
+        """Return the error for a program that has rejected its command line."""
+        advice = (
+            ': pass its command line as `arguments=lambda host: [host.name, "--bind", '
+            'host.address, "--join", *host.others]`'
+        )
+        text = f"{self.main.__module__} does not accept the arguments {given}"
+        return ValueError(text + (advice if self.arguments is None else ""))
 
 
 def fresh(main: Callable[..., Any], modules: Modules) -> Callable[..., Any]:
@@ -63,14 +115,14 @@ def call(main: Callable[..., Any], given: Sequence[Any]) -> Any:
         except TypeError:
             continue
         return main(*args)
-    return main(*given)  # which says what is wrong
+    return main(*given)  # raises the appropriate TypeError
 
 
 def arguments(main: Callable[..., Any], host: Host) -> tuple[Any, ...]:
     """Return the arguments of a program on a host, by the names of its parameters.
 
     Raises:
-        TypeError: A parameter has a name that means nothing to us.
+        TypeError: A parameter has a name that the simulator does not know.
     """
     found: list[Any] = []
     for parameter in signature(main).parameters.values():
@@ -86,9 +138,10 @@ def arguments(main: Callable[..., Any], host: Host) -> tuple[Any, ...]:
             Parameter.VAR_KEYWORD,
         ):
             raise TypeError(
-                f"what is {parameter.name!r} of {getattr(main, '__qualname__', main)}? Run "
-                f"`functools.partial(main, {parameter.name}=...)`, or pass `cluster.run` "
-                "arguments=lambda host: (...); a host has `name`, `address` and `others`"
+                f"the simulator has no value for the parameter {parameter.name!r} of "
+                f"{getattr(main, '__qualname__', main)}: run `functools.partial(main, "
+                f"{parameter.name}=...)`, or pass `arguments=lambda host: [...]` to `cluster.run`; "
+                "a host has `name`, `address`, `others` and `directory`"
             )
         else:
             break

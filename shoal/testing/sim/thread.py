@@ -1,7 +1,7 @@
-"""Blocking programs: each has a real thread, which runs only while the event loop waits for it.
+"""Simulated threads: each is a real thread that runs only while the event loop waits for it.
 
-One thread runs at a time. It hands over where the program waits for something, and the loop decides
-who goes on. So a seed is the same run each time, and a program can be killed where it waits.
+One thread runs at a time. It yields where the program blocks, and the loop decides which thread or
+task continues. A seed therefore repeats exactly, and a program can be killed wherever it blocks.
 """
 
 from __future__ import annotations
@@ -12,9 +12,8 @@ import sys
 import threading
 import time
 from _thread import allocate_lock
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine
 from concurrent import futures
-from contextlib import contextmanager
 from contextvars import Context
 from math import inf
 from time import clock_gettime
@@ -23,38 +22,38 @@ from typing import Any, Final, Generic, NoReturn, TypeVar
 
 from shoal.engine.backend import CHOSEN
 from shoal.testing.errors import refuse
-from shoal.testing.sim.loop import HERE
+from shoal.testing.sim.process import HERE, outside
 
 _T = TypeVar("_T")
 
-#: How often a program may catch `Killed`, as it gives back its locks and the like.
-PATIENCE: Final = 100
+#: How often a program may catch `Killed`, for example to release locks.
+CATCHES_MAX: Final = 100
 
-#: Lines that it gets at most after that, between two attempts to end it.
+#: After that, the maximum number of lines that it may run between two attempts to end it.
 LINES: Final = 50
 
-
-#: Twice these seconds without any work, and a thread waits for something real.
+#: A thread that uses no CPU for twice this many real seconds is waiting for something real.
 STUCK = 5.0
 
-#: Seconds that such a thread has to end; it may wait for one that ends later.
-FAREWELL: Final = 1.0
+#: Real seconds that such a thread gets to end; it may be waiting for a thread that ends later.
+JOIN_TIMEOUT: Final = 1.0
 
 
 class Killed(BaseException):
-    """The process was killed, or the test is over: nothing of it may go on."""
+    """The process was killed, or the test is over: none of the process's code may continue."""
 
 
 class SimulatedThread(Generic[_T]):
     """A thread of a simulated process.
 
     Args:
-        function: What it runs.
-        thread: A thread of the program, which is not yet started; by default its first one.
+        function: The function that the thread runs.
+        thread: The program's `Thread` object, not yet started; None for the main thread.
 
     Attributes:
-        has_ended: Whether the function has.
-        is_stopped: Whether it may not go on, as a daemon after the program's end.
+        has_ended: Set when the function has returned.
+        is_stopped: Whether the thread must not continue, like a daemon after the program's exit.
+        runs_loop: Whether the thread is inside `asyncio.run` or `run_until_complete`.
     """
 
     def __init__(self, function: Callable[[], _T], thread: threading.Thread | None = None) -> None:
@@ -67,6 +66,7 @@ class SimulatedThread(Generic[_T]):
         context.run(CHOSEN.set, CHOSEN.get())
         self._thread.run = lambda: context.run(self._work)  # type: ignore[method-assign]
         self.has_ended, self.is_stopped = asyncio.Event(), False
+        self.runs_loop = False
         self._turn, self._back = allocate_lock(), allocate_lock()
         self._turn.acquire()
         self._back.acquire()
@@ -85,14 +85,14 @@ class SimulatedThread(Generic[_T]):
         assert task is not None
         self._start()
         try:
-            while (wanted := self._go_on()) is not None:
+            while (wanted := self._resume()) is not None:
                 self._result = self._error = None
                 try:
                     self._result = await wanted
                 except asyncio.CancelledError:
-                    if task.cancelling():
+                    self._error = self._interruption(task)
+                    if self._error is None:
                         raise
-                    self._error = futures.CancelledError()
                 except BaseException as error:  # noqa: BLE001 - it is the program's
                     self._error = error
                 if self.is_stopped:
@@ -103,6 +103,18 @@ class SimulatedThread(Generic[_T]):
             raise self._error
         result: _T = self._result
         return result
+
+    def _interruption(self, task: asyncio.Task[Any]) -> BaseException | None:
+        """Return what a cancelled wait raises in the thread; None if the thread must end."""
+        if not task.cancelling():
+            return futures.CancelledError()
+        here = HERE.get()
+        if here is None or here.process.main_thread is not self or here.process.is_dead:
+            return None
+        error, here.process.interruption = here.process.interruption, None
+        if error is not None:
+            task.uncancel()
+        return error
 
     def _start(self) -> None:
         """Start the thread, so that Python can end though it waits for something real."""
@@ -115,7 +127,7 @@ class SimulatedThread(Generic[_T]):
             finally:
                 thread._daemonic = is_daemon  # noqa: SLF001
 
-    def _go_on(self) -> Coroutine[Any, Any, Any] | None:
+    def _resume(self) -> Coroutine[Any, Any, Any] | None:
         """Let the thread run until it waits for something, and return that; None at its end."""
         self._is_busy = True
         sys.argv = self._argv
@@ -124,7 +136,7 @@ class SimulatedThread(Generic[_T]):
         while not self._back.acquire(timeout=STUCK):  # Ctrl-C can end this, too
             before, used = used, self._used()
             if used - before < STUCK / 1000:
-                self._complain()
+                self._refuse_real_wait()
         self._is_busy, self._argv = False, sys.argv
         wanted, self._wanted = self._wanted, None
         return wanted
@@ -136,11 +148,11 @@ class SimulatedThread(Generic[_T]):
             return inf
         return clock_gettime(time.pthread_getcpuclockid(ident))
 
-    def _complain(self) -> NoReturn:
-        """Say where the program waits for what is not simulated."""
+    def _refuse_real_wait(self) -> NoReturn:
+        """Fail the test, naming the line at which the thread waits for something real."""
         frame = sys._current_frames()[self._thread.ident or 0]  # noqa: SLF001
         where = f"{frame.f_code.co_filename}:{frame.f_lineno}"
-        refuse("what waits outside of virtual time", where=where)
+        refuse("a wait outside of virtual time", where=where)
 
     def _end(self) -> None:
         """End the thread, wherever it is."""
@@ -151,13 +163,13 @@ class SimulatedThread(Generic[_T]):
         if self._turn.locked():
             self._turn.release()
         with outside():
-            self._thread.join(FAREWELL if self._is_busy else None)
+            self._thread.join(JOIN_TIMEOUT if self._is_busy else None)
         self.has_ended.set()
 
-    # --- on its own
+    # --- on the simulated thread
 
     def _work(self) -> None:
-        _local.strand = self
+        _local.thread = self
         if self._loop is not None:
             asyncio.set_event_loop(self._loop)
         try:
@@ -166,13 +178,13 @@ class SimulatedThread(Generic[_T]):
             self._result = self._function()
             self._error = None
         except BaseException as error:  # noqa: BLE001 - `run` raises it
-            if self._deaths > PATIENCE:
+            if self._deaths > CATCHES_MAX:
                 sys.settrace(None)
             self._error = error
         self._back.release()
 
     def wait(self, work: Coroutine[Any, Any, _T]) -> _T:
-        """Stand still until a coroutine has ended on the loop's thread, and return its result."""
+        """Block until a coroutine has finished on the loop's thread, and return its result."""
         if self._is_over:
             work.close()
         else:
@@ -190,9 +202,9 @@ class SimulatedThread(Generic[_T]):
         return result
 
     def _check(self) -> None:
-        """Raise `Killed` if the process is over, and soon again if it goes on all the same."""
+        """Raise `Killed` if the process is over, and again if the program keeps catching it."""
         if self._is_over:
-            if self._deaths > PATIENCE:
+            if self._deaths > CATCHES_MAX:
                 _raise_after(self._deaths % LINES)
             self._deaths += 1
             raise Killed
@@ -220,22 +232,19 @@ def _raise_after(lines: int) -> None:
 
 
 class _Local(threading.local):
-    strand: SimulatedThread[Any] | None = None
+    thread: SimulatedThread[Any] | None = None
 
 
 _local = _Local()
 
 
 def current() -> SimulatedThread[Any] | None:
-    """Return the strand that runs on this thread, if any."""
-    return _local.strand
+    """Return the simulated thread that is running, if any."""
+    return _local.thread
 
 
-@contextmanager
-def outside() -> Iterator[None]:
-    """Have the body work with real threads, as code of no host."""
-    token = HERE.set(None)
-    try:
-        yield
-    finally:
-        HERE.reset(token)
+def halt() -> NoReturn:
+    """Stop the running code of a process that has just died."""
+    if (thread := current()) is not None:
+        thread.wait(asyncio.Event().wait())
+    raise Killed

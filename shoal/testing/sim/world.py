@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Coroutine
-from contextvars import Context, copy_context
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from contextvars import copy_context
 from math import inf
+from pathlib import Path
 from random import Random
-from typing import Any
+from tempfile import TemporaryDirectory
 
 from raft import Message
 from shoal.engine.backend import CHOSEN
@@ -15,14 +17,18 @@ from shoal.member.core import MemberCore
 from shoal.node.core import NodeCore
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer
+from shoal.testing.sim.disk import Disk
 from shoal.testing.sim.host import Host
-from shoal.testing.sim.loop import HERE, Loop, Part
+from shoal.testing.sim.loop import Loop
 from shoal.testing.sim.network import Network
 from shoal.testing.sim.nodes import Member, SimulatedMember, SimulatedNode
+from shoal.testing.sim.process import HERE, Part, detached
+from shoal.testing.sim.sockets import Sockets
+from shoal.testing.sim.trace import Event, Kind, Trace
 
 
 class Request:
-    """A request that is under way to a server of the store."""
+    """A request in flight to a server of the store."""
 
     def __init__(self, world: World, source: str, to: str) -> None:
         self._world = world
@@ -69,10 +75,16 @@ class World:
         loop: Runs the code of all hosts, and of the test.
         hosts: The hosts by their names.
         members: The members that run, by their names.
-        ambushes: Called with the host of the next program that makes a call, or gets its result,
-            before: by `BEFORE` and `AFTER`, which each is called with as well.
-        calm: When everything works again: no ambush after it.
-        tell: Called with a host's name and what happens there.
+        sockets: The sockets that the programs open themselves.
+        trace: What has happened.
+        ambushes: The faults that wait for the next program to reach a point such as `BEFORE`. Each
+            is called with the program's host and a description of the place.
+        calm: The time from which no fault is injected.
+        injected: How many faults of each kind have taken effect.
+        healed: The time at which the last injected fault ends.
+        duration: The time at which the test returned.
+        conditions: Whether each condition of `sometimes` has been true.
+        shared_files: The files outside the hosts' directories that programs have written.
         on_write: Called with a server's name when it is about to answer a write; the answer is
             lost if it returns True.
     """
@@ -82,20 +94,40 @@ class World:
     def __init__(self, seed: int, names: tuple[str, ...]) -> None:
         rng = Random(seed)
         self.network = Network(rng.getrandbits(32), self._hear, self._receive)
-        self.loop = Loop(self.network, Random(rng.getrandbits(32)))
+        self.sockets = Sockets(self, self.network)
+        self.loop = Loop(self.network, self.sockets, Random(rng.getrandbits(32)))
         self.hosts = {
             name: Host(self, name, number, Random(rng.getrandbits(32)))
             for number, name in enumerate(names, 1)
         }
         self.members: dict[str, Member] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+        for name in names:
+            self.network.add_host(name)
+        self.trace = Trace()
         self.ambushes: dict[str, Callable[[Host, str], None]] = {}
         self.calm = inf
-        self.tell: Callable[[str, str], None] = lambda *_: None
+        self.injected: Counter[str] = Counter()
+        self.healed = self.duration = 0.0
+        self.conditions: dict[str, bool] = {}
+        self.shared_files: dict[str, None] = {}
         self.on_write: Callable[[str], bool] = lambda _: False
 
+    @contextmanager
+    def mounted(self) -> Iterator[None]:
+        """Give each host a directory, and delete the directories afterwards."""
+        with ExitStack() as stack:
+            root = stack.enter_context(TemporaryDirectory(prefix="shoal-hosts-"))
+            for name, host in self.hosts.items():
+                host.disk = Disk(Path(root).resolve() / name, Path.cwd())
+                stack.callback(host.disk.close)
+            yield
+
+    def record(self, host: str, kind: Kind, detail: object = "") -> Event:
+        """Add an event to the trace."""
+        return self.trace.add(Event(self.network.now, host, kind, detail))
+
     def inside(self, host: Host, function: Callable[[], object], part: Part | None = None) -> None:
-        """Call a function as code of a host: by default on Shoal's own thread."""
+        """Call a function as code of a host: by default on Shoal's I/O thread."""
         here, chosen = HERE.set(part or host.process.engine), CHOSEN.set(host)
         try:
             function()
@@ -113,17 +145,23 @@ class World:
         if member is not None and (service := member.core.served) is not None:
             member.host.thread.run(service.hear, *what)
 
-    def kill(self, host: Host) -> None:
-        """End a host's process at once."""
+    def release(self, host: Host) -> None:
+        """Free everything that a host's process holds."""
         self.loop.keep()
         for name in host.members:
             self.members.pop(name, None)
-        host.kill()
+        host.release()
+
+    def kill(self, host: Host) -> None:
+        """End a host's process immediately."""
+        host.process.is_dead = True
+        self.release(host)
         for part in (host.process.engine, host.process.application):
             self.loop.wake(part)  # what waited for the end of a pause ends with the others
 
     def end(self) -> None:
-        """End everything."""
+        """Kill all processes, and close the event loop."""
+        self.loop.is_ending = True
         for host in self.programs():
             if host.runs:
                 self.kill(host)
@@ -152,15 +190,12 @@ class World:
 
     def isolate(self, host: Host) -> None:
         """Cut a host off from all others."""
-        self.network.partition([name for name in host.members if name in self.network.machines])
+        members = [name for name in host.members if name in self.network.machines]
+        self.network.partition([host.name, *members])
 
     def later(self, seconds: float, function: Callable[..., object], *args: object) -> None:
-        """Have something happen to the world."""
-        self.loop.call_at(self.network.now + seconds, function, *args, context=Context())
-
-    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        """Start a task."""
-        self._tasks.add(self.loop.create_task(work))
+        """Schedule a call that belongs to no process."""
+        self.loop.call_at(self.network.now + seconds, function, *args, context=detached())
 
     # --- requests for the store, over connections
 

@@ -1,0 +1,92 @@
+"""Virtual time for the `time` and `datetime` modules.
+
+The time-machine library redirects the wall clock inside the interpreter, so `datetime.datetime`
+remains the real class. The monotonic clocks and `sleep` are replaced here.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+import time_machine
+
+from shoal.testing.patches.state import Running, replacing
+from shoal.testing.sim.process import HERE, Part
+from shoal.testing.sim.thread import current
+
+#: The value of `time.time()` at the start of a simulation: 2026-01-01 00:00 UTC.
+EPOCH: Final = 1767225600
+
+#: After this many readings at one instant, the clock advances by a microsecond per reading, so
+#: that a busy wait ends.
+LOOKS: Final = 1000
+
+
+@contextmanager
+def wall_clock() -> Iterator[None]:
+    """Make the wall clock return each simulated host's time; other threads get the real time."""
+    with time_machine.travel(EPOCH, tick=False) as traveller:
+        traveller.time_ns = _time_ns  # type: ignore[method-assign]
+        yield
+
+
+def _read(here: Part) -> float:
+    now: float = Running.world.loop.time()
+    if now != here.looked_at:
+        here.looked_at, here.looks = now, 0
+    here.looks += 1
+    if here.looks >= LOOKS:
+        here.busy_until = now + LOOKS * 1e-6
+    return now
+
+
+def _time_ns() -> int:
+    here = HERE.get()
+    if here is None:
+        return time_machine.escape_hatch.time.time_ns()
+    return EPOCH * 10**9 + round((_read(here) + here.process.clock) * 1e9)
+
+
+def _monotonic() -> float:
+    here = HERE.get()
+    assert here is not None
+    return _read(here)
+
+
+def _monotonic_ns() -> int:
+    return int(_monotonic() * 1e9)
+
+
+def sleep(seconds: float) -> None:
+    """Block the running thread, or the process's event loop, for some virtual seconds."""
+    here, thread = HERE.get(), current()
+    assert here is not None
+    if seconds < 0:
+        raise ValueError("sleep length must be non-negative")
+    if thread is not None:
+        thread.wait(asyncio.sleep(seconds))
+    else:
+        here.busy_until = Running.world.loop.time() + seconds
+
+
+def _clock(clock: int) -> float:
+    return time.time() if clock == time.CLOCK_REALTIME else _monotonic()
+
+
+_MONOTONIC: Final = ("monotonic", "perf_counter", "process_time", "thread_time")
+
+CHANGES: Final = tuple(
+    replacing(time, name, fake)  # type: ignore[arg-type]
+    for name, fake in (
+        ("sleep", sleep),
+        ("clock_gettime", _clock),
+        ("clock_gettime_ns", lambda clock: int(_clock(clock) * 1e9)),
+        *((name, _monotonic) for name in _MONOTONIC),
+        *((f"{name}_ns", _monotonic_ns) for name in _MONOTONIC),
+    )
+    if hasattr(time, name)
+)

@@ -1,0 +1,52 @@
+"""The running simulation, as the replacements of the standard library find it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial, update_wrapper
+from random import Random
+from typing import Any
+
+from shoal.testing.sim.process import HERE
+
+#: A patch: a module or class, the name of one of its attributes, and the replacement.
+Change = tuple[Any, str, object]
+
+
+class Running:
+    """The simulation that is running.
+
+    Attributes:
+        world: Its `World`; None between simulations.
+        rng: The source of all randomness that programs see.
+        key: Makes `hash` differ between seeds.
+    """
+
+    world: Any = None
+    rng: Random
+    key: bytes
+
+
+def is_simulated() -> bool:
+    """Return whether the running code belongs to a simulated process or to the test."""
+    return HERE.get() is not None
+
+
+def replacing(
+    owner: Any, name: str, fake: Callable[..., Any], *, when: Callable[[], object] = is_simulated
+) -> Change:
+    """Return a patch that calls `fake` if `when()` is true, and the original function otherwise.
+
+    Like a built-in function, the replacement does not become a method when a class stores it.
+    """
+    original = getattr(owner, name)
+
+    def dispatch(*args: Any, **options: Any) -> Any:
+        return (fake if when() else original)(*args, **options)
+
+    return owner, name, update_wrapper(_Function(dispatch), original, updated=())
+
+
+class _Function(partial[Any]):
+    def __get__(self, *_: object) -> _Function:  # type: ignore[override]
+        return self

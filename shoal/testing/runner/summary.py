@@ -1,0 +1,102 @@
+"""What a test has covered over all its seeds: the injected faults, and `sometimes`."""
+
+from __future__ import annotations
+
+import warnings
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final
+
+from attrs import frozen
+
+from shoal.testing.errors import NoFaultsWarning
+from shoal.testing.patches.state import Running
+from shoal.testing.sim.world import World
+
+#: The start of a summary line.
+PREFIX: Final = "shoal.testing: "
+
+
+def sometimes(condition: object, name: str) -> None:
+    """Require that a condition is true at least once, in at least one seed of the test.
+
+    Use it to prove that the test reaches the situation that it is meant to test. It can be called
+    from the test or from the program; outside a simulation it does nothing. A call that is never
+    executed is not noticed, so put it where it always runs.
+
+        shoal.testing.sometimes(cluster.found("retries"), "a write is retried")
+
+    Args:
+        condition: Any value; its truth counts.
+        name: Identifies the condition in the summary and in the error.
+
+    Raises:
+        TypeError: `name` is not a string, or `condition` is a function.
+    """
+    if not isinstance(name, str) or callable(condition):
+        raise TypeError("sometimes() takes the value of a condition, then its name as a string")
+    if (world := Running.world) is not None and not world.loop.is_ending:
+        world.conditions[name] = world.conditions.get(name, False) or bool(condition)
+
+
+@frozen
+class Coverage:
+    """What one seed has covered.
+
+    Attributes:
+        seconds: The virtual duration.
+        injected: How many faults of each kind took effect.
+        conditions: Whether each condition of `sometimes` was ever true.
+        shared_files: The files outside the hosts' directories that programs have written.
+    """
+
+    seconds: float
+    injected: Counter[str]
+    conditions: dict[str, bool]
+    shared_files: list[str]
+
+    @classmethod
+    def of(cls, world: World) -> Coverage:
+        """Return the coverage of a finished simulation."""
+        return cls(world.duration, world.injected, world.conditions, list(world.shared_files))
+
+
+def _held(seeds: Sequence[Coverage]) -> dict[str, int]:
+    names = sorted({name for seed in seeds for name in seed.conditions})
+    return {name: sum(seed.conditions.get(name, False) for seed in seeds) for name in names}
+
+
+def _plural(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"
+
+
+def summarise(seeds: Sequence[Coverage]) -> str:
+    """Return the summary line of a test."""
+    injected = sum((seed.injected for seed in seeds), Counter[str]())
+    kinds = ", ".join(f"{number} {kind}" for kind, number in injected.most_common())
+    minutes = sum(seed.seconds for seed in seeds) / 60
+    parts = [
+        f"{PREFIX}{_plural(len(seeds), 'seed')}, {minutes:.1f} virtual minutes, "
+        f"{_plural(injected.total(), 'fault')}" + (f" ({kinds})" if kinds else ""),
+        *(f"{name!r} in {_plural(number, 'seed')}" for name, number in _held(seeds).items()),
+    ]
+    if shared := next((seed.shared_files for seed in seeds if seed.shared_files), None):
+        parts.append(f"power cuts did not affect {shared[0]}, which is outside a host's directory")
+    return "; ".join(parts)
+
+
+def verify(seeds: Sequence[Coverage]) -> None:
+    """Fail if a condition of `sometimes` was never true, and warn if there was no fault."""
+    __tracebackhide__ = True
+    if never := [repr(name) for name, number in _held(seeds).items() if not number]:
+        raise AssertionError(
+            f"never true in {_plural(len(seeds), 'seed')}: {', '.join(never)}; use more seeds, a "
+            "longer run, or a workload that reaches this situation"
+        )
+    if not any(seed.injected for seed in seeds):
+        warnings.warn(
+            "the test passed without any fault: faults start 10 to 15 s into a run and stop 30 s "
+            "before its end, so use `virtual_minutes=1` or more",
+            NoFaultsWarning,
+            stacklevel=4,
+        )

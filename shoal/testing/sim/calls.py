@@ -1,0 +1,142 @@
+"""Describes a program's call into Shoal, with its arguments and source line, for reports."""
+
+from __future__ import annotations
+
+import os
+import reprlib
+import sys
+import sysconfig
+from collections.abc import Coroutine
+from functools import cache
+from pathlib import Path
+from types import CodeType, FrameType
+from typing import Any, Final
+
+from attrs import define
+
+from kvstore.codec.codec import decode_result
+
+_SHOAL: Final = f"{Path(__file__).parent.parent.parent}{os.sep}"
+_PLUMBING: Final = tuple(f"{_SHOAL}{name}{os.sep}" for name in ("testing", "engine"))
+_PYTHON: Final = f"{sysconfig.get_path('stdlib')}{os.sep}"
+
+#: The methods that `async with` and `async for` call, and their names in a report.
+_SPECIAL: Final = {"__aenter__": "enter", "__aexit__": "exit", "__anext__": "next"}
+
+#: Public methods that only pass a call on.
+_FORWARDING: Final = frozenset({"run_core", "run", "wait_core"})
+
+_SHORT: Final = reprlib.Repr()
+_SHORT.maxstring = _SHORT.maxother = 60
+
+
+@define
+class Call:
+    """A call of the program.
+
+    Attributes:
+        name: The method.
+        arguments: The positional arguments.
+        options: The keyword arguments that differ from their defaults.
+        source: The program's file and line.
+        outcome: The result or the exception; None while the call is in flight.
+    """
+
+    name: str
+    arguments: list[object]
+    options: dict[str, object]
+    source: str
+    outcome: object = None
+
+    @property
+    def signature(self) -> str:
+        """The call and its source line, without the outcome."""
+        given = [*map(_SHORT.repr, self.arguments)]
+        given += [f"{name}={_SHORT.repr(value)}" for name, value in self.options.items()]
+        return f"{self.name}({', '.join(given)}){self.source}"
+
+    def __str__(self) -> str:
+        outcome = _describe(self.outcome)
+        return f"{self.signature} -> {outcome}" if outcome else self.signature
+
+
+def _describe(outcome: object) -> str:
+    if isinstance(outcome, BaseException):
+        return type(outcome).__name__
+    if isinstance(outcome, bytes):
+        try:
+            outcome = decode_result(outcome)
+        except Exception:  # noqa: BLE001 - not every response is a result of the store
+            return ""
+    entry = outcome if hasattr(outcome, "mod_revision") else getattr(outcome, "entry", None)
+    if entry is not None and not hasattr(outcome, "expected"):
+        return f"{_SHORT.repr(entry.value)}, revision {entry.mod_revision}"  # type: ignore[attr-defined]
+    return _describe_result(outcome)
+
+
+def _describe_result(outcome: object) -> str:
+    kind = type(outcome).__name__
+    if hasattr(outcome, "branch"):
+        return f"branch={outcome.branch}"
+    if hasattr(outcome, "entries"):
+        return f"{len(outcome.entries)} entries"
+    if not type(outcome).__module__.startswith("kvstore."):
+        return ""
+    return "None" if kind == "GetOk" else kind
+
+
+@cache
+def _role(code: CodeType) -> str:
+    """Classify code as "program", "api" (a public method of Shoal) or "" (neither)."""
+    file, name = code.co_filename, code.co_name
+    if not file.startswith(_SHOAL):
+        return "" if file.startswith(_PYTHON) or "-packages" in file else "program"
+    if file.startswith(_PLUMBING) or "<locals>" in code.co_qualname or "." not in code.co_qualname:
+        return ""
+    return "api" if name in _SPECIAL or not (name.startswith("_") or name in _FORWARDING) else ""
+
+
+def _walk() -> tuple[FrameType | None, str]:
+    """Return the outermost public method of Shoal on the stack, and the line that called it."""
+    frame: FrameType | None = sys._getframe(2)  # noqa: SLF001 - `inspect.stack` reads all sources
+    method = None
+    while frame is not None and frame.f_code.co_name != "_run_once":
+        role = _role(frame.f_code)
+        if role == "program":
+            name = frame.f_code.co_filename.rpartition(os.sep)[2]
+            return method, f" at {name}:{frame.f_lineno}"
+        if role == "api":
+            method = frame
+        frame = frame.f_back
+    return method, ""
+
+
+def source_line() -> str:
+    """Return " at FILE:LINE" for the innermost frame of the program, or "" if there is none."""
+    return _walk()[1]
+
+
+def current_call(work: Coroutine[Any, Any, Any]) -> Call:
+    """Describe the call on the stack that is about to run `work` on Shoal's I/O thread."""
+    frame, source = _walk()
+    frame = frame or getattr(work, "cr_frame", None)
+    if frame is None:
+        return Call("a method of Shoal", [], {}, source)
+    code, values = frame.f_code, frame.f_locals
+    names, count = code.co_varnames, code.co_argcount
+    end = count + code.co_kwonlyargcount
+    owner = values.get(names[0]) if count else None
+    if code.co_name in _SPECIAL:
+        label = getattr(owner, "name", None)
+        name = f"{type(owner).__name__}.{_SPECIAL[code.co_name]}"
+        return Call(name, [label] if isinstance(label, str) else [], {}, source)
+    arguments = [values.get(name) for name in names[1:count]]
+    if code.co_flags & 0x04:  # CO_VARARGS
+        arguments += values.get(names[end], ())
+    defaults = getattr(getattr(type(owner), code.co_name, None), "__kwdefaults__", None) or {}
+    options = {
+        name: value
+        for name in names[count:end]
+        if (value := values.get(name)) is not defaults.get(name)
+    }
+    return Call(code.co_name, arguments, options, source)

@@ -1,0 +1,266 @@
+"""A host's own directory, and the part of it that survives a power cut.
+
+The directory is a real temporary directory, so every library can use it. `Disk` records what
+`fsync` has made durable, and rewrites the directory after a power cut. The rules are those of ext4:
+
+- The content of a file is durable after `fsync` of the file. So is the file's current name.
+- A rename or deletion is durable after `fsync` of the directory.
+
+Directories themselves, and files that Python code did not open for writing, are always durable.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import stat
+from contextlib import suppress
+from pathlib import Path
+from random import Random
+
+from attrs import define
+
+from shoal.testing.sim.process import outside
+
+
+@define(eq=False)
+class _File:
+    """A file that the program has opened for writing.
+
+    Attributes:
+        link: A hard link outside the host's directory. It follows the file through renames, and
+            prevents the reuse of its inode number.
+        path: The last known path.
+        durable: The content at the last `fsync`.
+        is_truncated: Whether the file was truncated since the last `fsync`.
+        entry: The directory listing and the name under which the file was last made durable.
+    """
+
+    link: Path
+    path: Path
+    durable: bytes = b""
+    is_truncated: bool = False
+    entry: tuple[dict[str, _File], str] | None = None
+
+
+class Disk:
+    """The files of one host.
+
+    Args:
+        root: The host's directory, which is created.
+        project: The test's working directory. The host gets a private copy of a file there when the
+            program first uses the same relative path.
+
+    Attributes:
+        root: The host's directory.
+    """
+
+    def __init__(self, root: Path, project: Path) -> None:
+        self.root = root
+        self._prefix = f"{root}{os.sep}"
+        self._project = project
+        self._links = root.with_name(f"{root.name}.links")
+        self._files: dict[int, _File] = {}
+        self._exempt: set[int] = set()
+        self._listings: dict[int, dict[str, _File]] = {}
+        self._pinned: list[int] = []
+        self._seen: set[Path] = set()
+        self._inherited = {root}
+        root.mkdir()
+
+    def locate(self, path: str, *, listing: bool = False) -> Path | None:
+        """Return the absolute path if it lies on this disk, after copying it from the project."""
+        absolute = os.path.abspath(path)  # noqa: PTH100 - `resolve` would call the patched `lstat`
+        if not f"{absolute}{os.sep}".startswith(self._prefix):
+            return None
+        found = Path(absolute)
+        with outside():
+            self._inherit(found)
+            if listing and found in self._inherited:
+                for entry in (self._project / found.relative_to(self.root)).iterdir():
+                    if not entry.name.startswith("."):
+                        self._inherit(found / entry.name)
+        return found
+
+    def _inherit(self, path: Path) -> None:
+        if path in self._seen or path == self.root:
+            return
+        self._seen.add(path)
+        self._inherit(path.parent)
+        if path.parent in self._inherited and not os.path.lexists(path):
+            original = self._project / path.relative_to(self.root)
+            with suppress(OSError, ValueError):  # the program's own call reports the error
+                if original.is_dir():
+                    path.mkdir()
+                    self._inherited.add(path)
+                elif original.is_file():
+                    shutil.copy(original, path)
+
+    # --- writes
+
+    def track(self, path: Path, *, is_durable: bool, truncates: bool = False) -> None:
+        """Record that a file is being opened for writing.
+
+        Args:
+            path: The file; it is ignored if it does not exist.
+            is_durable: Whether an untracked file existed before, so that its content is durable.
+            truncates: Whether opening the file empties it.
+        """
+        with outside():
+            inode = _inode(path)
+            if inode is None or inode in self._exempt:
+                return
+            file = self._files.get(inode)
+            if file is None:
+                file = self._files[inode] = _File(self._pin(path, inode), path)
+                if is_durable:
+                    self._sync_file(file, inode)
+            file.is_truncated |= truncates
+
+    def exempt(self, path: Path) -> None:
+        """Treat a file as always durable: SQLite writes it, or it was opened with `O_SYNC`."""
+        with outside():
+            if (inode := _inode(path)) is not None and inode not in self._exempt:
+                if self._files.pop(inode, None) is None:
+                    self._pin(path, inode)
+                self._exempt.add(inode)
+
+    def _pin(self, path: Path, inode: int) -> Path:
+        self._links.mkdir(exist_ok=True)
+        os.link(path, self._links / str(inode))
+        return self._links / str(inode)
+
+    def sync(self, descriptor: int) -> None:
+        """Make a file or a directory durable."""
+        with outside():
+            status = os.fstat(descriptor)
+            if (file := self._files.get(status.st_ino)) is not None:
+                self._sync_file(file, status.st_ino)
+            elif stat.S_ISDIR(status.st_mode):
+                for folder in self._folders():
+                    if os.path.samestat(folder.stat(), status):
+                        self._sync_folder(folder)
+
+    def sync_all(self) -> None:
+        """Make everything durable."""
+        with outside():
+            for file in self._files.values():
+                file.durable, file.is_truncated = file.link.read_bytes(), False
+            for folder in self._folders():
+                self._sync_folder(folder)
+
+    def _sync_file(self, file: _File, inode: int) -> None:
+        file.durable, file.is_truncated = file.link.read_bytes(), False
+        if _inode(file.path) != inode:  # renamed or deleted
+            paths = (path for folder in self._folders() for path in folder.iterdir())
+            if (found := next((path for path in paths if _inode(path) == inode), None)) is None:
+                return
+            file.path = found
+        self._enter(file, self._listing(file.path.parent), file.path.name)
+
+    def _sync_folder(self, folder: Path) -> None:
+        listing = self._listing(folder)
+        listing.clear()
+        for name, file in self._tracked(folder).items():
+            self._enter(file, listing, name)
+
+    @staticmethod
+    def _enter(file: _File, listing: dict[str, _File], name: str) -> None:
+        if file.entry is not None and file.entry[0].get(file.entry[1]) is file:
+            del file.entry[0][file.entry[1]]
+        listing[name], file.entry = file, (listing, name)
+
+    def _listing(self, folder: Path) -> dict[str, _File]:
+        """Return the durable entries of a directory."""
+        inode = folder.stat().st_ino
+        if inode not in self._listings:
+            self._listings[inode] = {}
+            with suppress(OSError):  # an open descriptor prevents the reuse of the inode number
+                self._pinned.append(os.open(folder, os.O_RDONLY))
+        return self._listings[inode]
+
+    def _tracked(self, folder: Path) -> dict[str, _File]:
+        inodes = {path.name: _inode(path) for path in sorted(folder.iterdir())}
+        return {name: self._files[inode] for name, inode in inodes.items() if inode in self._files}
+
+    def _folders(self) -> list[Path]:
+        return sorted(Path(folder) for folder, _, _ in os.walk(self.root))
+
+    # --- faults
+
+    def cut_power(self, rng: Random) -> list[str]:
+        """Discard what was not synced, and return a description of each loss.
+
+        In half of the cuts, the renames and a first part of each file's unsynced data survive.
+        """
+        if not self._files:
+            return []
+        is_partial, losses = rng.random() < 0.5, []
+        with outside():
+            for folder in self._folders():
+                current = self._tracked(folder)
+                kept = current if is_partial else self._listings.get(folder.stat().st_ino, {})
+                for name in sorted({*current, *kept}):
+                    path = folder / name
+                    if name not in current and os.path.lexists(path):  # an untracked file
+                        continue
+                    file, content = kept.get(name), None
+                    if file is not None:
+                        content = _torn(file, rng) if is_partial else file.durable
+                    if loss := _restore(path, content, is_same=file is current.get(name)):
+                        losses.append(f"{path.relative_to(self.root)} {loss}")
+            self._forget()
+        return losses
+
+    def erase(self) -> None:
+        """Replace the disk with an empty one."""
+        with outside():
+            self._forget()
+            shutil.rmtree(self.root, ignore_errors=True)
+            self.root.mkdir(exist_ok=True)
+        self._seen, self._inherited = set(), {self.root}
+
+    def close(self) -> None:
+        """Release the descriptors that the disk holds."""
+        while self._pinned:
+            os.close(self._pinned.pop())
+
+    def _forget(self) -> None:
+        self.close()
+        self._files, self._listings, self._exempt = {}, {}, set()
+        shutil.rmtree(self._links, ignore_errors=True)
+
+
+def _inode(path: Path) -> int | None:
+    """Return the inode number of a regular file."""
+    try:
+        status = path.lstat()
+    except (OSError, ValueError):
+        return None
+    return status.st_ino if stat.S_ISREG(status.st_mode) else None
+
+
+def _torn(file: _File, rng: Random) -> bytes:
+    """Return a file's content if only a first part of its unsynced changes reached the disk."""
+    old, new = b"" if file.is_truncated else file.durable, file.link.read_bytes()
+    same = len(old) if new.startswith(old) else len(os.path.commonprefix([old, new]))  # noqa: RUF071
+    end = rng.randint(same, len(new))
+    return new[:end] + old[end:]
+
+
+def _restore(path: Path, content: bytes | None, *, is_same: bool) -> str:
+    """Give a path its content after a power cut, and describe the change, if there is one."""
+    before = path.read_bytes() if path.exists() else None
+    if before == content:
+        return ""
+    mode = None if before is None else path.stat().st_mode
+    path.unlink(missing_ok=True)
+    if content is None:
+        return "is gone"
+    path.write_bytes(content)
+    if mode is None:
+        return "reappears"
+    path.chmod(mode)
+    if not is_same:
+        return "is the file from before a rename"
+    return f"has {len(content)} bytes instead of {len(before or b'')}"

@@ -1,0 +1,145 @@
+"""A simulated process, and the context variables that identify the process of the running code."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import Context, ContextVar
+from threading import Thread
+from types import ModuleType
+from typing import Any, TypeAlias
+
+from shoal.engine.mailbox import Mailbox
+
+#: The unfinished tasks of one `asyncio.run`, in order of creation.
+Tasks: TypeAlias = dict[asyncio.Task[Any], None]
+
+
+class Process:
+    """One run of the program on a host, from its start until it exits or is killed.
+
+    Attributes:
+        host: The name of the host.
+        life: How many processes the host has started, including this one.
+        clock: Seconds by which `time.time()` is ahead on this host.
+        is_dead: Whether the process was killed or failed. None of its code runs any more.
+        has_ended: Whether the program returned. None of its code runs any more.
+        is_paused: Whether the process is suspended.
+        is_test: Whether this is the test itself, which no fault affects.
+        is_terminating: Whether the process has received SIGTERM.
+        cwd: The working directory.
+        exits: The functions registered with `atexit`.
+        threads: The threads that the program has started.
+        main_thread: The simulated thread that runs a blocking program.
+        main_task: The task that runs the program.
+        tasks: The unfinished tasks that were created outside `asyncio.run`.
+        failed_tasks: The tasks that raised an exception, each with the time of the failure.
+        interruption: An exception to raise in the main thread, such as `SystemExit`.
+        held: Functions that release the process's resources when it ends.
+        handler: The exception handler that the program has set on its event loop.
+        signal_handlers: The handlers set with `signal.signal`.
+        loop_signal_handlers: The handlers set with `loop.add_signal_handler`.
+        signal_waiters: One future for each thread in `signal.pause`.
+        stops: One future for each thread in `loop.run_forever`.
+        modules: The process's copies of the program's modules.
+        names: The globals of the test's module that have another value in this process.
+        watches_lost_until: Until this time, the process's watches fall behind and are then lost.
+        leave: Ends the process immediately with an exit code.
+    """
+
+    def __init__(self, host: str, life: int, clock: float) -> None:
+        self.host = host
+        self.life = life
+        self.clock = clock
+        self.is_dead = self.is_paused = self.is_test = self.has_ended = False
+        self.is_terminating = False
+        self.cwd = ""
+        self.exits: list[tuple[Callable[..., object], tuple[Any, ...], dict[str, Any]]] = []
+        self.threads: list[Thread] = []
+        self.main_thread: Any = None
+        self.main_task: asyncio.Task[None] | None = None
+        self.tasks: Tasks = {}
+        self.failed_tasks: list[tuple[asyncio.Task[Any], float]] = []
+        self.interruption: BaseException | None = None
+        self.held: list[Callable[[], object]] = []
+        self.handler: Callable[..., object] | None = None
+        self.signal_handlers: dict[int, Any] = {}
+        self.loop_signal_handlers: dict[int, Callable[[], object]] = {}
+        self.signal_waiters: list[asyncio.Future[int]] = []
+        self.stops: list[asyncio.Future[None]] = []
+        self.modules: dict[str, ModuleType] = {}
+        self.names: dict[str, object] = {}
+        self.watches_lost_until = 0.0
+        self.leave: Callable[[int], None] = lambda _: None
+        self.application = Part(self)
+        #: Shoal's I/O thread, which keeps running while the application blocks its event loop.
+        self.engine = Part(self)
+
+    def close(self) -> None:
+        """Release the process's resources, as the operating system would."""
+        while self.held:
+            self.held.pop()()
+
+    def exit(self) -> None:
+        """Call the functions registered with `atexit`."""
+        while self.exits:
+            function, args, options = self.exits.pop()
+            function(*args, **options)
+
+    def interrupt(self, error: BaseException) -> None:
+        """Raise an exception in the main thread, as a signal handler does."""
+        if self.main_task is not None and self.interruption is None:
+            self.interruption = error
+            self.main_task.cancel()
+
+
+class Part:
+    """The application's side of a process, or Shoal's I/O thread in that process.
+
+    Attributes:
+        process: The process.
+        busy_until: The time until which a blocking call occupies the event loop.
+        waiting: Callbacks that are due but cannot run yet.
+        looked_at: The time of the last clock reading.
+        looks: How often the clock has returned that time.
+        mailbox: Receives results from other threads.
+    """
+
+    def __init__(self, process: Process) -> None:
+        self.process = process
+        self.busy_until = self.looked_at = 0.0
+        self.looks = 0
+        self.waiting: deque[asyncio.Handle] = deque()
+        self.mailbox: Mailbox | None = None
+
+
+#: The owner of the running code; None outside the simulated processes.
+HERE: ContextVar[Part | None] = ContextVar("part", default=None)
+
+#: The tasks of the enclosing `asyncio.run`, if there is one.
+SCOPE: ContextVar[Tasks | None] = ContextVar("scope", default=None)
+
+
+def program() -> Process | None:
+    """Return the process of the running code; None in the test and outside a simulation."""
+    here = HERE.get()
+    return None if here is None or here.process.is_test else here.process
+
+
+def detached() -> Context:
+    """Return a context that belongs to no process."""
+    context = Context()
+    context.run(HERE.set, None)
+    return context
+
+
+@contextmanager
+def outside() -> Iterator[None]:
+    """Run the body as code of no process, so that it uses the real operating system."""
+    token = HERE.set(None)
+    try:
+        yield
+    finally:
+        HERE.reset(token)

@@ -1,0 +1,487 @@
+"""TCP and UDP between simulated hosts: the kernel's side of a socket.
+
+No operation blocks; one that would raises `BlockingIOError`. Packets use the same links as Shoal's
+own traffic, so the same partitions, delays and losses affect them.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections import deque
+from collections.abc import Callable
+from enum import Enum
+from itertools import count
+from typing import Any, Final
+
+from shoal.testing.errors import refuse
+from shoal.testing.sim.network import RETRANSMISSION, Network
+from shoal.testing.sim.process import Process
+from shoal.testing.sim.trace import Kind
+
+Address = tuple[str, int]
+
+#: The readiness of a socket, with the values of `select.POLLIN` and `select.POLLOUT`.
+READ: Final = 1
+WRITE: Final = 4
+
+ANY: Final = "0.0.0.0"  # noqa: S104 - no real socket is bound
+LOOPBACK: Final = "127.0.0.1"
+
+#: Simulated descriptors start here, so that a real system call on one fails with `EBADF`.
+FIRST_DESCRIPTOR: Final = 1 << 24
+
+#: Bytes that a connection accepts before the peer must read.
+WINDOW: Final = 1 << 18
+
+#: The maximum size of a datagram, and the number of datagrams that a socket buffers.
+DATAGRAM_SIZE_MAX: Final = 65507
+DATAGRAMS_MAX: Final = 256
+
+#: Seconds that a packet takes within one host.
+LOCAL_LATENCY: Final = 5e-5
+
+EPHEMERAL_PORTS: Final = range(32768, 61000)
+
+
+def os_error(number: int) -> OSError:
+    """Return the exception that Python raises for an error number."""
+    return OSError(number, os.strerror(number))
+
+
+class Control(Enum):
+    """A TCP segment without data."""
+
+    SYN = 1
+    SYN_ACK = 2
+    FIN = 3
+    RST = 4
+
+
+class Sockets:
+    """The sockets of all hosts.
+
+    Attributes:
+        world: The `World`.
+        network: Provides the time and the state of the links.
+        open: The open sockets, by descriptor.
+        bound: The bound sockets, by host, socket class and port.
+    """
+
+    def __init__(self, world: Any, network: Network) -> None:
+        self.world = world
+        self.network = network
+        self.open: dict[int, Endpoint] = {}
+        self.bound: dict[tuple[str, type, int], list[Endpoint]] = {}
+        self.descriptors = count(FIRST_DESCRIPTOR)
+        self._ports = count()
+        self._explained: set[tuple[str, int]] = set()
+
+    def find(self, file: Any) -> Endpoint | None:
+        """Return the open socket for a descriptor or an object with `fileno`."""
+        return self.open.get(file if isinstance(file, int) else file.fileno())
+
+    def was_closed(self, descriptor: int) -> bool:
+        """Return whether a descriptor belonged to a simulated socket that is now closed."""
+        return descriptor >= FIRST_DESCRIPTOR and descriptor not in self.open
+
+    def resolve(self, name: str, asker: Any) -> str:
+        """Return the IP address for a name or an address; refuse those of real hosts."""
+        name = name.lower().removesuffix(".")
+        if name in ("", ANY, "::"):
+            return ANY
+        if name in ("localhost", "::1"):
+            return LOOPBACK
+        if name in self.world.hosts:
+            return str(self.world.hosts[name].address)
+        self.route(name, asker)
+        return name
+
+    def route(self, address: str, sender: Any) -> Any:
+        """Return the host that receives the packets that `sender` sends to an IP address."""
+        for host in self.world.hosts.values():
+            if host.address == address:
+                return host
+        if address == ANY or (address.startswith("127.") and address.replace(".", "").isdigit()):
+            return sender
+        return refuse("a host outside the simulation", self.world.loop, where=address)
+
+    def free_port(self, host: Any, kind: type) -> int:
+        """Return an unused ephemeral port."""
+        for _ in EPHEMERAL_PORTS:
+            port = EPHEMERAL_PORTS[next(self._ports) % len(EPHEMERAL_PORTS)]
+            if not self.bound.get((host.name, kind, port)):
+                return port
+        raise os_error(errno.EADDRNOTAVAIL)
+
+    def receiver(self, host: Any, kind: type, to: Address) -> Any:
+        """Return the socket that receives packets for an address, or None."""
+        bound = self.bound.get((host.name, kind, to[1]), ())
+        for endpoint in bound:
+            if endpoint.local[0] in (ANY, to[0]):
+                return endpoint
+        if bound and (host.name, to[1]) not in self._explained:
+            self._explained.add((host.name, to[1]))
+            why = f"port {to[1]} is bound to {bound[0].local[0]} only"
+            self.world.record(host.name, Kind.NOTE, f"rejects traffic for {to[0]}: {why}")
+        return None
+
+    def latency(self, source: Any, to: Any) -> float | None:
+        """Return the seconds that a packet sent now takes, or None if it is lost."""
+        if source.is_off or to.is_off:
+            return None
+        if source is to:
+            return LOCAL_LATENCY
+        if not self.network.reaches(source.name, to.name) or self.network.loses():
+            return None
+        return self.network.lag(source.name, to.name)
+
+    def at(self, time: float, function: Callable[[], object]) -> None:
+        """Schedule an action of the network."""
+        self.network.at(time, _call, "", function)
+
+    def close_all(self, process: Process, *, abort: bool) -> None:
+        """Close the sockets of a process; with `abort`, discard the data that it has not sent."""
+        for endpoint in [each for each in self.open.values() if each.process is process]:
+            endpoint.close(abort=abort)
+
+    def reset_all(self, host: Any) -> bool:
+        """Reset a host's connections to other hosts; return whether there were any."""
+        found = [
+            each
+            for each in self.open.values()
+            if isinstance(each, Stream) and each.host is host and each.is_remote
+        ]
+        for stream in found:
+            stream.reset()
+        return bool(found)
+
+
+def _call(_: str, function: Callable[[], object], __: None) -> None:
+    function()
+
+
+class Endpoint:
+    """The state that TCP and UDP sockets have in common.
+
+    Attributes:
+        descriptor: The simulated file descriptor.
+        host: The socket's host.
+        process: The process that owns the socket.
+        local: The bound address; the port is 0 before `bind`.
+        remote: The peer's address after `connect`.
+        error: The pending error number, or 0.
+        watchers: Called whenever the socket's readiness may have changed.
+        is_shared: Whether other sockets may bind the same port (IPv6 or `SO_REUSEPORT`).
+    """
+
+    def __init__(self, sockets: Sockets, host: Any, process: Process) -> None:
+        self._sockets = sockets
+        self.descriptor = next(sockets.descriptors)
+        self.host, self.process = host, process
+        self.local: Address = (ANY, 0)
+        self.remote: Address | None = None
+        self.error = 0
+        self.watchers: dict[object, Callable[[], object]] = {}
+        self.is_closed = self.is_shared = False
+        sockets.open[self.descriptor] = self
+
+    @property
+    def events(self) -> int:
+        """The operations that would not block: `READ`, `WRITE`, both or neither."""
+        raise NotImplementedError
+
+    def notify(self) -> None:
+        """Call the watchers."""
+        for watcher in list(self.watchers.values()):
+            watcher()
+
+    def bind(self, address: Address) -> None:
+        """Bind to an address of this host; port 0 selects a free port."""
+        sockets, (ip, port) = self._sockets, address
+        if self.local[1]:
+            raise os_error(errno.EINVAL)
+        if sockets.route(ip, self.host) is not self.host:
+            raise os_error(errno.EADDRNOTAVAIL)
+        port = port or sockets.free_port(self.host, type(self))
+        bound = sockets.bound.setdefault((self.host.name, type(self), port), [])
+        for other in bound:
+            overlaps = ANY in (ip, other.local[0]) or ip == other.local[0]
+            if overlaps and not (self.is_shared or other.is_shared):
+                raise os_error(errno.EADDRINUSE)
+        bound.append(self)
+        self.local = ip, port
+
+    def _source(self, to: str) -> Address:
+        """Return the source address of packets to an IP address, and bind a port if necessary."""
+        if not self.local[1]:
+            self.bind((ANY, 0))
+        if self.local[0] not in (ANY, LOOPBACK):
+            return self.local
+        return (LOOPBACK if to in (ANY, LOOPBACK) else self.host.address), self.local[1]
+
+    def close(self, *, abort: bool = False) -> None:  # noqa: ARG002 - used by `Stream`
+        """Release the descriptor and the port."""
+        self.is_closed = True
+        self._sockets.open.pop(self.descriptor, None)
+        bound = self._sockets.bound.get((self.host.name, type(self), self.local[1]), [])
+        if self in bound:
+            bound.remove(self)
+        self.watchers.pop(READ, None)
+        self.watchers.pop(WRITE, None)
+        self.notify()
+
+
+class Datagrams(Endpoint):
+    """A UDP socket."""
+
+    def __init__(self, sockets: Sockets, host: Any, process: Process) -> None:
+        super().__init__(sockets, host, process)
+        self._inbox: deque[tuple[bytes, Address]] = deque()
+
+    @property
+    def events(self) -> int:
+        """The operations that would not block."""
+        return READ | WRITE if self._inbox or self.is_closed else WRITE
+
+    def connect(self, address: Address) -> None:
+        """Set the default destination, and accept datagrams from there only."""
+        self.local = self._source(address[0])
+        self.remote = address
+
+    def send(self, data: bytes, to: Address | None = None) -> int:
+        """Send a datagram, which may be lost, delayed or duplicated."""
+        sockets, to = self._sockets, to or self.remote
+        if to is None:
+            raise os_error(errno.EDESTADDRREQ)
+        if len(data) > DATAGRAM_SIZE_MAX:
+            raise os_error(errno.EMSGSIZE)
+        target, source = sockets.route(to[0], self.host), self._source(to[0])
+
+        def arrive() -> None:
+            if (receiver := sockets.receiver(target, Datagrams, to)) is not None:
+                receiver.deliver(data, source)
+
+        for _ in range(2 if sockets.network.duplicates() else 1):
+            if (seconds := sockets.latency(self.host, target)) is not None:
+                sockets.at(sockets.world.loop.time() + seconds, arrive)
+        return len(data)
+
+    def deliver(self, data: bytes, source: Address) -> None:
+        """Accept a datagram from the network, unless the buffer is full."""
+        if self.remote in (None, source) and len(self._inbox) < DATAGRAMS_MAX:
+            self._inbox.append((data, source))
+            self.notify()
+
+    def receive(self, size: int, *, peek: bool = False) -> tuple[bytes, Address | None]:
+        """Return the next datagram, truncated to `size`, and its source."""
+        if not self._inbox:
+            raise os_error(errno.EAGAIN)
+        data, source = self._inbox[0] if peek else self._inbox.popleft()
+        return data[:size], source
+
+
+class Stream(Endpoint):
+    """A TCP socket: either a listener or one end of a connection.
+
+    Segments arrive in order. A lost segment is retransmitted, and delays the segments after it.
+    """
+
+    def __init__(self, sockets: Sockets, host: Any, process: Process) -> None:
+        super().__init__(sockets, host, process)
+        self.is_connected = False
+        self._backlog: deque[Stream] | None = None
+        self._peer: Stream | None = None
+        self._target = host
+        self._inbox = bytearray()
+        self._outbox: deque[bytes | Control] = deque()
+        self._in_flight: deque[tuple[float, bytes | Control]] = deque()
+        self._unread = 0  # bytes that were sent and that the peer has not read
+        self._is_waiting = self._has_sent_fin = self._is_at_eof = self._is_reset = False
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether this is a working connection to another host."""
+        return self.is_connected and not self._is_reset and self._target is not self.host
+
+    @property
+    def events(self) -> int:
+        """The operations that would not block."""
+        if self._is_reset or self.is_closed:
+            return READ | WRITE
+        readable = READ if self._inbox or self._is_at_eof or self._backlog else 0
+        return readable | (WRITE if self.is_connected and self._unread < WINDOW else 0)
+
+    def listen(self) -> None:
+        """Accept connections from now on."""
+        self._source(ANY)
+        if self._backlog is None:
+            self._backlog = deque()
+
+    def accept(self) -> Stream:
+        """Return the next incoming connection."""
+        if self._backlog is None or self._is_at_eof:
+            raise os_error(errno.EINVAL)
+        if not self._backlog:
+            raise os_error(errno.EAGAIN)
+        return self._backlog.popleft()
+
+    def connect(self, address: Address) -> None:
+        """Start the handshake. The socket becomes writable when it has succeeded or failed."""
+        if self.remote is not None:
+            raise os_error(errno.EISCONN if self.is_connected else errno.EALREADY)
+        address = (LOOPBACK if address[0] == ANY else address[0]), address[1]
+        self._target = self._sockets.route(address[0], self.host)
+        self.local, self.remote = self._source(address[0]), address
+        self._queue(Control.SYN)
+
+    def pair(self, other: Stream) -> None:
+        """Connect to another socket without a handshake."""
+        for one, two in ((self, other), (other, self)):
+            one._peer, one._target, one.remote = two, two.host, two.local  # noqa: SLF001
+
+    def send(self, data: bytes, _: Address | None = None) -> int:
+        """Queue as much of the data as the window allows, and return the number of bytes."""
+        self._raise_pending()
+        if self._is_reset or self._has_sent_fin or self.remote is None:
+            raise os_error(errno.EPIPE)
+        if not self.events & WRITE:
+            raise os_error(errno.EAGAIN)
+        data = data[: WINDOW - self._unread]
+        self._unread += len(data)
+        network = self._sockets.network
+        if len(data) > 1 and network.loses():  # TCP does not preserve message boundaries
+            middle = network.rng.randrange(1, len(data))
+            self._queue(data[:middle])
+            self._wait(self._sockets.world.loop.time() + RETRANSMISSION)
+            self._queue(data[middle:])
+        elif data:
+            self._queue(data)
+        return len(data)
+
+    def receive(self, size: int, *, peek: bool = False) -> tuple[bytes, Address | None]:
+        """Return at most `size` bytes; the result is empty at the end of the stream."""
+        if not self._inbox:
+            self._raise_pending()
+            if self.remote is None:
+                raise os_error(errno.ENOTCONN)
+            if not (self._is_at_eof or self._is_reset):
+                raise os_error(errno.EAGAIN)
+        data = bytes(self._inbox[:size])
+        if data and not peek and self._peer is not None:
+            del self._inbox[:size]
+            self._peer._unread -= len(data)  # noqa: SLF001
+            self._peer.notify()
+        return data, None
+
+    def shutdown(self, *, reading: bool, writing: bool) -> None:
+        """Close one or both directions."""
+        if reading:
+            self._is_at_eof = True
+            self.notify()
+        if writing and self.is_connected and not self._has_sent_fin and not self._is_reset:
+            self._has_sent_fin = True
+            self._queue(Control.FIN)
+
+    def reset(self) -> None:
+        """Break the connection: both ends get `ECONNRESET`, and unsent data is lost."""
+        if not self._is_reset:
+            self._break(errno.ECONNRESET)
+            if self._peer is not None:
+                self._queue(Control.RST)
+
+    def close(self, *, abort: bool = False) -> None:
+        """Close the socket. As on Linux, unread data causes a reset."""
+        super().close()
+        while self._backlog:
+            self._backlog.popleft().close(abort=True)
+        if abort or not self.is_connected:
+            self.reset()
+        elif self._inbox and not self._is_reset:
+            self._is_reset = True
+            self._queue(Control.RST)
+        else:
+            self.shutdown(reading=True, writing=True)
+
+    def _raise_pending(self) -> None:
+        number, self.error = self.error, 0
+        if number:
+            raise os_error(number)
+
+    def _break(self, number: int) -> None:
+        self._is_reset, self.error = True, number
+        self._outbox.clear()
+        self.notify()
+
+    # --- the wire
+
+    def _queue(self, segment: bytes | Control) -> None:
+        self._outbox.append(segment)
+        now = self._sockets.world.loop.time()
+        if now > self._sockets.network.now:  # the process is still in a blocking call
+            self._wait(now)
+        self._transmit()
+
+    def _wait(self, until: float) -> None:
+        def resume() -> None:
+            self._is_waiting = False
+            self._transmit()
+
+        if not self._is_waiting:
+            self._is_waiting = True
+            self._sockets.at(until, resume)
+
+    def _transmit(self) -> None:
+        sockets, now = self._sockets, self._sockets.network.now
+        if self._is_waiting or not self._outbox:
+            return
+        seconds = sockets.latency(self.host, self._target)
+        if seconds is None:
+            self._wait(now + RETRANSMISSION)
+            return
+        arrival = max(now + seconds, self._in_flight[-1][0] if self._in_flight else 0.0)
+        self._in_flight.extend((arrival, segment) for segment in self._outbox)
+        self._outbox.clear()
+        sockets.at(arrival, self._arrive)
+
+    def _arrive(self) -> None:
+        while self._in_flight and self._in_flight[0][0] <= self._sockets.network.now:
+            _, segment = self._in_flight.popleft()
+            if segment is Control.SYN:
+                self._reach_listener()
+            elif self._peer is not None:
+                self._peer._take(segment)  # noqa: SLF001
+
+    def _reach_listener(self) -> None:
+        assert self.remote is not None
+        if self._is_reset:  # closed during the handshake
+            return
+        if self._target.is_off:
+            self._queue(Control.SYN)
+            return
+        listener = self._sockets.receiver(self._target, Stream, self.remote)
+        if listener is None or listener._backlog is None:  # noqa: SLF001
+            self._break(errno.ECONNREFUSED)
+            return
+        accepted = Stream(self._sockets, self._target, listener.process)
+        accepted.local, accepted.is_connected = self.remote, True
+        self.pair(accepted)
+        accepted._queue(Control.SYN_ACK)
+        listener._backlog.append(accepted)  # noqa: SLF001
+        listener.notify()
+
+    def _take(self, segment: bytes | Control) -> None:
+        if self._is_reset:
+            return
+        if segment is Control.RST:
+            self._break(errno.ECONNRESET if self.is_connected else errno.ECONNREFUSED)
+        elif segment is Control.SYN_ACK:
+            self.is_connected = True
+        elif isinstance(segment, Control):
+            self._is_at_eof = True
+        elif self.is_closed:
+            self._is_reset = True
+            self._queue(Control.RST)
+        else:
+            self._inbox += segment
+        self.notify()

@@ -1,0 +1,206 @@
+"""The process supervisor: it starts the program on each host, and judges how the program ends."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from inspect import isawaitable
+from typing import Any, Final
+
+from attrs import frozen
+
+from shoal.testing.errors import describe, is_operational
+from shoal.testing.patches.event_loops import run_main
+from shoal.testing.patches.files import flush_files
+from shoal.testing.patches.threads import join_threads
+from shoal.testing.sim.host import Host
+from shoal.testing.sim.process import Process
+from shoal.testing.sim.program import Program
+from shoal.testing.sim.thread import SimulatedThread
+from shoal.testing.sim.trace import Event, Kind
+from shoal.testing.sim.world import World
+
+#: Seconds after which a program that ended with an error is restarted.
+RESTART: Final = 1.0
+
+#: The exit code with which `argparse` rejects a command line.
+USAGE_ERROR: Final = 2
+
+#: This many failed starts in a row, without any fault, are a crash loop.
+CRASH_LOOP: Final = 3
+
+#: Seconds that a program gets to retrieve a task's exception before it is killed, and before the
+#: test ends.
+RETRIEVAL_BEFORE_KILL: Final = 5.0
+RETRIEVAL_BEFORE_END: Final = 1.0
+
+
+@frozen
+class _Crash:
+    """A process that ended with an error."""
+
+    started: float
+    event: Event
+    error: BaseException
+
+
+class Supervisor:
+    """Runs a program on the hosts of a world.
+
+    Args:
+        world: The hosts.
+        fail: Called with an error of the program that must fail the test.
+
+    Attributes:
+        program: The program that is started from now on.
+    """
+
+    def __init__(self, world: World, fail: Callable[[BaseException], None]) -> None:
+        self._world = world
+        self._fail = fail
+        self._started: dict[str, float] = {}
+        self._crashes: dict[str, list[_Crash]] = {}
+        self.program: Program
+
+    def start(self, host: Host) -> None:
+        """Start the program on a host, unless it is running there."""
+        if host.runs:
+            return
+        world = self._world
+        world.record(host.name, Kind.START)
+        self._started[host.name] = world.network.now
+        process = host.begin()
+        process.leave = lambda code: self._end(host, f"exit code {code}" if code else "")
+        process.held.append(lambda: self.check_tasks(process, RETRIEVAL_BEFORE_KILL))
+
+        def spawn() -> None:
+            process.main_task = world.loop.spawn(self._live(host))
+
+        world.inside(host, spawn, process.application)
+
+    def stop(self, host: Host) -> None:
+        """Stop a host's program so that another program can replace it."""
+        if not host.process.has_ended:
+            self._world.record(host.name, Kind.KILL)
+        self._crashes.pop(host.name, None)
+        self._world.kill(host)
+
+    async def _live(self, host: Host) -> None:
+        """Run one process from its start to its exit."""
+        world, process = self._world, host.process
+        error = await self._outcome(host)
+        if world.loop.is_ending or process.is_dead:
+            return
+        if isinstance(error, SystemExit) and error.code == USAGE_ERROR:
+            error = self.program.usage_error(sys.argv[1:])
+        if isinstance(error, Exception) and not is_operational(error):
+            world.trace.marked.append(world.record(host.name, Kind.ERROR, describe(error)))
+            self._fail(error)
+            return
+        why = "" if error is None else describe(error)
+        if why and process.threads:  # they may keep the process alive for a long time
+            world.record(host.name, Kind.STDERR, why)
+        with suppress(asyncio.CancelledError):  # by a signal handler that raises
+            await join_threads(process)
+        if process.exits:
+            with suppress(Exception, SystemExit):
+                await SimulatedThread(process.exit).run()
+        flush_files(process)
+        self.check_tasks(process, 0.0)
+        if error is None:
+            self._crashes.pop(host.name, None)
+            world.record(host.name, Kind.EXIT)
+            world.release(host)
+            process.has_ended = True
+        else:
+            crash = _Crash(self._started[host.name], self._end(host, why), error)
+            self._crashes.setdefault(host.name, []).append(crash)
+
+    def _end(self, host: Host, why: str) -> Event:
+        """End a process, and schedule a restart if it failed."""
+        event = self._world.record(host.name, Kind.ERROR if why else Kind.EXIT, why)
+        if why:
+            self._world.later(RESTART, self.start, host)
+        self._world.kill(host)
+        return event
+
+    async def _outcome(self, host: Host) -> BaseException | None:
+        """Run the program, and return the error that it ends with, if any."""
+        process = host.process
+        try:
+            await self._run(host)
+        except asyncio.CancelledError as cancelled:
+            if self._world.loop.is_ending or process.is_dead:
+                raise
+            while process.main_task is not None and process.main_task.uncancel():
+                pass
+            error = process.interruption or cancelled
+        except KeyboardInterrupt as interrupt:
+            if not process.is_terminating:  # the user pressed Ctrl-C
+                raise
+            error = interrupt
+        except (Exception, SystemExit) as raised:  # noqa: BLE001 - the caller classifies it
+            error = raised
+        else:
+            return None
+        return None if isinstance(error, SystemExit) and not error.code else error
+
+    async def _run(self, host: Host) -> None:
+        """Call the program: an async function on the event loop, a blocking one in a thread."""
+        program = self.program
+        if program.is_async:
+            await run_main(program.call(host))
+            return
+        thread = host.process.main_thread = SimulatedThread(lambda: program.call(host))
+        result: Awaitable[Any] | object = await thread.run()
+        if isawaitable(result):
+            host.process.main_thread = None
+            await run_main(result)
+
+    # --- failures that the program does not report itself
+
+    def check_tasks(self, process: Process, age: float) -> None:
+        """Report the exceptions of tasks that have not been retrieved for `age` seconds."""
+        world = self._world
+        if world.loop.is_ending or process.is_paused or process.handler is not None:
+            return
+        failed, process.failed_tasks = process.failed_tasks, []
+        for task, at in failed:
+            if not task._log_traceback:  # noqa: SLF001 - the exception was retrieved
+                continue
+            if world.network.now - at < age:
+                process.failed_tasks.append((task, at))
+            elif isinstance(error := task.exception(), Exception):
+                name = getattr(task.get_coro(), "__qualname__", "a task")
+                text = f"never awaits the task {name}(), which raises {describe(error)}"
+                event = world.trace.add(Event(at, process.host, Kind.NOTE, text))
+                if not is_operational(error):
+                    error.add_note(f"Raised on {process.host} by {name}(), which nothing awaits.")
+                    world.trace.marked.append(event)
+                    self._fail(error)
+
+    def check_all_tasks(self) -> None:
+        """Report the unretrieved exceptions of all running processes and of the test."""
+        for host in self._world.hosts.values():
+            if host.runs:
+                self.check_tasks(host.process, RETRIEVAL_BEFORE_END)
+
+    def check_crash_loops(self, since: float) -> None:
+        """Fail if, after a given time, every start on some host ended with the same error."""
+        world = self._world
+        for name, every in self._crashes.items():
+            crashes = [crash for crash in every if crash.started >= since]
+            if len(crashes) < CRASH_LOOP or len({type(crash.error) for crash in crashes}) > 1:
+                continue
+            longest = max(crash.event.at - crash.started for crash in crashes)
+            if world.network.now - crashes[-1].event.at <= longest + 2 * RESTART:
+                world.trace.marked.append(crashes[-1].event)
+                error = crashes[-1].error
+                failure = AssertionError(
+                    f"the program on {name} is in a crash loop: its last {len(crashes)} starts, "
+                    f"without any fault, all ended with {describe(error)}"
+                )
+                failure.__cause__ = error
+                raise failure

@@ -1,0 +1,86 @@
+"""The trace of a simulation: typed events that checks and reports read."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from enum import Enum
+
+from attrs import define
+
+
+class Kind(Enum):
+    """The type of an event. The value is the event's text in `Cluster.story`."""
+
+    START = "starts"
+    KILL = "is killed"
+    EXIT = "has ended"
+    ERROR = "ends with {}"
+    PAUSE = "is paused"
+    RESUME = "resumes"
+    STDOUT = "prints {}"
+    STDERR = "reports {}"
+    HIT = "is hit {}"
+    CALL = "calls {}"
+    NOTE = "{}"
+
+
+#: The events after which a process no longer exists.
+ENDINGS = frozenset({Kind.KILL, Kind.EXIT, Kind.ERROR})
+
+#: The value of `Event.host` for the announcement of a fault.
+FAULT = "fault:"
+
+
+@define(eq=False)
+class Event:
+    """One event of a simulation.
+
+    Attributes:
+        at: Virtual seconds since the start.
+        host: The host's name, or `FAULT`.
+        kind: The type of the event.
+        detail: The printed line, the error or the call. It is formatted only when needed.
+        speaker: For a line of output, the number of the thread or task that wrote it.
+    """
+
+    at: float
+    host: str
+    kind: Kind
+    detail: object = ""
+    speaker: int | None = None
+
+    @property
+    def text(self) -> str:
+        """The event in words, without its time and host."""
+        return self.kind.value.format(self.detail)
+
+
+class Trace:
+    """All events of a simulation, in order of time.
+
+    Attributes:
+        events: The events.
+        story: The time, host and text of each event, except for store calls.
+        printed: The lines that the programs wrote to standard output.
+        marked: The events that a failure is about.
+    """
+
+    def __init__(self) -> None:
+        self.events: list[Event] = []
+        self.story: list[tuple[float, str, str]] = []
+        self.printed: list[str] = []
+        self.marked: list[Event] = []
+
+    def add(self, event: Event) -> Event:
+        """Record an event, which may lie in the past, and return it."""
+        self.events.insert(bisect_right(self.events, event.at, key=lambda each: each.at), event)
+        if event.kind is not Kind.CALL:
+            position = bisect_right(self.story, event.at, key=lambda each: each[0])
+            self.story.insert(position, (event.at, event.host, event.text))
+        if event.kind is Kind.STDOUT:
+            self.printed.append(str(event.detail))
+        return event
+
+    def of(self, *kinds: Kind) -> list[Event]:
+        """Return the events of the given types."""
+        return [event for event in self.events if event.kind in kinds]
