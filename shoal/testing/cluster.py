@@ -107,8 +107,9 @@ class Cluster(Checks):
             main: An async or blocking function. Each process imports its own copy of the program.
             virtual_minutes: The duration. The last 30 seconds have no faults.
             arguments: Returns the arguments of `main` for a host. The host has a `name`, an IP
-                `address`, a `directory`, and `others`, the addresses that a `Node` joins. The
-                arguments are also in `sys.argv`, and a `main(argv)` gets them as a list. By
+                `address`, a `directory`, `peers` (the names of the other hosts) and `others` (the
+                addresses that a `Node` joins). The arguments
+                are also in `sys.argv`, and a `main(argv)` gets them as a list. By
                 default, parameters called `name`, `address` or `bind`, and `others` or `join` are
                 filled in.
             environment: Returns additional environment variables for a host.

@@ -18,7 +18,7 @@ from shoal.command.main import main
 from shoal.storage.log_directory import Directory
 from shoal.testing import Cluster
 from shoal.testing.runner.decorator import play as play_simulated
-from shoal.testing.sim.fault_plan import KINDS, Fault, Start
+from shoal.testing.sim.fault_plan import KINDS, Fault, FaultKind, Start
 from shoal.testing.sim.host import Host
 from shoal.testing.sim.world import World
 from tests.shoal.test_node import leads, node, play, three, where
@@ -91,7 +91,7 @@ def test_a_store_at_rest_survives_a_power_cut_after_its_voters_have_changed(
 
     faults = [Fault(10.0, "disk", "n2", 1.0), Fault(40.0, "power", "n1", 1.0)]
     monkeypatch.setitem(
-        KINDS, "power", ("{host} loses its disk as all lose power", cut_power, (1, 1))
+        KINDS, "power", FaultKind("{host} loses its disk as all lose power", cut_power, (1, 1))
     )
     monkeypatch.setattr("shoal.testing.runner.decorator.plan", lambda *_: faults)
 

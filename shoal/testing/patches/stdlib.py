@@ -22,6 +22,7 @@ from importlib.machinery import ModuleSpec
 from random import Random
 from types import ModuleType
 from typing import Any, Final
+from unittest.mock import patch
 
 from shoal.engine import mailbox
 from shoal.engine.mailbox import Mailbox
@@ -129,6 +130,8 @@ def simulated(world: World, rng: Random, listener: Listener) -> Iterator[None]:
         stack.callback(threads.forget_pools)
         stack.callback(files.close_files)
         stack.enter_context(clocks.wall_clock())
+        if any(name.lower().endswith("_proxy") for name in os.environ):  # a real proxy
+            stack.enter_context(patch.dict(os.environ, no_proxy="*", NO_PROXY="*"))
         for stream in STREAMS:
             stream.begin(listener)
         patches = _Patches()

@@ -18,6 +18,9 @@ EVENTS_MAX: Final = 40
 CONTEXT: Final = 2
 CALLS: Final = 4
 
+#: The seconds after a single marked event in which faults are still shown.
+LATER: Final = 30.0
+
 #: The maximum number of marked events that a report shows.
 MARKED_MAX: Final = 8
 
@@ -96,6 +99,7 @@ def _select(trace: Trace) -> set[Event]:
     end = len(story) if len(marked) < 2 else places[marked[-1]] + 1
     notable = [event for event in story[:end] if _is_notable(event)]
     if len(marked) == 1:
+        notable = [event for event in notable if event.at < marked[0].at + LATER]
         notable.sort(key=lambda event: -abs(event.at - marked[0].at))
     alarming = [
         event

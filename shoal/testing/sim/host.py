@@ -153,6 +153,11 @@ class Host:
         return [f"{host.address}:7946" for host in hosts if host is not self]
 
     @property
+    def peers(self) -> list[str]:
+        """The names of the other hosts."""
+        return [host.name for host in self.world.programs() if host is not self]
+
+    @property
     def directory(self) -> Path:
         """The host's own directory, in which each of its processes starts."""
         return self.disk.root

@@ -23,13 +23,13 @@ from shoal.errors import CannotStart
 from shoal.member.core import MemberCore
 from shoal.node.client.client import StoreClient
 from shoal.node.client.connection import SILENCE, Unsent, resolve
+from shoal.node.client.watch_failover import NO_HISTORY
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import NodeCore
 from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.server import StoreServer
 from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer, Done
-from shoal.node.wire.watch_messages import WatchResponse, encode_watch_response
+from shoal.node.wire.responses import Answer
 from shoal.testing.sim.host import Directory, Host, Writer, current
 from shoal.testing.sim.trace import Kind
 
@@ -286,9 +286,13 @@ async def _loses_watch() -> bool:
 class SimulatedRequests(StoreClient):
     """What a node asks other servers, over the simulated network."""
 
+    async def read(self, *arguments: Any, **options: Any) -> bytes:
+        """Send a read request, unless a fault makes it a lost watch."""
+        if options.get("kind") is RequestKind.WATCH and await _loses_watch():
+            return NO_HISTORY
+        return await super().read(*arguments, **options)
+
     async def _attempt(self, server: str, kind: RequestKind, data: bytes) -> Answer:
-        if kind is RequestKind.WATCH and await _loses_watch():
-            return Done(encode_watch_response(WatchResponse((), None)))
         if self._local is not None and server == self._local_id:
             return await self._send_local(self._local, kind, data)
         known = self._servers().get(server)

@@ -33,7 +33,8 @@ class Request:
     def __init__(self, world: World, source: str, to: str) -> None:
         self._world = world
         self.source, self.to = source, to
-        self._ends = world.members[source], world.members[to]
+        # A client that has left the gossip pool still closes its session.
+        self._ends = world.members.get(source), world.members[to]
         self.number: int | None = None
         self.is_over = self.is_broken = False
 

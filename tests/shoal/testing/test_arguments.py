@@ -58,17 +58,17 @@ async def test_a_script_has_its_command_line(
 ) -> None:
     await cluster.run(program, arguments=arguments, virtual_minutes=0.1)
     assert sorted(cluster.printed) == [
-        "{'name': 'n1', 'join': ['127.0.0.2:7946']}",
-        "{'name': 'n2', 'join': ['127.0.0.1:7946']}",
+        "{'name': 'n1', 'join': ['127.0.1.2:7946']}",
+        "{'name': 'n2', 'join': ['127.0.1.1:7946']}",
     ]
 
 
-def test_who_passes_wrong_arguments_is_not_told_to_pass_some() -> None:
+def test_wrong_arguments_get_no_advice_to_pass_arguments() -> None:
     @faults(seeds=1)
     async def test(cluster: Cluster) -> None:
         await cluster.run(main, arguments=lambda _: ["a", "b"], virtual_minutes=0.1)
 
-    with pytest.raises(ValueError, match=r"doesn't take \['a', 'b'\]\n"):
+    with pytest.raises(ValueError, match=r"does not accept the arguments \['a', 'b'\]\n"):
         test()
 
 
@@ -85,10 +85,10 @@ async def test_a_program_gets_what_the_test_gives_it_beside_its_hosts(cluster: C
 
 @pytest.mark.parametrize("program", [shop, partial(shop)])
 @faults(seeds=1)
-async def test_who_gives_a_program_too_little_is_told_how(
+async def test_a_missing_argument_gets_advice(
     cluster: Cluster, program: Callable[..., object]
 ) -> None:
-    with pytest.raises(TypeError, match=r"what is 'pay' of .*functools.partial\(main, pay=...\)"):
+    with pytest.raises(TypeError, match=r"the parameter 'pay' of .*functools.partial\(main, pay=...\)"):
         await cluster.run(program)
 
 

@@ -105,7 +105,7 @@ def test_who_works_on_after_the_lock_was_lost_is_found() -> None:
         cut_off_leader(lambda _: True)
     assert "both hold 'leads'" in str(failed.value.__cause__)
     told = format_failure(failed.value.cluster)
-    assert " n1 is cut off for 10 s\n" in told
+    assert " partition n1 from the other hosts for 10 s\n" in told
     assert " n1 prints leads\n" in told
     assert re.search(r" n[23] prints leads", told)
 
@@ -231,7 +231,7 @@ def test_a_script_has_its_arguments(has_parameter: bool) -> None:
     async def test(cluster: Cluster) -> None:
         await program(cluster, lambda host: [host.name, "--bind", host.address])
         assert sorted(set(cluster.printed)) == [
-            f"Namespace(name='n{number}', bind='127.0.0.{number}')" for number in (1, 2, 3)
+            f"Namespace(name='n{number}', bind='127.0.1.{number}')" for number in (1, 2, 3)
         ]
 
     async def test_without(cluster: Cluster) -> None:
@@ -330,7 +330,7 @@ def test_a_killed_process_leaves_no_transaction(tmp_path: Path) -> None:
 
 def test_who_waits_for_something_real_is_told_where(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(strand, "STUCK", 0.05)
-    monkeypatch.setattr(strand, "FAREWELL", 0.01)
+    monkeypatch.setattr(strand, "JOIN_TIMEOUT", 0.01)
     before = threading.enumerate()
     real = _thread.allocate_lock()
     real.acquire()

@@ -17,6 +17,7 @@ from shoal.testing import Cluster
 from shoal.testing.runner.decorator import Failed, play
 from shoal.testing.sim.fault_plan import Fault
 from shoal.testing.sim.world import World
+from tests.shoal.testing.support import record
 
 Story = list[tuple[float, str, str]]
 
@@ -26,8 +27,8 @@ def told(story: Story) -> Cluster:
     world = World(1, ("n1", "n2", "test"))
     world.loop.close()
     cluster = Cluster(world, lambda _: (), __name__)
-    cluster.story = story
-    cluster.printed = [what.removeprefix("prints ") for *_, what in story if "prints " in what]
+    for at, host, what in story:
+        record(cluster, at, host, what)
     cluster._world.network.now = 100.0
     return cluster
 
@@ -44,7 +45,7 @@ def test_each_job_is_done_once() -> None:
         does("does job 1", "does job 2", "does job 1").check_once(r"job (\d)")
     with pytest.raises(AssertionError, match=r"never done: 3$"):
         does("does job 1", "does job 2").check_once(r"job (\d)", of=[1, 2, 3])
-    with pytest.raises(AssertionError, match="no line has 'jobb'"):
+    with pytest.raises(AssertionError, match="no printed line matches 'jobb'"):
         does("does job 1").check_once("jobb")
 
 
@@ -68,9 +69,9 @@ LEADS, ENDS = "prints leads", "prints leads no more"
         [(1.0, "n1", LEADS), (2.0, "n1", ENDS), (3.0, "n2", LEADS)],
         [(1.0, "n1", LEADS), (2.0, "n1", "is killed"), (3.0, "n2", LEADS)],
         [(1.0, "n1", LEADS), (2.0, "n1", "ends with LockLost: gone"), (3.0, "n2", LEADS)],
-        [  # it stands still for longer than the lock lasts, and then notices
-            *((1.0, "n1", LEADS), (2.0, "n1", "stands still"), (3.0, "n2", LEADS)),
-            *((9.0, "n1", "goes on"), (9.05, "n1", ENDS)),
+        [  # it is paused for longer than the lock lasts, and then notices
+            *((1.0, "n1", LEADS), (2.0, "n1", "is paused"), (3.0, "n2", LEADS)),
+            *((9.0, "n1", "resumes"), (9.05, "n1", ENDS)),
         ],
         [(1.0, "n1", "prints leads a"), (2.0, "n2", "prints leads b")],
     ],
@@ -84,8 +85,8 @@ def test_one_process_at_a_time_holds_a_lock(story: Story) -> None:
     [
         [(1.0, "n1", LEADS), (3.0, "n2", LEADS)],
         [
-            *((1.0, "n1", LEADS), (2.0, "n1", "stands still"), (3.0, "n2", LEADS)),
-            (9.0, "n1", "goes on"),
+            *((1.0, "n1", LEADS), (2.0, "n1", "is paused"), (3.0, "n2", LEADS)),
+            (9.0, "n1", "resumes"),
         ],
     ],
 )
@@ -96,8 +97,8 @@ def test_two_holders_are_found(story: Story) -> None:
 
 def test_a_step_that_has_begun_may_end_beside_the_next_holder() -> None:
     story = [
-        *((1.0, "n1", LEADS), (2.0, "n1", "stands still"), (3.0, "n2", LEADS)),
-        *((9.0, "n1", "goes on"), (9.3, "n1", ENDS)),
+        *((1.0, "n1", LEADS), (2.0, "n1", "is paused"), (3.0, "n2", LEADS)),
+        *((9.0, "n1", "resumes"), (9.3, "n1", ENDS)),
     ]
     told(story).check_one_holder("leads", "leads no more", step=0.3)
     with pytest.raises(AssertionError, match="both hold"):
@@ -144,7 +145,7 @@ def test_threads_and_tasks_of_a_process_do_not_hold_the_same(
     else:
         with pytest.raises(Failed) as failed:
             play(test, 1, ("n1",))
-        assert "two of n1 both hold '1', from 0.000 s" in str(failed.value.__cause__)
+        assert "two threads or tasks of n1 both hold '1', from 0.000 s" in str(failed.value.__cause__)
 
 
 def test_a_thread_may_hand_over_while_its_process_stands_still() -> None:
@@ -164,7 +165,7 @@ def test_a_thread_may_hand_over_while_its_process_stands_still() -> None:
 
     async def test(cluster: Cluster) -> None:
         await cluster.run(main, virtual_minutes=0.2)
-        assert "goes on" in [what for *_, what in cluster.story]
+        assert "resumes" in [what for *_, what in cluster.story]
         cluster.check_one_holder(r"begins (\d)", r"ends (\d)")
 
     play(test, 1, ("n1",), planned=[Fault(1.995, "pause", "n1", 5.0)])
@@ -172,7 +173,7 @@ def test_a_thread_may_hand_over_while_its_process_stands_still() -> None:
 
 @pytest.mark.parametrize("begins", [r"\w+ leads", r"(\w+) leads"])
 def test_a_pattern_that_finds_who_holds_is_refused(begins: str) -> None:
-    with pytest.raises(ValueError, match="finds who holds, not what is held"):
+    with pytest.raises(ValueError, match="matches the name of the holder"):
         told([(1.0, "n1", "prints n1 leads"), (3.0, "n2", "prints n2 leads")]).check_one_holder(
             begins, "ends"
         )

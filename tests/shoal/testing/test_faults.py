@@ -20,6 +20,7 @@ from shoal.testing import Cluster, faults
 from shoal.testing.runner import decorator as running
 from shoal.testing.runner.decorator import Failed, play
 from shoal.testing.runner.report import format_failure
+from tests.shoal.testing.support import record
 
 NAMES = ("n1", "n2", "n3")
 
@@ -63,13 +64,12 @@ def test_a_failure_tells_what_each_process_did_then() -> None:
     async def test(cluster: Cluster) -> None:
         for at, host, what in [
             *((float(at), "n1", f"prints job {at}") for at in range(1, 20)),
-            *((20.0, "n1", "stands still"), (21.0, "n2", "prints job 20")),
+            *((20.0, "n1", "is paused"), (21.0, "n2", "prints job 20")),
             *((float(at), "n2", f"prints job {at}") for at in range(22, 50)),
-            *((50.0, "n1", "goes on"), (50.0, "n1", "prints job 20")),
+            *((50.0, "n1", "resumes"), (50.0, "n1", "prints job 20")),
             *((float(at), "n2", f"prints job {at}") for at in range(51, 90)),
         ]:
-            cluster.story.append((at, host, what))
-            cluster.printed.append(what.removeprefix("prints "))
+            record(cluster, at, host, what)
         cluster.check_once(r"job (\d+)")
 
     with pytest.raises(Failed) as failed:
@@ -77,9 +77,9 @@ def test_a_failure_tells_what_each_process_did_then() -> None:
     _, told = format_failure(failed.value.cluster).split("What happened:\n")
     lines = [line.split(" s  ")[-1].strip() for line in told.splitlines()]
     assert lines == [
-        *("...", "n1 prints job 18", "n1 prints job 19", "n1 stands still", "n2 prints job 20"),
+        *("...", "n1 prints job 18", "n1 prints job 19", "n1 is paused", "n2 prints job 20"),
         *("n2 prints job 22", "n2 prints job 23", "..."),
-        *("n2 prints job 48", "n2 prints job 49", "n1 goes on", "n1 prints job 20"),
+        *("n2 prints job 48", "n2 prints job 49", "n1 resumes", "n1 prints job 20"),
         *("n2 prints job 51", "n2 prints job 52"),
     ]
 
@@ -138,7 +138,7 @@ def test_a_long_test_is_not_tried_for_ever_with_fewer_faults(
         assert len(cluster.faults) < 5  # so five have to stay
 
     def tried(patience: float) -> int:
-        monkeypatch.setattr(running, "PATIENCE", patience)
+        monkeypatch.setattr(running, "SHRINK_TIME", patience)
         runs.clear()
         with pytest.raises(AssertionError):
             faults(seeds=[1])(test)()
@@ -217,7 +217,7 @@ def test_a_task_group_ends_a_program_as_its_tasks_do(
             tasks.create_task(fail())
 
     async def test(cluster: Cluster) -> None:
-        await cluster.run(program, virtual_minutes=0.1)
+        await cluster.run(program, virtual_minutes=0.025)
         assert len(cluster.printed) > len(cluster.hosts)
         assert "ends with Refused: no" in {what for *_, what in cluster.story}
 
@@ -307,7 +307,7 @@ def test_nothing_fails_in_the_last_half_minute() -> None:
 
     async def test(cluster: Cluster) -> None:
         await cluster.run(program, virtual_minutes=1.5)
-        assert "gets the next result" in " ".join(map(str, cluster.faults))
+        assert "to get a result" in " ".join(map(str, cluster.faults))
         assert not [what for at, _, what in cluster.story if at > 60.0 and "is hit" in what]
 
     play(test, 1, NAMES)

@@ -16,9 +16,10 @@ import shoal
 from shoal.testing import Cluster
 from shoal.testing.runner.decorator import play
 from shoal.testing.sim.fault_plan import CALM, KINDS, Fault, plan
-from shoal.testing.sim.host import AFTER, BEFORE
 
 NAMES = ("n1", "n2", "n3")
+
+BEFORE, AFTER = "before it calls", "before it gets the result of"
 
 #: When the fault begins, and how long it lasts.
 AT, LASTS = 10.0, 5.0
@@ -59,7 +60,7 @@ def lives(cluster: Cluster) -> list[int]:
 
 
 def hit(cluster: Cluster, where: str) -> bool:
-    return any(what == f"is hit {where}" for *_, what in cluster.story)
+    return any(what.startswith(f"is hit {where} put('n") for *_, what in cluster.story)
 
 
 def one_silent(cluster: Cluster) -> bool:
@@ -88,7 +89,14 @@ SEEN: dict[str, Callable[[Cluster], bool]] = {
     "slow disk": lambda cluster: slowest(cluster) > 0.1,
     "clock": lambda cluster: len({line.split()[2] for line in cluster.printed}) == 2,
     "answer": lambda cluster: slowest(cluster) > 1.0,
+    "power": lambda cluster: lives(cluster) == [2, 1, 1],
+    "late power": lambda cluster: hit(cluster, AFTER) and sum(lives(cluster)) == 4,
+    "twice": lambda cluster: lives(cluster) == [3, 1, 1],
+    "terminate": lambda cluster: lives(cluster) == [2, 1, 1],
 }
+
+#: These need a program with files, sockets or watches, and are tested with one.
+ELSEWHERE = {"sync power", "reset", "watch"}
 
 
 def run(*faults: Fault) -> Cluster:
@@ -103,7 +111,7 @@ def calm() -> Cluster:
     return run()
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", [kind for kind in KINDS if kind not in ELSEWHERE])
 def test_each_fault_is_felt(kind: str, calm: Cluster) -> None:
     assert SEEN[kind](run(Fault(AT, kind, "n1", LASTS)))
     assert not SEEN[kind](calm)

@@ -52,7 +52,7 @@ def test_a_failure_elsewhere_is_told_before_all_others_are_tried() -> None:
 
 
 def test_a_failure_that_cannot_be_repeated_is_told() -> None:
-    with pytest.raises(AssertionError, match="seed 7 fails, but"):
+    with pytest.raises(AssertionError, match="seed 7 fails or passes"):
         check_all(lambda _: None, range(10), look=fail)
 
 

@@ -50,6 +50,9 @@ async def ask_by_aiohttp(url: str) -> None:
         await session.get(url)
 
 
+NO_PROXY = urllib.request.ProxyHandler({})
+
+
 def port(url: str) -> int:
     return int(url.split(":")[2].strip("/"))
 
@@ -65,10 +68,12 @@ def port(url: str) -> int:
         (lambda _: subprocess.run(["true"]), "pass a function"),  # noqa: PLW1510
         (lambda _: asyncio.create_subprocess_exec("true"), "pass a function"),
         (lambda _: signal.alarm(1), "`asyncio.timeout`"),
-        (lambda url: asyncio.open_connection("127.0.0.1", port(url)), "`shoal.Node`"),
-        (lambda url: socket.create_connection(("localhost", port(url))), "`shoal.Node`"),
-        (urllib.request.urlopen, "`shoal.Node`"),
-        (ask_by_aiohttp, "`shoal.Node`"),
+        (lambda _: asyncio.open_connection("payments.invalid", 80), 'the host "test"'),
+        (lambda _: asyncio.open_unix_connection("socket"), "use TCP"),
+        (lambda _: socket.socket(socket.AF_UNIX), "use TCP"),
+        (lambda _: socket.socket(socket.AF_INET, socket.SOCK_RAW), "use TCP or UDP"),
+        (lambda _: asyncio.get_running_loop().add_reader(0, print), "inside the program"),
+        (lambda url: socket.create_connection(("localhost", port(url))), "`asyncio.to_thread`"),
     ],
 )
 def test_what_cannot_be_simulated_says_what_to_use(
@@ -88,7 +93,29 @@ def test_what_cannot_be_simulated_says_what_to_use(
     assert instead in str(failed.value.__cause__)
 
 
-def test_time_passes_for_who_polls_without_a_pause() -> None:
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda url: asyncio.open_connection("127.0.0.1", port(url)),
+        lambda url: asyncio.to_thread(socket.create_connection, ("localhost", port(url))),
+        lambda url: asyncio.to_thread(urllib.request.build_opener(NO_PROXY).open, url),
+        ask_by_aiohttp,
+    ],
+)
+def test_a_simulated_socket_does_not_reach_a_real_server(use, url):
+    errors = []
+
+    async def program():
+        try:
+            await use(url)
+        except OSError as error:
+            errors.append(error)
+
+    run(program)
+    assert len(errors) == 1
+
+
+def test_time_passes_for_a_program_that_polls_without_sleeping() -> None:
     seen = []
 
     async def poll() -> None:
@@ -212,7 +239,7 @@ def test_each_process_has_a_name_and_a_number() -> None:
     lines, again = (play(test, 1, ("n1", "n2")).printed for _ in range(2))
     assert lines == again
     addresses, numbers, ids = zip(*map(str.split, lines), strict=True)
-    assert set(addresses) == {"127.0.0.1", "127.0.0.2"}
+    assert set(addresses) == {"127.0.1.1", "127.0.1.2"}
     assert len(set(numbers)) == len(set(ids)) == 4
     assert before == (os.getpid(), socket.gethostname())
 
@@ -226,8 +253,9 @@ def test_a_program_that_is_cancelled_is_started_again(is_blocking: bool) -> None
         await asyncio.sleep(1.0)
 
     async def test(cluster: Cluster) -> None:
-        await cluster.run((lambda: asyncio.run(work())) if is_blocking else work)
+        program = (lambda: asyncio.run(work())) if is_blocking else work
+        await cluster.run(program, virtual_minutes=0.025)
         assert ("n1", "ends with CancelledError: ") in [event[1:] for event in cluster.story]
-        assert sum(what == "starts" for *_, what in cluster.story) > 2
+        assert sum(what == "starts" for *_, what in cluster.story) == 2
 
     play(test, 1, ("n1",))

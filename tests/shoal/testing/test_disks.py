@@ -1,0 +1,176 @@
+"""Each host's own directory, and what a crash leaves of it."""
+
+import asyncio
+import fcntl
+import os
+import sqlite3
+import tempfile
+import time
+from pathlib import Path
+
+import pytest
+
+import shoal
+from shoal.disk import LogDirectory
+from shoal.testing.sim.fault_plan import Fault
+from tests.shoal.testing.support import simulate, story
+
+
+def sync(path):
+    descriptor = os.open(path, os.O_RDONLY)
+    os.fsync(descriptor)
+    os.close(descriptor)
+
+
+def after(kind, write, name="state"):
+    """Return the contents that a file can have after a fault, over several seeds."""
+
+    def program():
+        if time.monotonic() < 1.0:
+            write()
+        else:
+            print(Path(name).read_text() if Path(name).exists() else "(missing)")
+        time.sleep(100)
+
+    fault = Fault(5, kind, "n1", 1)
+    return {simulate(program, fault, seed=seed, seconds=7).printed[0] for seed in range(8)}
+
+
+def append():
+    with Path("state").open("a") as file:
+        file.write("synced")
+        file.flush()
+        os.fsync(file.fileno())
+        file.write("+written")
+        file.flush()
+        file.write("+buffered")
+        time.sleep(100)
+
+
+def test_a_killed_process_loses_only_its_buffers():
+    assert after("process", append) == {"synced+written"}
+
+
+@pytest.mark.parametrize("kind", ["power", "all"])
+def test_a_power_cut_keeps_the_synced_data_and_a_prefix_of_the_rest(kind):
+    found = after(kind, append)
+
+    assert "synced" in found
+    assert len(found) > 1
+    assert all(text.startswith("synced") and "synced+written".startswith(text) for text in found)
+
+
+def test_a_lost_disk_loses_everything():
+    assert after("disk", append) == {"(missing)"}
+
+
+@pytest.mark.parametrize(
+    ("syncs_file", "syncs_directory", "possible"),
+    [
+        (True, True, {"new"}),
+        (True, False, {"old", "new"}),
+        (False, True, {"", "n", "ne", "new"}),
+    ],
+)
+def test_an_atomic_replace_needs_both_syncs(syncs_file, syncs_directory, possible):
+    def replace():
+        Path("state").write_text("old")
+        sync("state")
+        with tempfile.NamedTemporaryFile("w", dir=".", delete=False) as file:
+            file.write("new")
+        if syncs_file:
+            sync(file.name)
+        Path(file.name).replace("state")
+        if syncs_directory:
+            sync(".")
+
+    found = after("power", replace)
+    assert found <= possible
+    assert (found == {"new"}) == (possible == {"new"})
+
+
+def test_a_power_cut_during_fsync_exposes_a_rewrite_in_place():
+    async def program():
+        if time.monotonic() > 1.0:
+            print(Path("state").read_text())
+        while True:
+            Path("state").write_text("complete")
+            sync("state")
+            await asyncio.sleep(1.0)
+
+    fault = Fault(2.5, "sync power", "n1", 1)
+    runs = [simulate(program, fault, seed=seed, seconds=35) for seed in range(5)]
+
+    assert {run.printed[0] for run in runs} > {"complete"}
+    assert any(line.startswith("n1 is hit during fsync at test_disks.py:") for line in story(runs[0]))
+
+
+def test_sqlite_commits_survive_a_power_cut():
+    def program():
+        Path("state.db").touch()
+        database = sqlite3.connect("state.db")
+        database.execute("pragma synchronous = off")  # the real disk need not wait
+        database.execute("create table if not exists starts (at)")
+        database.execute("insert into starts values (1)")
+        database.commit()
+        print(*database.execute("select count(*) from starts").fetchone())
+        database.execute("insert into starts values (1)")
+        time.sleep(100)
+
+    assert simulate(program, Fault(5, "power", "n1", 1)).printed == ["1", "2"]
+
+
+@pytest.mark.parametrize("kind", ["process", "power"])
+def test_file_locks_end_with_their_process(kind):
+    def program():
+        log = LogDirectory(Path("log"))
+        with Path("lock").open("w") as file:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            print(log.log_id.hex())
+            time.sleep(100)
+
+    assert len(simulate(program, Fault(5, kind, "n1", 1)).printed) == 2
+
+
+def test_each_process_has_its_own_working_directory(tmp_path):
+    async def program(name, home):
+        Path(home).mkdir()
+        os.chdir(home)
+        await asyncio.sleep(1.0)
+        print(name, Path.cwd().name)
+
+    before = Path.cwd()
+    cluster = simulate(program, hosts=2, arguments=lambda host: [host.name, tmp_path / host.name])
+
+    assert sorted(cluster.printed) == ["n1 n1", "n2 n2"]
+    assert Path.cwd() == before
+
+
+def test_a_host_gets_a_private_copy_of_the_projects_files(tmp_path, monkeypatch):
+    (tmp_path / "config").mkdir()
+    (tmp_path / "config" / "app.toml").write_text("shared")
+    monkeypatch.chdir(tmp_path)
+    directories = []
+
+    def program(name):
+        assert [path.name for path in Path("config").iterdir()] == ["app.toml"]
+        with Path("config/app.toml").open("a") as file:
+            file.write(f" {name}")
+
+    def look(cluster):
+        directories.append(cluster.directory("n2"))
+        assert (directories[0] / "config/app.toml").read_text() == "shared n2"
+        with pytest.raises(ValueError, match="no host 'n3'"):
+            cluster.directory("n3")
+
+    simulate(program, hosts=2, then=look)
+    assert (tmp_path / "config" / "app.toml").read_text() == "shared"
+    assert not directories[0].exists()
+
+
+def test_the_directory_of_a_node_exists_for_the_programs_own_files():
+    async def program(name):
+        async with shoal.Node(name, directory="data", expect=1):
+            print(Path("data/cursor").write_text("0"))  # noqa: ASYNC240
+
+    assert simulate(program, seconds=5).printed == ["1"]

@@ -1,0 +1,186 @@
+"""Correct programs run, seeds repeat, and nothing of a simulation outlives it."""
+
+import asyncio
+import datetime as dt
+import logging
+import os
+import random
+import signal
+import socket
+import sys
+import tempfile
+import threading
+import time
+from contextlib import suppress
+from itertools import count
+
+import pytest
+
+import shoal
+from shoal.testing import faults
+from shoal.testing.sim.fault_plan import Fault
+from tests.shoal.testing.support import simulate, story, write_module
+
+
+def test_every_clock_is_virtual_and_datetime_is_the_real_class():
+    real = dt.datetime
+
+    def program():
+        time.sleep(61.0)
+        assert type(dt.datetime.now(dt.UTC)) is dt.datetime is real
+        print(dt.datetime.now(dt.UTC), time.strftime("%F %T", time.gmtime()))
+        assert time.localtime() == time.localtime(time.time())
+        assert time.process_time() == time.perf_counter() == 61.0
+
+    printed = simulate(program, seconds=70).printed
+    assert printed == ["2026-01-01 00:01:01+00:00 2026-01-01 00:01:01"]
+
+
+def test_every_source_of_randomness_repeats():
+    def program():
+        print(random.Random().random(), os.urandom(4), tempfile.mktemp(dir=""))
+        random.seed()
+        print(random.random())
+
+    one, same, other = (simulate(program, seed=seed).printed for seed in (1, 1, 2))
+    assert one == same
+    assert not set(one) & set(other)
+
+
+LIBRARY = """
+import logging, os, socket, threading, time
+from time import monotonic
+
+log = logging.getLogger("encoder")
+KEPT = [time.sleep, open, os.environ, threading.Lock, socket.getaddrinfo, print]
+"""
+
+
+def test_a_library_imported_during_a_run_keeps_no_replacement(tmp_path, monkeypatch):
+    write_module(monkeypatch, tmp_path / "site-packages", "encoder", LIBRARY, load=False)
+
+    async def program():
+        import encoder  # noqa: PLC0415
+
+        print(encoder.monotonic())
+
+    assert simulate(program).printed == ["0.0"]
+    encoder = sys.modules["encoder"]
+    real = [time.sleep, open, os.environ, threading.Lock, socket.getaddrinfo, print, time.monotonic]
+    assert list(map(id, [*encoder.KEPT, encoder.monotonic])) == list(map(id, real))
+    assert encoder.log is logging.getLogger("encoder")
+
+
+@pytest.mark.slow
+def test_a_client_that_has_written_can_leave():
+    async def program(name):
+        async with shoal.Node(name, directory="data", expect=1):
+            await asyncio.Event().wait()
+
+    async def write(cluster):
+        async with shoal.Node("writer", join=cluster.hosts) as node:
+            await node.put("key", b"value")
+        assert cluster._world.keys() == ["key"]
+
+    simulate(program, seconds=3, then=write)
+
+
+def test_the_determinism_check_names_the_first_difference(monkeypatch):
+    runs = count()
+
+    async def test(cluster):
+        number = next(runs)
+        await cluster.run(lambda: print(f"same\nrun {number}"), virtual_minutes=1)
+
+    with pytest.raises(AssertionError, match="seed 1 is not deterministic") as error:
+        faults(servers=1, seeds=1, check_determinism=True)(test)()
+    assert "n1 prints run 0\n  second     0.000 s  n1 prints run 1" in str(error.value)
+
+    async def repeatable(cluster):
+        await cluster.run(lambda: print(random.random(), os.getcwd()), virtual_minutes=1)  # noqa: PTH109
+        next(runs)
+
+    monkeypatch.setenv("SHOAL_CHECK_DETERMINISM", "1")
+    faults(seeds=1)(repeatable)()
+    assert next(runs) == 4
+
+
+@pytest.mark.parametrize(("text", "runs"), [("3", 3), ("7-8", 2), ("0", None), ("many", None)])
+def test_the_environment_chooses_the_seeds(text, runs, monkeypatch):
+    done = []
+
+    async def test(cluster):
+        await cluster.run(do_nothing, virtual_minutes=2)
+        done.append(cluster)
+
+    monkeypatch.setenv("SHOAL_SEEDS", text)
+    if runs is None:
+        with pytest.raises(ValueError, match="SHOAL_SEEDS must be"):
+            faults(test)()
+    else:
+        faults(test)()
+        assert len(done) == runs
+
+
+async def do_nothing():
+    """Do nothing."""
+
+
+# --- SIGTERM
+
+
+async def with_loop_handler():
+    stop = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+    await stop.wait()
+    print("cleans up")
+
+
+async def cancelling_all_tasks():
+    def cancel():
+        for task in asyncio.all_tasks():
+            task.cancel()
+
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, cancel)
+    with suppress(asyncio.CancelledError):
+        await asyncio.sleep(100)
+    print("cleans up")
+
+
+def with_flag():
+    stop = threading.Event()
+    signal.signal(signal.SIGTERM, lambda *_: stop.set())
+    stop.wait()
+    print("cleans up")
+
+
+def exiting():
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+    try:
+        time.sleep(100)
+    finally:
+        if time.monotonic() < 11:
+            print("cleans up")
+
+
+def pausing():
+    signal.signal(signal.SIGTERM, lambda *_: None)
+    signal.pause()
+    print("cleans up")
+
+
+@pytest.mark.parametrize(
+    "program", [with_loop_handler, cancelling_all_tasks, with_flag, exiting, pausing]
+)
+def test_sigterm_runs_the_handler_of_one_process(program):
+    lines = story(simulate(program, Fault(10, "terminate", "n1", 3), hosts=2))
+    assert lines[3:] == ["n1 receives SIGTERM", "n1 prints cleans up", "n1 has ended", "n1 starts"]
+
+
+@pytest.mark.parametrize(("handler", "killed"), [(signal.SIG_DFL, 10), (signal.SIG_IGN, 13)])
+def test_a_process_that_does_not_handle_sigterm_is_killed(handler, killed):
+    def program():
+        signal.signal(signal.SIGTERM, handler)
+        time.sleep(100)
+
+    assert (killed, "n1", "is killed") in simulate(program, Fault(10, "terminate", "n1", 3)).story

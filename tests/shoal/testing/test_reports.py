@@ -1,0 +1,109 @@
+"""A report shows the lines, store calls and faults that explain a failure."""
+
+import asyncio
+import re
+import sys
+from random import Random
+
+import pytest
+
+import shoal
+import shoal.sync
+from shoal.testing.runner.decorator import Failed
+from shoal.testing.runner.report import format_failure
+from shoal.testing.sim.fault_plan import CALM, CATCH_UP, SECOND, Fault, plan
+from tests.shoal.testing.support import simulate, story
+
+
+def report(program, *faults, **options):
+    with pytest.raises(Failed) as failed:
+        simulate(program, *faults, **options)
+    return format_failure(failed.value.cluster)
+
+
+def test_a_report_shows_where_both_holders_began():
+    async def program(name):
+        await asyncio.sleep(2 if name == "n1" else 6)
+        print("takes the printer")
+        while True:
+            await asyncio.sleep(0.5)
+            print("is alive")
+
+    text = report(program, hosts=2, then=lambda each: each.check_one_holder("takes", "frees"))
+    assert ">    2.000 s  n1 prints takes the printer" in text
+    assert ">    6.000 s  n2 prints takes the printer" in text
+
+
+async def count_async(name):
+    async with shoal.Node(name, directory=name, expect=1) as node:
+        while True:
+            await node.put("orders", b"1", ttl=5.0)
+            await asyncio.sleep(1.0)
+
+
+def count_blocking(name):
+    with shoal.sync.Node(name, directory=name, expect=1) as node:
+        while True:
+            node.put("orders", b"1", ttl=5.0)
+            asyncio.run(asyncio.sleep(1.0))
+
+
+@pytest.mark.parametrize("program", [count_async, count_blocking])
+def test_a_fault_names_the_call_and_its_source_line(program):
+    lines = story(simulate(program, Fault(3, "late process", "n1", 1), seconds=35))
+    line = program.__code__.co_firstlineno + 3
+    call = f"put('orders', b'1', ttl=5.0) at test_reports.py:{line}"
+    assert f"n1 is hit before it gets the result of {call}" in lines
+
+
+def test_a_report_shows_store_calls_with_their_results_and_error_logs():
+    async def program(name):
+        async with shoal.Node(name, directory=name, expect=1) as node:
+            print("ERROR the cache is stale", file=sys.stderr)
+            for number in [*range(20), 19]:
+                await node.put(f"job/{number}", b"done")
+                await node.get("missing")
+                print("does job", number)
+
+    text = report(program, seconds=5, then=lambda each: each.check_once(r"job (\d+)"))
+    assert re.search(r"calls put\('job/19', b'done'\) at \S+ -> b'done', revision \d+", text)
+    assert re.search(r"calls get\('missing'\) at \S+ -> None", text)
+    assert "n1 reports ERROR the cache is stale" in text
+    assert "job/5" not in text
+
+
+def test_a_report_advises_on_a_lost_disk_if_the_program_has_no_node():
+    def check(_):
+        raise AssertionError
+
+    assert 'without=["disk"]' in report(lambda: None, Fault(10, "disk", "n1", 1), then=check)
+
+
+def test_a_watch_falls_behind_and_is_lost():
+    async def write(node):
+        for number in range(100):
+            await node.put("setting", b"%d" % number)
+            await asyncio.sleep(1.0)
+
+    async def program(name):
+        async with shoal.Node(name, directory=name, expect=1) as node:
+            program.writer = asyncio.create_task(write(node))
+            try:
+                async for event in node.watch("setting"):
+                    last = int(event.entry.value)
+            except shoal.WatchLost:
+                print("missed", int((await node.get("setting")).value) - last > 2)
+
+    assert simulate(program, Fault(5, "watch", "n1", 5), seconds=12).printed == ["missed True"]
+
+
+def test_second_faults_strike_during_a_recovery_but_not_near_a_lost_disk():
+    plans = [plan(Random(seed), ("n1", "n2", "n3"), 120.0) for seed in range(100)]
+    kinds = set()
+    for faults in plans:
+        for fault in (each for each in faults if each.kind in set(SECOND) - {"all"}):
+            kinds.add(fault.kind)
+            assert fault.at + fault.seconds <= 120.001 - CALM[1]
+            assert any(0 < fault.at - each.at - abs(each.seconds) < 5.1 for each in faults)
+            assert all(abs(fault.at - each.at) > CATCH_UP for each in faults if each.kind == "disk")
+    assert kinds == set(SECOND) - {"all"}
