@@ -139,7 +139,9 @@ class Server:
                 self.raft.receive(await reader.readexactly(size), monotonic())
                 self.has_input.set()
 
-    async def serve_client(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def serve_client(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
         """Respond to each line of a client."""
         results = asyncio.Queue[bytes]()
         with closing(writer), suppress(OSError, asyncio.IncompleteReadError):

@@ -15,8 +15,9 @@ import signal
 import subprocess
 import sys
 import tempfile
+import warnings
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from copy import copy
 from importlib.machinery import ModuleSpec
 from random import Random
@@ -127,6 +128,7 @@ def simulated(world: World, rng: Random, listener: Listener) -> Iterator[None]:
         random.seed(rng.getrandbits(64))
         stack.callback(setattr, Running, "world", None)
         Running.world, Running.rng, Running.key = world, rng, copy(rng).randbytes(16)
+        stack.enter_context(_no_resource_warnings())
         stack.callback(threads.forget_pools)
         stack.callback(files.close_files)
         stack.enter_context(clocks.wall_clock())
@@ -141,6 +143,19 @@ def simulated(world: World, rng: Random, listener: Listener) -> Iterator[None]:
                 [*CHANGES, *_per_run(listener), (_BOOTSTRAP, "_load_unlocked", patches.load)]
             )
         yield
+
+
+@contextmanager
+def _no_resource_warnings() -> Iterator[None]:
+    """Ignore unclosed resources: a killed process has no chance to close its own."""
+    filters: Any = warnings.filters
+    entry = ("ignore", None, ResourceWarning, None, 0)
+    filters.insert(0, entry)
+    try:
+        yield
+    finally:
+        with suppress(ValueError):
+            filters.remove(entry)
 
 
 def _per_run(listener: Listener) -> Iterator[Change]:

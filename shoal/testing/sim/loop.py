@@ -226,11 +226,17 @@ class Loop(BaseSelectorEventLoop):
             left = {task for task in left | all_tasks(self) if not task.done()}
         for task in left:  # they ignore cancellation
             task._log_destroy_pending = False  # type: ignore[attr-defined]  # noqa: SLF001
-        for transport in list(self._transports.values()):  # type: ignore[attr-defined]
-            transport._closing, transport._sock = True, None  # noqa: SLF001 - no ResourceWarning
+        self._forget_transports()
         with suppress(BaseException):
             self.run_until_complete(self.shutdown_asyncgens())
         self.close()
+
+    def _forget_transports(self) -> None:
+        """Mark the open transports as closed, so that they cause no `ResourceWarning` later."""
+        for transport in list(self._transports.values()):  # type: ignore[attr-defined]
+            transport._closing, transport._sock = True, None  # noqa: SLF001
+            if (tls := getattr(transport.get_protocol(), "_app_transport", None)) is not None:
+                tls._closed = True  # noqa: SLF001
 
     def _handle_exception(self, _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """Fail the test if a callback or a protocol raises. The supervisor handles tasks."""

@@ -289,7 +289,7 @@ class SimulatedRequests(StoreClient):
     async def read(self, *arguments: Any, **options: Any) -> bytes:
         """Send a read request, unless a fault makes it a lost watch."""
         if options.get("kind") is RequestKind.WATCH and await _loses_watch():
-            return NO_HISTORY
+            return NO_HISTORY.result
         return await super().read(*arguments, **options)
 
     async def _attempt(self, server: str, kind: RequestKind, data: bytes) -> Answer:

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from attrs import frozen
 
+from shoal.errors import ShoalError
 from shoal.testing.errors import describe, is_operational
 from shoal.testing.patches.event_loops import run_main
 from shoal.testing.patches.files import flush_files
@@ -35,6 +36,8 @@ CRASH_LOOP: Final = 3
 #: test ends.
 RETRIEVAL_BEFORE_KILL: Final = 5.0
 RETRIEVAL_BEFORE_END: Final = 1.0
+
+_PEER_ERRORS: Final = (ShoalError, ConnectionError, TimeoutError)
 
 
 @frozen
@@ -190,10 +193,13 @@ class Supervisor:
     def check_crash_loops(self, since: float) -> None:
         """Fail if, after a given time, every start on some host ended with the same error."""
         world = self._world
+        has_finished = any(host.process.has_ended for host in world.programs())
         for name, every in self._crashes.items():
             crashes = [crash for crash in every if crash.started >= since]
             if len(crashes) < CRASH_LOOP or len({type(crash.error) for crash in crashes}) > 1:
                 continue
+            if has_finished and isinstance(crashes[-1].error, _PEER_ERRORS):
+                continue  # the peers that it needs have finished their work and exited
             longest = max(crash.event.at - crash.started for crash in crashes)
             if world.network.now - crashes[-1].event.at <= longest + 2 * RESTART:
                 world.trace.marked.append(crashes[-1].event)

@@ -88,7 +88,9 @@ async def test_a_program_gets_what_the_test_gives_it_beside_its_hosts(cluster: C
 async def test_a_missing_argument_gets_advice(
     cluster: Cluster, program: Callable[..., object]
 ) -> None:
-    with pytest.raises(TypeError, match=r"the parameter 'pay' of .*functools.partial\(main, pay=...\)"):
+    with pytest.raises(
+        TypeError, match=r"the parameter 'pay' of .*functools.partial\(main, pay=...\)"
+    ):
         await cluster.run(program)
 
 

@@ -347,7 +347,7 @@ def test_who_waits_for_something_real_is_told_where(monkeypatch: pytest.MonkeyPa
     real.release()
     left.join()
     line = program.__code__.co_firstlineno + 1
-    assert f"test_blocking.py:{line}) can't be simulated" in str(failed.value.__cause__)
+    assert f"test_blocking.py:{line}) cannot be simulated" in str(failed.value.__cause__)
 
 
 LOCK = threading.RLock()

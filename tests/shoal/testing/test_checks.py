@@ -145,7 +145,9 @@ def test_threads_and_tasks_of_a_process_do_not_hold_the_same(
     else:
         with pytest.raises(Failed) as failed:
             play(test, 1, ("n1",))
-        assert "two threads or tasks of n1 both hold '1', from 0.000 s" in str(failed.value.__cause__)
+        assert "two threads or tasks of n1 both hold '1', from 0.000 s" in str(
+            failed.value.__cause__
+        )
 
 
 def test_a_thread_may_hand_over_while_its_process_stands_still() -> None:

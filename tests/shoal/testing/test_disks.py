@@ -102,7 +102,9 @@ def test_a_power_cut_during_fsync_exposes_a_rewrite_in_place():
     runs = [simulate(program, fault, seed=seed, seconds=35) for seed in range(5)]
 
     assert {run.printed[0] for run in runs} > {"complete"}
-    assert any(line.startswith("n1 is hit during fsync at test_disks.py:") for line in story(runs[0]))
+    assert any(
+        line.startswith("n1 is hit during fsync at test_disks.py:") for line in story(runs[0])
+    )
 
 
 def test_sqlite_commits_survive_a_power_cut():

@@ -275,9 +275,14 @@ def test_tls_works_with_asyncio(tmp_path):
     pem = tmp_path / "n1.pem"
     pem.write_bytes(
         builder.sign(key, None).public_bytes(formats.Encoding.PEM)
-        + key.private_bytes(formats.Encoding.PEM, formats.PrivateFormat.PKCS8, formats.NoEncryption())
+        + key.private_bytes(
+            formats.Encoding.PEM, formats.PrivateFormat.PKCS8, formats.NoEncryption()
+        )
     )
-    server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    server, client = (
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER),
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT),
+    )
     server.load_cert_chain(pem)
     client.load_verify_locations(pem)
 

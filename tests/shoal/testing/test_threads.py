@@ -177,16 +177,16 @@ def test_what_waits_for_threads_waits_in_virtual_time(
     assert run(program) == [f"{result} 3.0"]
 
 
-def test_a_thread_that_fails_ends_nothing_else() -> None:
+def test_a_thread_that_raises_an_os_error_ends_nothing_else() -> None:
     def program() -> None:
-        threading.Thread(target=int, args=["no number"], name="reader").start()
+        threading.Thread(target=open, args=["missing"], name="reader").start()
         time.sleep(1.0)
         print("goes on")
 
     async def test(cluster: Cluster) -> None:
         await cluster.run(program, virtual_minutes=0.1)
         assert cluster.printed == ["goes on"]
-        assert "reports Exception in thread reader: ValueError: " in str(cluster.story)
+        assert "reports Exception in thread reader: FileNotFoundError: " in str(cluster.story)
 
     play(test, 1, ("n1",))
 
