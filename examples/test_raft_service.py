@@ -9,6 +9,7 @@ import pytest
 import raft_service
 
 import shoal.testing
+from raft.wal import WalCorrupted
 
 
 async def request(host, line):
@@ -47,7 +48,7 @@ async def test_acknowledged_writes_are_kept(cluster):
 
 
 def test_a_missing_fsync_is_found(monkeypatch):
-    """With the planted mistake, the same test fails."""
+    """With the planted mistake, a power cut damages the log or loses acknowledged keys."""
     monkeypatch.setattr(raft_service.Directory, "sync", lambda *_: None)
-    with pytest.raises(AssertionError, match="lost"):
+    with pytest.raises((WalCorrupted, AssertionError), match="loses unsynced data"):
         test_acknowledged_writes_are_kept()

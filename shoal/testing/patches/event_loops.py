@@ -19,6 +19,8 @@ from shoal.testing.sim.loop import Loop
 from shoal.testing.sim.process import SCOPE, Process, Tasks, program
 from shoal.testing.sim.thread import current
 
+__tracebackhide__ = True  # pytest shows the program's frames, not the simulator's
+
 _T = TypeVar("_T")
 
 _IS_RUNNING: Final = Loop.is_running

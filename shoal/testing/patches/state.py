@@ -9,6 +9,8 @@ from typing import Any
 
 from shoal.testing.sim.process import HERE
 
+__tracebackhide__ = True  # pytest shows the program's frames, not the simulator's
+
 #: A patch: a module or class, the name of one of its attributes, and the replacement.
 Change = tuple[Any, str, object]
 

@@ -30,6 +30,8 @@ from shoal.testing.sim.network import Network
 from shoal.testing.sim.process import HERE, SCOPE, Part, Process, Tasks, detached, program
 from shoal.testing.sim.sockets import READ, WRITE, Endpoint, Sockets
 
+__tracebackhide__ = True  # pytest shows the program's frames, not the simulator's
+
 _T = TypeVar("_T")
 
 #: Virtual seconds that tasks get to finish after the test.

@@ -68,8 +68,8 @@ class Program:
     def usage_error(self, given: Sequence[str]) -> ValueError:
         """Return the error for a program that has rejected its command line."""
         advice = (
-            ': pass its command line as `arguments=lambda host: [host.name, "--bind", '
-            'host.address, "--join", *host.others]`'
+            ': pass `arguments=lambda host: [host.name, "--bind", '
+            'host.address, "--join", *host.others]`, or whichever command line it takes'
         )
         text = f"{self.main.__module__} does not accept the arguments {given}"
         return ValueError(text + (advice if self.arguments is None else ""))

@@ -23,6 +23,8 @@ from shoal.testing.sim.thread import SimulatedThread
 from shoal.testing.sim.trace import Event, Kind
 from shoal.testing.sim.world import World
 
+__tracebackhide__ = True  # pytest shows the program's frames, not the simulator's
+
 #: Seconds after which a program that ended with an error is restarted.
 RESTART: Final = 1.0
 

@@ -24,6 +24,8 @@ from shoal.engine.backend import CHOSEN
 from shoal.testing.errors import refuse
 from shoal.testing.sim.process import HERE, outside
 
+__tracebackhide__ = True  # pytest shows the program's frames, not the simulator's
+
 _T = TypeVar("_T")
 
 #: How often a program may catch `Killed`, for example to release locks.

@@ -173,6 +173,6 @@ def test_a_host_gets_a_private_copy_of_the_projects_files(tmp_path, monkeypatch)
 def test_the_directory_of_a_node_exists_for_the_programs_own_files():
     async def program(name):
         async with shoal.Node(name, directory="data", expect=1):
-            print(Path("data/cursor").write_text("0"))  # noqa: ASYNC240
+            print(Path("data/cursor").write_text("0"))
 
     assert simulate(program, seconds=5).printed == ["1"]
