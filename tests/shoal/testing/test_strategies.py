@@ -80,7 +80,7 @@ def test_functions_may_block() -> None:
     each_once(scenario(take_in_thread))
     with pytest.raises(ExceptionGroup) as failed:
         each_once(scenario(lambda *_: None, take_well))
-    assert "<lambda> blocks" in str(failed.value.exceptions)
+    assert "<lambda> is blocking" in str(failed.value.exceptions)
 
 
 def test_a_call_shows_what_is_called() -> None:
