@@ -1,9 +1,7 @@
-"""A ZooKeeper made of Shoal's machines: `shoal zookeeper` in operation, `server` in tests.
+"""A ZooKeeper-compatible server: `shoal zookeeper` in production, `server` in tests.
 
-    with shoal.zookeeper.server() as zookeeper:
-        client = KazooClient(str(zookeeper))
-
-Its manual is the `README.md` of this folder.
+with shoal.zookeeper.server() as zookeeper:
+    client = KazooClient(str(zookeeper))
 """
 
 from __future__ import annotations

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import sys
+from argparse import ArgumentParser
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -21,15 +22,13 @@ from shoal.zookeeper.settings import Settings, read_settings
 LOGGER = logging.getLogger("shoal.zookeeper")
 
 _HELP: Final = """usage: {program} zoo.cfg
+       {program} import [OPTIONS] DATADIR zoo.cfg
 
-Run a server in the place of ZooKeeper's, with its own configuration: zoo.cfg, and myid beside the
-data.
+Run a ZooKeeper-compatible server. It reads ZooKeeper's own zoo.cfg, and the file myid in dataDir.
+Settings without effect are logged, and unsupported ones stop the start.
 
-Begin with the nodes of a real ZooKeeper 3.4 to 3.8, which has stopped, from its dataDir:
-
-  {program} import DATADIR zoo.cfg
-
-Its manual, shoal/zookeeper/README.md, lists what differs."""
+`import` creates a new server's data from the dataDir of a stopped Apache ZooKeeper; see
+`{program} import --help`."""
 
 
 def run_command(arguments: Sequence[str], program: str) -> int:
@@ -38,10 +37,8 @@ def run_command(arguments: Sequence[str], program: str) -> int:
         case ["--help" | "-h" | "help"]:
             print(_HELP.format(program=program))
             return 0
-        case ["import", directory, path]:
-            settings = read_settings(Path(path))
-            print(asyncio.run(import_directory(Path(directory), settings)))
-            return 0
+        case ["import", *rest]:
+            return _import(rest, f"{program} import")
         case [path] if not path.startswith("-"):
             settings = read_settings(Path(path))
         case _:
@@ -51,10 +48,29 @@ def run_command(arguments: Sequence[str], program: str) -> int:
         return run(_serve(settings))
 
 
-async def _serve(settings: Settings) -> int:
-    if settings.ignored:
-        LOGGER.info("without effect here: %s", ", ".join(settings.ignored))
+def _import(arguments: Sequence[str], program: str) -> int:
+    parser = ArgumentParser(
+        program, description="Verify and import the data of a stopped Apache ZooKeeper."
+    )
+    add = parser.add_argument
+    add("directory", type=Path, metavar="DATADIR", help="ZooKeeper's dataDir")
+    add("config", type=Path, metavar="zoo.cfg", help="the configuration of the new server")
+    add("--log-dir", type=Path, help="ZooKeeper's dataLogDir (default: dataLogDir in zoo.cfg)")
+    add("--snapshot-only", action="store_true", help="accept a snapshot without a transaction log")
+    add("--skip-digest", action="store_true", help="accept a tree that fails the digest check")
+    options = parser.parse_args(arguments)
+    importing = import_directory(
+        options.directory,
+        read_settings(options.config),
+        options.log_dir,
+        snapshot_only=options.snapshot_only,
+        skip_digest=options.skip_digest,
+    )
+    print(asyncio.run(importing))
+    return 0
 
+
+async def _serve(settings: Settings) -> int:
     def on_started(server: Server) -> None:
         LOGGER.info("%s: serves clients at %s", server.name, format_address(server.address))
 

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import ssl
+import logging
 from functools import partial
-from typing import Final
 
 import memberlist
 from memberlist import Address
@@ -13,30 +12,31 @@ from shoal.frontend.faults import Faults
 from shoal.frontend.server import FrontendServer, bind, listening
 from shoal.metrics.serving import metrics_at, serve_pages
 from shoal.net.addresses import format_address
+from shoal.node.cluster.server_tag import name_in
 from shoal.zookeeper.clients.connection import Connection
 from shoal.zookeeper.clients.figures import Figures
 from shoal.zookeeper.clients.pages import command_page
-from shoal.zookeeper.clients.sessions import Sessions, ZookeeperNode
+from shoal.zookeeper.clients.sessions import Sessions
 from shoal.zookeeper.clients.words import answer_word
+from shoal.zookeeper.ensemble import make_node
+from shoal.zookeeper.originals.files import find_files
 from shoal.zookeeper.settings import Settings
 
-#: Seconds after which a request fails that gets no answer from the ensemble; then the client's
-#: connection is closed, and it goes to another server.
-PATIENCE: Final = 7.0
+LOGGER = logging.getLogger("shoal.zookeeper")
 
 
 class Server(FrontendServer):
-    """One server of a ZooKeeper, for `async with`.
+    """One ZooKeeper server, for `async with`.
 
     Args:
-        settings: Its configuration.
-        faults: Faults between it and its clients, for tests.
+        settings: Its settings.
+        faults: Faults between the server and its clients, for tests.
         profile: The timing of gossip.
 
     Attributes:
         node: Its node.
         sessions: The sessions of its clients.
-        address: Where it serves clients.
+        address: The first address at which it serves clients.
     """
 
     def __init__(
@@ -52,31 +52,44 @@ class Server(FrontendServer):
 
     @property
     def name(self) -> str:
-        """Its name in the ensemble."""
-        return f"server.{self.settings.number}"
+        """The server's name in the ensemble."""
+        return self.settings.name
 
     @property
     def place(self) -> Address:
-        """Where it serves clients."""
+        """The first address at which the server serves clients."""
         return self.address
+
+    async def ready(self) -> None:
+        """Wait until the ensemble has a leader and this server's copy is up to date."""
+        await super().ready()
+        await self.sessions.wait_for_upgrade()
 
     async def _start(self) -> None:
         settings, stack = self.settings, self._stack
-        listeners = [(settings.client, None)] if settings.client[1] >= 0 else []
-        secure = [(settings.secure, _tls(settings))] if settings.secure else []
+        if settings.ignored:
+            LOGGER.info("these settings have no effect: %s", ", ".join(settings.ignored))
+        for warning in settings.warnings:
+            LOGGER.warning("%s", warning)
+        _refuse_unimported_data(settings)
+        tls = None if settings.client_tls is None else settings.client_tls.context()
+        ports = ("clientPort", settings.client, None), ("secureClientPort", settings.secure, tls)
         bound = [
-            (bind(at, f"clientPort {format_address(at)}"), tls) for at, tls in [*listeners, *secure]
+            (stack.enter_context(bind(at, f"{name} {format_address(at)}")), context)
+            for name, at, context in ports
+            if at is not None and at[1] >= 0
         ]
-        for each, _ in bound:
-            stack.callback(each.close)
         self.address = bound[0][0].getsockname()[:2]
-        self.node = await stack.enter_async_context(self._make_node())
-        sessions = self.sessions = Sessions(self.node, settings)
+        self.node = node = await stack.enter_async_context(make_node(settings, self._profile))
+        self._warn_about_missing_voters()
+        sessions = self.sessions = Sessions(node, settings)
         self._begin(sessions.live())
+        if (settings.directory / "initialize").exists():
+            self._begin(self._remove_initialize_file())
         figures = Figures(sessions, settings)
         answer = partial(answer_word, figures)
-        for each, tls in bound:
-            await self._listen(lambda: Connection(sessions, settings, answer), each, tls)
+        for each, context in bound:
+            await self._listen(lambda: Connection(sessions, settings, answer), each, context)
         stack.callback(sessions.end)
         for name, at, page in (
             ("metricsProvider.httpPort", settings.metrics, metrics_at(figures.metrics)),
@@ -86,43 +99,32 @@ class Server(FrontendServer):
                 with listening(f"{name} {format_address(at)}"):
                     stack.callback((await serve_pages(page, *at)).close)
 
-    def _make_node(self) -> ZookeeperNode:
-        settings = self.settings
-        own = settings.members.get(settings.number)
-        others = [each for each in settings.members.values() if each is not own]
-        voters = sum(each.votes for each in settings.members.values())
-        try:
-            return ZookeeperNode(
-                self.name,
-                directory=settings.directory / "shoal",
-                bind="127.0.0.1:0" if own is None else format_address((own.host, own.gossip)),
-                store_port=0 if own is None else own.store,
-                join=[format_address((each.host, each.gossip)) for each in others],
-                expect=voters if others else None,
-                timeout=PATIENCE,
-                tls=settings.peers_tls,
-                profile=self._profile,  # type: ignore[arg-type]  # it checks names by itself
+    async def _remove_initialize_file(self) -> None:
+        """Withdraw the permission to bootstrap once the ensemble has data."""
+        await self.node.until(lambda: self.node.copy.index > 0)
+        (self.settings.directory / "initialize").unlink(missing_ok=True)
+
+    def _warn_about_missing_voters(self) -> None:
+        voters = [name_in(id_) for id_ in self.node.raft.configuration.voters]
+        listed = {self.name, *(f"server.{number}" for number in self.settings.members)}
+        if len(voters) > 1 and 2 * len(listed.intersection(voters)) <= len(voters):
+            LOGGER.warning(
+                "%s: zoo.cfg lists no majority of the current voters (%s), so no leader can be "
+                "elected without the others; remove fewer servers at a time, or run "
+                "`shoal store recover` if they are lost",
+                *(self.name, ", ".join(sorted(voters))),
             )
-        except ValueError as error:  # a file that is no certificate
-            raise CannotStart(str(error)) from error
 
 
-def _tls(settings: Settings) -> ssl.SSLContext:
-    """Return what `secureClientPort` needs.
-
-    Raises:
-        CannotStart: A file is wrong.
-    """
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    try:
-        context.load_cert_chain(settings.certificate)
-        if settings.authorities:
-            context.load_verify_locations(settings.authorities)
-            context.verify_mode = (
-                ssl.CERT_REQUIRED if settings.needs_certificate else ssl.CERT_OPTIONAL
+def _refuse_unimported_data(settings: Settings) -> None:
+    """Raise `CannotStart` if a new server would serve an empty tree beside ZooKeeper's data."""
+    if settings.state_directory.exists():
+        return
+    for directory in filter(None, (settings.directory, settings.log_directory)):
+        original = directory / "version-2"
+        if find_files([original], "snapshot") or find_files([original], "log"):
+            raise CannotStart(
+                f"{original} contains the data of an Apache ZooKeeper: run `shoal zookeeper import "
+                f"{settings.directory} zoo.cfg` on the server with the highest zxid, and move "
+                "version-2 away on the other servers"
             )
-    except (OSError, ssl.SSLError) as error:
-        raise CannotStart(
-            f"ssl.keyStore or ssl.trustStore must be files of PEM: {error}"
-        ) from error
-    return context

@@ -1,10 +1,11 @@
-"""ZooKeeper's configuration: `zoo.cfg` and `myid`, as people have them.
+"""A server's settings, from `zoo.cfg` and `myid`. `configuration.table` lists all keys.
 
 Source: ZooKeeper QuorumPeerConfig.java (parseProperties), the administrator's guide.
 """
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -12,42 +13,47 @@ from typing import Final
 
 from attrs import field, frozen
 
+from kvstore.dialects.zookeeper.sizes import PACKET_SIZE_MAX
 from memberlist import Address
-from shoal.errors import CannotStart, describe_os_error
+from shoal.net.addresses import format_address
 from shoal.parsing.text import decode_text
-
-#: Commands that are answered if `4lw.commands.whitelist` says nothing.
-WORDS: Final = frozenset({"srvr"})
-
-#: Keys that mean something only to the original: they are accepted, and named in the log.
-WITHOUT_EFFECT: Final = re.compile(
-    r"admin\.|autopurge\.|metricsProvider\.|zookeeper\.|snapshot\.|sync(Enabled|Limit)$|initLimit$"
-    r"|serverCnxnFactory$|(client\.)?portUnification$|audit\.enable$"
-    r"|preAllocSize$|snapCount$|snapSizeLimitInKb$|commitLogCount$|dataLogDir$|globalOutstandingLimit$"
-    r"|electionAlg$|leaderServes$|maxCnxns$|standaloneEnabled$|reconfigEnabled$|quorumListenOnAllIPs$"
-    r"|cnxTimeout$|connectToLearnerMasterLimit$|forceSync$|fsync\.warningthresholdms$|jute\.maxbuffer"
-    r"|extendedTypesEnabled$|emulate353TTLNodes$|digest\.enabled$|quorum\.cnxn\.threads\.size$"
-    r"|multiAddress\.|localSessions(Upgrading)?Enabled$|clientPortListenBacklog$|skipACL$"
-    r"|watchManagerName$|ssl\.quorum\.|tcpKeepAlive$|peerType$"
+from shoal.zookeeper.configuration.tls import (
+    ClientTls,
+    QuorumTls,
+    read_client_tls,
+    read_quorum_tls,
 )
-
-#: Keys that promise a protection that isn't given here.
-PROTECTING: Final = re.compile(
-    r"ssl(\.quorum)?\.(crl|ocsp|hostnameVerification|clientHostnameVerification)$|authProvider\.|requireClientAuthScheme|sessionRequireClientSASLAuth$|enforce\.auth\."
-    r"|quorum\.auth\.|kerberos\.|jaasLoginRenew$|group\.|weight\."
+from shoal.zookeeper.configuration.values import (
+    PORT_MAX,
+    ConfigurationError,
+    Values,
+    parse_int,
+    read_properties,
+    read_text,
+    system_properties,
 )
+from shoal.zookeeper.wire.requests import REQUEST_SIZE_LIMIT
 
+__all__ = ["ConfigurationError", "Member", "Security", "Settings", "make_settings", "read_settings"]
 
-#: Where a server listens if nothing else is said.
+#: The default address to listen on.
 EVERYWHERE: Final = "0.0.0.0"  # noqa: S104 - ZooKeeper's default
 
-PORT_MAX: Final = 65_535
+#: The subdirectory of `dataDir` that holds the server's state.
+STATE: Final = "shoal"
 
-PROMETHEUS: Final = "PrometheusMetricsProvider"
-
-
-class ConfigurationError(CannotStart):
-    """The configuration is wrong; the message names the key."""
+_PROMETHEUS: Final = "PrometheusMetricsProvider"
+_DIGEST_ALGORITHMS: Final = {
+    "SHA1": "sha1",
+    "SHA-1": "sha1",
+    "SHA-256": "sha256",
+    "SHA-512": "sha512",
+    "SHA3-256": "sha3_256",
+}
+_AUTH_PROVIDERS: Final = frozenset(
+    f"org.apache.zookeeper.server.auth.{name}AuthenticationProvider"
+    for name in ("X509", "Digest", "IP", "Ensemble")
+)
 
 
 @frozen
@@ -56,10 +62,10 @@ class Member:
 
     Attributes:
         host: Its host.
-        gossip: Its first port, by which servers know each other here.
-        store: Its second port, by which they copy the log.
-        votes: Whether it is no observer.
-        client: Where its clients connect, if its line says so.
+        gossip: Its first port, for gossip.
+        store: Its second port, for Raft.
+        votes: False for an observer.
+        client: Its client address, if its line has one.
     """
 
     host: str
@@ -68,79 +74,119 @@ class Member:
     votes: bool = True
     client: Address | None = None
 
+    def __str__(self) -> str:
+        role = "participant" if self.votes else "observer"
+        client = "" if self.client is None else f";{format_address(self.client)}"
+        return f"{format_address((self.host, self.gossip))}:{self.store}:{role}{client}"
+
 
 @frozen
-class Settings:
-    """One server's settings.
+class Security:
+    """The settings for authentication and authorization.
 
     Attributes:
-        directory: `dataDir`.
-        client: Where clients connect; port 0 stands for a free one, below 0 for none.
-        secure: Where they connect by TLS, or None.
-        tick_time: Milliseconds of a tick.
-        session_min, session_max: Milliseconds of a session's timeout.
-        per_host: Connections from one address; 0 for any number.
-        packet: Bytes of a request.
-        words: The four-letter commands that are answered.
-        number: The server's own, by `myid`.
-        members: All servers by their numbers; none for a server alone.
-        certificate, authorities: Files for TLS, as PEM.
-        needs_certificate: Whether clients need one.
-        peers_tls: The files of the authority, the certificate and its key for copying the log to
-            other servers; None for plain connections.
-        enforces_quotas: Whether changes beyond a hard quota are refused.
-        metrics: Where Prometheus finds the metrics, or None.
-        admin: Where the admin server answers, or None.
-        ignored: Keys of the file that are without effect.
+        skips_acls: Whether every client passes every ACL check.
+        super_users: The identities that pass every ACL check.
+        digest_algorithm: The `hashlib` name for the scheme "digest"; None if that is disabled.
+        required_schemes: A client must authenticate with one of these, if there are any.
+        ensemble_names: The names by which clients may ask for this ensemble; any if empty.
+        audits: Whether writes are logged.
+    """
+
+    skips_acls: bool = False
+    super_users: frozenset[tuple[str, str]] = frozenset()
+    digest_algorithm: str | None = "sha1"
+    required_schemes: frozenset[str] = frozenset()
+    ensemble_names: frozenset[str] = frozenset()
+    audits: bool = False
+
+
+@frozen(kw_only=True)
+class Settings:
+    """One server's settings. Times are in milliseconds, and a limit of 0 means no limit.
+
+    Attributes:
+        directory, log_directory: `dataDir` and `dataLogDir`.
+        may_bootstrap: Whether an empty server may bootstrap an ensemble.
+        client: The plaintext address; port 0 selects a free port, and -1 none.
+        secure, client_tls: The TLS address and its settings, or None.
+        tick_time, session_min, session_max: A tick, and the range of session timeouts.
+        per_host, per_port: The maximum number of connections from one address and to one port.
+        outstanding_max: The number of queued requests above which reading pauses.
+        packet: The maximum size of a request, in bytes.
+        keepalive: Whether client connections use TCP keepalive.
+        words: The allowed four-letter commands.
+        number: The server's number, from `myid`.
+        members: All servers by number; empty for a standalone server.
+        listens_everywhere: `quorumListenOnAllIPs`.
+        quorum_tls: The TLS settings between servers, or None.
+        security: The settings for authentication and authorization.
+        snapshot_count: `snapCount`, or 0 for the default.
+        allows_ttl: Whether TTL nodes can be created.
+        container_interval, containers_per_minute: The pace at which expired nodes are deleted.
+        enforces_quotas: Whether writes beyond a hard quota are rejected.
+        metrics, admin: The addresses of the Prometheus endpoint and the admin server, or None.
+        command_url: The path of the admin server's commands.
+        ignored: The given keys that have no effect.
+        warnings: Messages to log at the start.
     """
 
     directory: Path
-    client: Address = ("127.0.0.1", 2181)
-    secure: Address | None = None
-    tick_time: int = 2000
-    session_min: int = 4000
-    session_max: int = 40_000
-    per_host: int = 60
-    packet: int = 0xFFFFF
-    words: frozenset[str] = WORDS
-    number: int = 0
-    members: Mapping[int, Member] = field(factory=dict)
-    certificate: str = ""
-    authorities: str = ""
-    needs_certificate: bool = True
-    peers_tls: tuple[str, str, str] | None = None
-    enforces_quotas: bool = False
-    metrics: Address | None = None
-    admin: Address | None = None
-    ignored: tuple[str, ...] = ()
+    log_directory: Path | None
+    may_bootstrap: bool
+    client: Address
+    secure: Address | None
+    client_tls: ClientTls | None
+    tick_time: int
+    session_min: int
+    session_max: int
+    per_host: int
+    per_port: int
+    outstanding_max: int
+    packet: int
+    keepalive: bool
+    words: frozenset[str]
+    number: int
+    members: Mapping[int, Member]
+    listens_everywhere: bool
+    quorum_tls: QuorumTls | None
+    security: Security = field(repr=False)
+    snapshot_count: int
+    allows_ttl: bool
+    container_interval: int
+    containers_per_minute: int
+    enforces_quotas: bool
+    metrics: Address | None
+    admin: Address | None
+    command_url: str
+    ignored: tuple[str, ...]
+    warnings: tuple[str, ...]
 
+    @property
+    def name(self) -> str:
+        """The server's name in the ensemble."""
+        return f"server.{self.number}"
 
-def read_properties(text: str) -> dict[str, str]:
-    r"""Return the keys and values of a file of Java's properties.
+    @property
+    def state_directory(self) -> Path:
+        """The directory with the server's log and snapshots."""
+        return self.directory / STATE
 
-    >>> read_properties("# a\ntickTime = 2000\r\nserver.1=a:2888:\\\n  3888")
-    {'tickTime': '2000', 'server.1': 'a:2888:3888'}
-    """
-    found: dict[str, str] = {}
-    joined = re.sub(r"\\\r?\n[ \t]*", "", text)
-    for line in map(str.strip, joined.splitlines()):
-        if line and line[0] not in "#!":
-            key, *value = re.split(r"(?<!\\)[ \t]*[=: \t][ \t]*", line, maxsplit=1)
-            found[key.replace("\\", "")] = re.sub(r"\\(.)", r"\1", "".join(value)).strip()
-    return found
+    @property
+    def ensemble(self) -> str:
+        """The servers in the format of `/zookeeper/config`; "" for a standalone server."""
+        lines = [f"server.{number}={member}\n" for number, member in sorted(self.members.items())]
+        return "".join(lines) + "version=0" if lines else ""
 
 
 def read_settings(path: Path) -> Settings:
-    """Read a file, and `myid` beside the data.
+    """Read `zoo.cfg`, `myid`, and the system properties in `SERVER_JVMFLAGS` and `JVMFLAGS`.
 
     Raises:
-        ConfigurationError: It is wrong.
+        ConfigurationError: A setting is invalid or not supported.
     """
-    try:
-        text = decode_text(path.read_bytes())
-    except (OSError, ValueError) as error:
-        raise ConfigurationError(f"can't read {path}: {describe_os_error(error)}") from error
-    return make_settings(read_properties(text), path.parent)
+    given = system_properties(os.environ) | read_properties(read_text(path))
+    return make_settings(given, path.parent)
 
 
 def make_settings(given: Mapping[str, str], folder: Path = Path()) -> Settings:
@@ -148,168 +194,198 @@ def make_settings(given: Mapping[str, str], folder: Path = Path()) -> Settings:
 
     Args:
         given: The keys and values.
-        folder: Where relative paths begin.
+        folder: The directory of `zoo.cfg`.
 
     Raises:
-        ConfigurationError: One is wrong.
+        ConfigurationError: A setting is invalid or not supported.
     """
-    values = _Values(given)
-    directory = folder / values.take("dataDir")
-    if not values.has("dataDir"):
-        raise ConfigurationError("dataDir is missing")
-    members = {
-        _whole(key, key.removeprefix("server.")): _member(key, values.take(key))
-        for key in given
-        if key.startswith("server.")
-    }
-    tick = values.number("tickTime", 2000, least=1)
-    host = values.take("clientPortAddress") or EVERYWHERE
-    number = _own_number(directory) if members else 0
-    if members and number not in members:
-        raise ConfigurationError(f"myid is {number}, and there is no server.{number}")
+    values = Values(given, folder)
+    directory = _data_directory(values)
+    members = _members(values)
+    is_standalone = values.flag("standaloneEnabled", default=True) and len(members) == 1
+    number = _own_number(directory, members, is_standalone=is_standalone)
+    host = values.text("clientPortAddress") or EVERYWHERE
     client = host, values.port("clientPort", -1)
-    if client[1] < 0 and members and (told := members[number].client):
-        client = told
-    secure = values.port("secureClientPort", -1)
-    if client[1] < 0 and secure < 0:
+    if client[1] < 0 and members and (listed := members[number].client):
+        client = (host, listed[1]) if listed[0] == EVERYWHERE else listed
+    secure = values.text("secureClientPortAddress") or host, values.port("secureClientPort", -1)
+    if client[1] < 0 and secure[1] < 0:
         raise ConfigurationError("clientPort is missing")
-    words = values.take("4lw.commands.whitelist")
-    auth = values.take("ssl.clientAuth").lower() or "need"
+    tick = values.number("tickTime", 2000, least=1)
     settings = Settings(
         directory=directory,
+        log_directory=values.path("dataLogDir"),
+        may_bootstrap=values.flag("db.autocreate", default=True)
+        or (directory / "initialize").exists(),
         client=client,
-        secure=(values.take("secureClientPortAddress") or host, secure) if secure >= 0 else None,
+        secure=secure if secure[1] >= 0 else None,
+        client_tls=read_client_tls(values) if secure[1] >= 0 else None,
         tick_time=tick,
         session_min=values.number("minSessionTimeout", 2 * tick),
         session_max=values.number("maxSessionTimeout", 20 * tick),
         per_host=values.number("maxClientCnxns", 60, least=0),
-        packet=values.number("jute.maxbuffer", 0xFFFFF, least=1),
-        words=frozenset(re.split(r"[,\s]+", words)) if words else WORDS,
+        per_port=values.number("maxCnxns", 0),
+        outstanding_max=values.number("globalOutstandingLimit", 0),
+        packet=_packet_size(values),
+        keepalive=values.flag("clientTcpKeepAlive"),
+        words=frozenset({"srvr", *values.words("4lw.commands.whitelist")}),
         number=number,
-        members=members,
-        certificate=values.file("ssl.keyStore.location", folder),
-        authorities=values.file("ssl.trustStore.location", folder),
-        needs_certificate=auth == "need",
-        peers_tls=_peers_tls(values, folder),
+        members={} if is_standalone else members,
+        listens_everywhere=values.flag("quorumListenOnAllIPs"),
+        quorum_tls=read_quorum_tls(values),
+        security=_security(values),
+        snapshot_count=values.number("snapCount", 0),
+        allows_ttl=values.flag("extendedTypesEnabled", default=True),
+        container_interval=values.number("znode.container.checkIntervalMs", 60_000, least=1),
+        containers_per_minute=values.number("znode.container.maxPerMinute", 10_000, least=1),
         enforces_quotas=values.flag("enforceQuota"),
         metrics=_metrics(values),
         admin=_admin(values),
-        ignored=values.rest(),
+        command_url="/" + (values.text("admin.commandURL").strip("/") or "commands"),
+        ignored=tuple(sorted(values.ignored)),
+        warnings=tuple(values.warnings),
     )
     if settings.session_min > settings.session_max:
         raise ConfigurationError("minSessionTimeout must not be longer than maxSessionTimeout")
-    if settings.secure and not settings.certificate:
-        raise ConfigurationError("secureClientPort needs ssl.keyStore.location, a file of PEM")
+    if not 0 < settings.session_max < 2**31:
+        raise ConfigurationError(f"maxSessionTimeout must be between 1 and {2**31 - 1}")
     return settings
 
 
-def _peers_tls(values: _Values, folder: Path) -> tuple[str, str, str] | None:
-    """Return the files for connections between servers, if they are to be encrypted."""
-    names = "ssl.quorum.trustStore.location", "ssl.quorum.keyStore.location"
-    authority, certificate = (values.file(name, folder) for name in names)
-    if not values.flag("sslQuorum"):
-        return None
-    if not (authority and certificate):
-        raise ConfigurationError(f"sslQuorum needs {' and '.join(names)}, files of PEM")
-    return authority, certificate, certificate
+def _data_directory(values: Values) -> Path:
+    """Return `dataDir`. Version 0.1 resolved a relative path against the directory of `zoo.cfg`."""
+    text = values.text("dataDir")
+    if not text:
+        raise ConfigurationError("dataDir is missing")
+    directory, former = Path(text).absolute(), (values.folder / text).absolute()
+    if directory.resolve() != former.resolve():
+        has_state, had_state = (directory / STATE).exists(), (former / STATE).exists()
+        if has_state and had_state:
+            raise ConfigurationError(
+                f"dataDir={text} is ambiguous: both {directory} and {former} contain data; "
+                "use an absolute path"
+            )
+        has_only_myid = (former / "myid").exists() and not directory.exists()
+        if had_state or has_only_myid:
+            values.warnings.append(
+                f"using {former} as dataDir because it contains data, although a relative path "
+                "starts at the working directory; use an absolute path"
+            )
+            directory = former
+    if not values.flag("datadir.autocreate", default=True) and not directory.is_dir():
+        raise ConfigurationError(f"dataDir {directory} is missing, and datadir.autocreate is false")
+    if values.text("dataLogDir") not in {"", text}:
+        values.warnings.append(f"dataLogDir is only read by `import`; the log is in {directory}")
+    return directory
 
 
-def _metrics(values: _Values) -> Address | None:
-    """Return where Prometheus finds the metrics, if its provider is chosen."""
-    provider = values.take("metricsProvider.className").rpartition(".")[2]
-    address = values.take("metricsProvider.httpHost") or EVERYWHERE
+def _packet_size(values: Values) -> int:
+    size = values.number("jute.maxbuffer", PACKET_SIZE_MAX, least=1)
+    if size > REQUEST_SIZE_LIMIT:
+        values.warnings.append(f"jute.maxbuffer is reduced to its maximum, {REQUEST_SIZE_LIMIT}")
+    return min(size, REQUEST_SIZE_LIMIT)
+
+
+def _security(values: Values) -> Security:
+    for key, provider in values.below("authProvider.").items():
+        if provider and provider not in _AUTH_PROVIDERS:
+            raise ConfigurationError(f"{key} is not supported: there is no provider {provider}")
+    if values.text("ssl.authProvider") not in {"", "x509"}:
+        raise ConfigurationError("ssl.authProvider must be x509")
+    algorithm = values.text("DigestAuthenticationProvider.digestAlg").upper() or "SHA1"
+    if algorithm not in _DIGEST_ALGORITHMS:
+        names = ", ".join(_DIGEST_ALGORITHMS)
+        raise ConfigurationError(f"DigestAuthenticationProvider.digestAlg must be one of {names}")
+    schemes = frozenset(values.words("enforce.auth.schemes"))
+    is_enforced = values.flag("enforce.auth.enabled")
+    if is_enforced and not (schemes and schemes <= {"digest", "x509", "ip"}):
+        raise ConfigurationError("enforce.auth.schemes must list some of digest, x509 and ip")
+    skip = values.text("skipACL").lower()
+    if skip not in {"", "yes", "no", "true", "false"}:
+        raise ConfigurationError(f"skipACL must be yes or no, not {skip!r}")
+    if skip == "yes":
+        values.warnings.append("skipACL=yes: every client can read and change every node")
+    elif skip == "true":
+        values.warnings.append("skipACL=true has no effect: as in ZooKeeper, only `yes` counts")
+    super_users = {
+        "digest": values.text("DigestAuthenticationProvider.superDigest"),
+        "x509": values.text("X509AuthenticationProvider.superUser"),
+    }
+    has_digest = values.flag("DigestAuthenticationProvider.enabled", default=True)
+    return Security(
+        skips_acls=skip == "yes",
+        super_users=frozenset(identity for identity in super_users.items() if identity[1]),
+        digest_algorithm=_DIGEST_ALGORITHMS[algorithm] if has_digest else None,
+        required_schemes=schemes if is_enforced else frozenset(),
+        ensemble_names=frozenset(values.words("ensembleAuthName")),
+        audits=values.flag("audit.enable"),
+    )
+
+
+def _metrics(values: Values) -> Address | None:
+    provider = values.text("metricsProvider.className").rpartition(".")[2]
+    address = values.text("metricsProvider.httpHost") or EVERYWHERE
     port = values.port("metricsProvider.httpPort", 7000)
-    if provider not in {"", "DefaultMetricsProvider", "NullMetricsProvider", PROMETHEUS}:
+    if provider not in {"", "DefaultMetricsProvider", "NullMetricsProvider", _PROMETHEUS}:
         raise ConfigurationError(f"metricsProvider.className: there is no {provider}")
-    return (address, port) if provider == PROMETHEUS else None
+    return (address, port) if provider == _PROMETHEUS else None
 
 
-def _admin(values: _Values) -> Address | None:
-    """Return where the admin server answers; there is one only if the file speaks of it."""
-    is_asked = values.has("admin.enableServer") or values.has("admin.serverPort")
-    is_on = values.flag("admin.enableServer", default=is_asked)
-    address = values.take("admin.serverAddress") or EVERYWHERE
+def _admin(values: Values) -> Address | None:
+    is_on = values.flag("admin.enableServer", default=bool(values.text("admin.serverPort")))
+    address = values.text("admin.serverAddress") or EVERYWHERE
     port = values.port("admin.serverPort", 8080)
     return (address, port) if is_on else None
 
 
-class _Values:
-    """The keys of a file, and which of them were asked for."""
-
-    def __init__(self, given: Mapping[str, str]) -> None:
-        self._given = given
-        self._asked: set[str] = set()
-
-    def has(self, key: str) -> bool:
-        return bool(self._given.get(key))
-
-    def take(self, key: str) -> str:
-        self._asked.add(key)
-        return self._given.get(key, "")
-
-    def number(self, key: str, default: int, *, least: int = -1) -> int:
-        text = self.take(key)
-        value = _whole(key, text) if text else default
-        if value < least:
-            raise ConfigurationError(f"{key} must be {least} or more, not {value}")
-        return value
-
-    def file(self, key: str, folder: Path) -> str:
-        name = self.take(key)
-        return str(folder / name) if name else ""
-
-    def port(self, key: str, default: int) -> int:
-        value = self.number(key, default)
-        if value > PORT_MAX:
-            raise ConfigurationError(f"{key} must be {PORT_MAX} or less, not {value}")
-        return value
-
-    def flag(self, key: str, *, default: bool = False) -> bool:
-        text = self.take(key).lower()
-        if text not in {"", "true", "false"}:
-            raise ConfigurationError(f"{key} must be true or false, not {text!r}")
-        return text == "true" if text else default
-
-    def rest(self) -> tuple[str, ...]:
-        """Return the keys that nobody asked for, if they are known."""
-        left = sorted(self._given.keys() - self._asked)
-        for key in left:
-            is_off = self._given[key].lower() in {"", "false"}
-            if PROTECTING.match(key) and not is_off:
-                raise ConfigurationError(f"{key}: there is no such protection here")
-            if not (WITHOUT_EFFECT.match(key) or PROTECTING.match(key)):
-                raise ConfigurationError(f"{key}: there is no such key")
-        return tuple(left)
+# --- the ensemble
 
 
-def _whole(key: str, text: str) -> int:
-    try:
-        return int(text)
-    except ValueError:
-        raise ConfigurationError(f"{key} must be a whole number, not {text!r}") from None
+def _members(values: Values) -> dict[int, Member]:
+    if (path := values.path("dynamicConfigFile")) is not None:
+        if values.below("server."):
+            raise ConfigurationError("with dynamicConfigFile, server.N lines belong in that file")
+        dynamic = read_properties(read_text(path))
+        dynamic.pop("version", None)
+        for key in dynamic:
+            if not key.startswith(("server.", "group.", "weight.")):
+                raise ConfigurationError(f"dynamicConfigFile {path} must not contain {key}")
+        values.add(dynamic)
+    members = {
+        parse_int(key, key.removeprefix("server.")): _member(key, text)
+        for key, text in values.below("server.").items()
+    }
+    if members and not any(member.votes for member in members.values()):
+        raise ConfigurationError("at least one server.N line must be a participant")
+    return members
 
 
 def _member(key: str, text: str) -> Member:
-    """Read `HOST:PORT:PORT[:ROLE][;[HOST:]CLIENTPORT]`; IPv6 addresses stand in brackets."""
+    """Parse `HOST:PORT:PORT[:ROLE][;[HOST:]CLIENTPORT]`; IPv6 addresses are in brackets."""
     addresses, _, clients = text.replace(" ", "").partition(";")
-    address = addresses.partition("|")[0]
-    match = re.fullmatch(r"(\[[^]]+\]|[^:]+):(\d+):(\d+)(?::(participant|observer))?", address)
+    pattern = r"(\[[^]]+\]|[^:]+):(\d+):(\d+)(?::(participant|observer))?"
+    match = re.fullmatch(pattern, addresses.partition("|")[0], re.IGNORECASE)
     if match is None:
         raise ConfigurationError(f"{key} must be HOST:PORT:PORT, not {text!r}")
-    host, gossip, store, role = match.groups()
     client = re.fullmatch(r"(?:(\[[^]]+\]|[^:]+):)?(\d+)", clients)
     if clients and client is None:
         raise ConfigurationError(f"{key}: clients can't connect at {clients!r}")
-    ports = [int(each) for each in (gossip, store, client[2] if client else 0)]
+    ports = [int(each) for each in (match[2], match[3], client[2] if client else 0)]
     if max(ports) > PORT_MAX:
         raise ConfigurationError(f"{key}: a port must be {PORT_MAX} or less, not {max(ports)}")
     served = ((client[1] or EVERYWHERE).strip("[]"), ports[2]) if client else None
-    return Member(host.strip("[]"), ports[0], ports[1], role != "observer", served)
+    votes = not any(each.lower().endswith(":observer") for each in addresses.split("|"))
+    return Member(match[1].strip("[]"), ports[0], ports[1], votes, served)
 
 
-def _own_number(directory: Path) -> int:
+def _own_number(directory: Path, members: Mapping[int, Member], *, is_standalone: bool) -> int:
     path = directory / "myid"
+    if not members or (is_standalone and not path.exists()):
+        return min(members, default=0)
     try:
-        return int(decode_text(path.read_bytes()).strip())
+        number = int(decode_text(path.read_bytes()).strip())
     except (OSError, ValueError) as error:
         raise ConfigurationError(f"{path} must have this server's number: {error}") from error
+    if number not in members:
+        raise ConfigurationError(f"myid is {number}, and there is no server.{number}")
+    return number

@@ -63,11 +63,12 @@ class Expiry:
             return True
         return bool(self._deadlines) and self._deadlines[0][0] < time
 
-    def due(self, time: int) -> list[str]:
+    def due(self, time: int, limit: int | None = None) -> list[str]:
         """Return the paths of the nodes whose time is over, in order.
 
         Args:
             time: Logical time in milliseconds.
+            limit: The maximum number of paths; the others stay due.
         """
         end = self._store.state.tree.history.sequence
         if self._noticed != end:
@@ -77,7 +78,10 @@ class Expiry:
         while self._deadlines and self._deadlines[0][0] < time:
             self._suspects.add(heappop(self._deadlines)[1])
         suspects, self._suspects = sorted(self._suspects), set()
-        return [path for path in suspects if self._is_over(path, time)]
+        found = [path for path in suspects if self._is_over(path, time)]
+        due = found[:limit]
+        self._suspects.update(found[len(due) :])
+        return due
 
     def _is_over(self, path: str, time: int) -> bool:
         """Return whether a node's time is over; if not, note when it may be."""

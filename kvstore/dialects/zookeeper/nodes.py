@@ -250,6 +250,22 @@ def changes(path: str, before: Node | None, after: Node | None, zxid: int) -> It
         yield Put(children_prefix(path), flags=after.creates, force=True)
 
 
+def stored_keys(path: str, node: Node) -> Iterator[tuple[str, bytes, int, int, int, int]]:
+    """Yield the keys that represent a persistent node with exactly its stat, for an import.
+
+    Each key comes with its value, flags, create revision, mod revision and version.
+    """
+    stat, writes = node.stat, node.stat.version % 2**32 + 1
+    flags = min(max(stat.mtime, 0), _TIME_MAX) << 20 | (node.data is None)
+    yield path, node.data or b"", flags, stat.czxid, stat.mzxid, writes
+    if path != ROOT:
+        yield _birth(path), _BIRTH.pack(stat.ctime, node.lifetime), 0, stat.czxid, stat.czxid, 1
+    if node.lifetime:
+        yield EXPIRING + path, b"", 0, stat.czxid, stat.czxid, 1
+    if node.creates:
+        yield children_prefix(path), b"", node.creates, stat.pzxid, stat.pzxid, 1
+
+
 def _removal(path: str, node: Node) -> Iterator[Operation]:
     yield Delete(path)
     yield Delete(_birth(path))

@@ -160,7 +160,9 @@ class Zookeeper:
         session.check()
         return session
 
-    def tick(self, now: int, wall: int | None = None) -> tuple[int, ...]:
+    def tick(
+        self, now: int, wall: int | None = None, *, limit: int | None = None
+    ) -> tuple[int, ...]:
         """Let time pass: end the sessions that are due, and delete nodes whose time is over.
 
         These nodes are containers whose children were all deleted, and nodes with a time to live
@@ -170,6 +172,7 @@ class Zookeeper:
         Args:
             now: Milliseconds on the caller's clock.
             wall: The time to compare with that of nodes, if `write` was given one.
+            limit: The maximum number of nodes to delete; the others wait for a later call.
 
         Returns:
             The sessions that ended.
@@ -183,7 +186,8 @@ class Zookeeper:
             ended += filter(None, map(session_number, applied.result.sessions))
         for session in ended:
             self.watches.forget(session)
-        for path in self.expiry.due(time if wall is None else wall):
+        due = () if limit == 0 else self.expiry.due(time if wall is None else wall, limit)
+        for path in due:
             self.write(0, (DeleteRequest(path),), now)
         return tuple(ended)
 
@@ -217,6 +221,8 @@ class Zookeeper:
         time: int | None = None,
         *,
         enforces_quotas: bool = False,
+        size_max: int = PACKET_SIZE_MAX,
+        on_result: Callable[[Result], None] | None = None,
     ) -> list[Result]:
         """Do all of some requests as one transaction, or none.
 
@@ -229,6 +235,8 @@ class Zookeeper:
             time: Milliseconds that nodes get as the time of their creation and last change; the
                 logical time if None.
             enforces_quotas: Whether to refuse what would exceed a hard limit.
+            size_max: The maximum size of the packet, in bytes; ZooKeeper's `jute.maxbuffer`.
+            on_result: Called with the provisional result of each request that has passed.
 
         Returns:
             Their results; if one is refused, an `ErrorResult` for each.
@@ -237,7 +245,7 @@ class Zookeeper:
             ZookeeperError: It is larger than a packet, or the store has no room for it.
             TypeError: The data is not bytes.
         """
-        if packet_size(requests) > PACKET_SIZE_MAX:
+        if packet_size(requests) > size_max:
             raise ZookeeperError(Code.CONNECTION_LOSS)
         stamp = self.time(now) if time is None else time
         draft = Draft(self.store, session, stamp, extended_types=self.extended_types)
@@ -251,6 +259,8 @@ class Zookeeper:
                 result = draft.run(request)
                 if allowance is not None:
                     allowance.take(request, result, size_before)
+                if on_result is not None:
+                    on_result(result)
                 results.append(result)
             except ZookeeperError as refused:
                 self.store.apply(Noop(), now=now)

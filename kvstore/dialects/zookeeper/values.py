@@ -32,6 +32,7 @@ class Code(IntEnum):
     SESSION_EXPIRED = -112
     INVALID_ACL = -114
     AUTH_FAILED = -115
+    SESSION_MOVED = -118
     NO_WATCHER = -121
     RECONFIG_DISABLED = -123
     QUOTA_EXCEEDED = -125
@@ -45,6 +46,7 @@ _WORDS: Final = {
     Code.OK: "ok",
     Code.NOT_EMPTY: "Directory not empty",
     Code.SESSION_EXPIRED: "Session expired",
+    Code.SESSION_MOVED: "Session moved",
     Code.INVALID_ACL: "InvalidACL",
     Code.NO_WATCHER: "No such watcher",
     Code.QUOTA_EXCEEDED: "Quota has exceeded",

@@ -10,7 +10,7 @@ Source: ZooKeeper WatchManager.java (triggerWatch), DataTree.java.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from kvstore.change import Event
 from kvstore.dialects.zookeeper.nodes import ROOT, is_at_or_below, is_path, parent_of, path_of_birth
@@ -83,9 +83,16 @@ class _Table:
 
 
 class Watches:
-    """All watches, and the events that wait for each session."""
+    """All watches, and the events that wait for each session.
+
+    Attributes:
+        audience: If set, it is called once for every event, in order. It returns a predicate that
+            selects the sessions that may receive the event, or None to allow all. A one-time watch
+            ends even if its event is withheld.
+    """
 
     def __init__(self) -> None:
+        self.audience: Callable[[WatchedEvent], Callable[[int], bool] | None] | None = None
         self._data = _Table()
         self._children = _Table()
         self._waiting: dict[int, deque[WatchedEvent]] = {}
@@ -131,7 +138,8 @@ class Watches:
             if event.type in (EventType.CHILDREN_CHANGED, EventType.DELETED):
                 # A session that watches both the node and its children gets one event.
                 sessions |= self._children.trigger(event)
-            for session in sessions:
+            may_receive = None if self.audience is None else self.audience(event)
+            for session in sessions if may_receive is None else filter(may_receive, sessions):
                 self._waiting.setdefault(session, deque()).append(event)
 
     @property

@@ -1,6 +1,6 @@
-"""The port for clients.
+"""The client port.
 
-`connection` has one client's requests and answers, and `sessions` keeps all of them. Operators ask
-by the four-letter commands of `words` or the `pages` of the admin server, which show the same
-`figures`; `traffic` counts what passes.
+`connection` handles one client's requests, with its `authentication` and the `audit` log, and
+`sessions` tracks all clients. The four-letter commands (`words`) and the admin server (`pages`)
+report the same metrics (`figures`); `traffic` counts packets and latencies.
 """

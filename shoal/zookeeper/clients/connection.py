@@ -1,6 +1,6 @@
-"""One client's connection: its session, and its requests in order.
+"""One client's connection: its handshake, and its requests in order.
 
-Requests that change something and came together go into the log together.
+Write requests that arrive together become one entry of the log.
 
 Source: ZooKeeper NIOServerCnxn.java, ZooKeeperServer.java (processConnectRequest, processPacket).
 """
@@ -8,6 +8,7 @@ Source: ZooKeeper NIOServerCnxn.java, ZooKeeperServer.java (processConnectReques
 from __future__ import annotations
 
 import asyncio
+import socket
 import struct
 from collections import deque
 from collections.abc import Callable
@@ -16,42 +17,51 @@ from typing import Any, Final
 from kvstore.dialects.zookeeper.values import Code, WatchedEvent, ZookeeperError
 from shoal.errors import ShoalError
 from shoal.net.addresses import format_address
-from shoal.zookeeper.clients.sessions import Sessions
+from shoal.zookeeper.clients.audit import audit
+from shoal.zookeeper.clients.authentication import Authentication
+from shoal.zookeeper.clients.sessions import Grant, Sessions
 from shoal.zookeeper.clients.traffic import Traffic, total
 from shoal.zookeeper.settings import Settings
-from shoal.zookeeper.state.access import digest_of
+from shoal.zookeeper.state.access import Identities
 from shoal.zookeeper.state.reads import READS, Asker
 from shoal.zookeeper.wire.jute import JuteError, Reader, pack_buffer, pack_int, pack_text
 from shoal.zookeeper.wire.requests import CHANGES, NODE_READS, Op
 
-#: Seconds that a client has to begin its session.
-GREETING_TIME: Final = 10.0
+#: Seconds in which a client has to complete its handshake.
+HANDSHAKE_TIMEOUT: Final = 10.0
 
-#: Seconds that a client with a newer state than ours waits for us.
-BEHIND: Final = 1.0
+#: The minimum seconds for which a server of an ensemble tries to commit a handshake. Otherwise it
+#: gives up after half of the session timeout, so that the client can still try another server.
+COMMIT_TIMEOUT_MIN: Final = 2.0
 
-#: Bytes of requests that wait, beyond which a client isn't read.
-WAITING_MAX: Final = 4 << 20
+#: Seconds that a client that has seen a later zxid waits for this server to catch up.
+CATCH_UP_TIMEOUT: Final = 1.0
 
-#: The most requests, and bytes of them, that go into the log together.
-TOGETHER_MAX, TOGETHER_BYTES_MAX = 1000, 1 << 20
+#: Bytes of queued requests above which the server stops reading from the client.
+QUEUED_SIZE_MAX: Final = 4 << 20
+
+#: The number of requests, and their bytes, at which an entry of the log is complete.
+BATCH_MAX, BATCH_SIZE_MAX = 1000, 1 << 20
 
 _HEAD: Final = struct.Struct(">ii")
 _REPLY: Final = struct.Struct(">iqi")
 _EVENT: Final = struct.Struct(">iqiii")
 _CONNECTED: Final = 3
+_AUTH_REQUIRED: Final = -124
+_LOCAL: Final = frozenset({*READS, Op.PING, Op.AUTH})
 
 
 class Connection(asyncio.Protocol):
-    """A connection of a client, or of somebody who asks by four letters.
+    """The connection of a client, or of a four-letter command.
 
     Args:
         sessions: The sessions of this server.
-        settings: What clients may do.
-        answer_word: Returns the answer to a four-letter command.
+        settings: The server's settings.
+        answer_word: Returns the response to a four-letter command.
 
     Attributes:
-        traffic: What was sent here.
+        place: The client's address.
+        traffic: The connection's traffic.
     """
 
     def __init__(
@@ -61,144 +71,169 @@ class Connection(asyncio.Protocol):
         self._settings = settings
         self._answer_word = answer_word
         self._transport: Any = None
-        self._buffer = b""
+        self._buffer = bytearray()
+        self._needed = 0  # the size of the incomplete packet in the buffer
         self._queue: deque[bytes] = deque()
-        self._queued = 0
+        self._queued_size = 0
         self._work: asyncio.Task[None] | None = None
-        self._session = 0
+        self._grant = Grant(0, 0, 0)
         self._is_leaving = False
-        self._identities: list[tuple[str, str]] = []
         self._client: Asker | None = None
-        self._deadline: asyncio.TimerHandle | None = None
-        self._has_room = asyncio.Event()  # whether the client reads its answers
+        self._has_room = asyncio.Event()  # whether the client reads its responses
         self._has_room.set()
+        self.place = ""
         self.traffic = Traffic()
+
+    @property
+    def identities(self) -> Identities:
+        """The client's identities."""
+        return self._authentication.identities
 
     # --- the socket
 
-    @property
-    def place(self) -> str:
-        """Where the client is."""
-        host, port = self._transport.get_extra_info("peername")[:2]
-        return format_address((host, port))
-
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Take the socket."""
+        """Accept the socket, unless a connection limit is reached."""
         self._transport = transport
-        host = self._transport.get_extra_info("peername")[0]
-        self._identities.append(("ip", host))
-        self._sessions.hosts[host] += 1
-        certificate = self._transport.get_extra_info("peercert")
-        if certificate:
-            subject = ",".join(
-                f"{key}={value}" for part in certificate["subject"] for key, value in part
-            )
-            self._identities.append(("x509", subject))
-        loop = asyncio.get_running_loop()
-        self._deadline = loop.call_later(GREETING_TIME, self.close)
-        if 0 < self._settings.per_host < self._sessions.hosts[host]:
-            self.close()
+        sessions, settings, info = self._sessions, self._settings, transport.get_extra_info
+        host, port = (info("peername") or ("::", 0))[:2]  # None if the client has already gone
+        self._host = host = host.removeprefix("::ffff:")
+        self._port = info("sockname")[1]
+        self.place = format_address((host, port))
+        sessions.hosts[host] += 1
+        sessions.ports[self._port] += 1
+        self._deadline = asyncio.get_running_loop().call_later(HANDSHAKE_TIMEOUT, self.close)
+        self._authentication = Authentication(settings.security, host, info("ssl_object"))
+        if settings.keepalive:
+            info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        if 0 < settings.per_host < sessions.hosts[host]:
+            self._reject("too many connections from it", f"maxClientCnxns={settings.per_host}")
+        elif 0 < settings.per_port < sessions.ports[self._port]:
+            self._reject("too many connections", f"maxCnxns={settings.per_port}")
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
-        """Forget the client; its session goes on for its time."""
-        host, hosts = self._identities[0][1], self._sessions.hosts
-        hosts[host] -= 1
-        if not hosts[host]:
-            del hosts[host]
-        assert self._deadline is not None
+        """Forget the connection; its session lasts until its timeout."""
+        sessions, session = self._sessions, self._grant.session
+        sessions.ports[self._port] -= 1
+        sessions.hosts[self._host] -= 1
+        if not sessions.hosts[self._host]:
+            del sessions.hosts[self._host]
         self._deadline.cancel()
         if self._work is not None:
             self._work.cancel()
+        sessions.queued -= len(self._queue)
+        self._queue.clear()
         self.traffic.end()
-        self._sessions.past = total((self._sessions.past, self.traffic))
-        if self._sessions.clients.get(self._session) is self:
-            del self._sessions.clients[self._session]
-            self._sessions.copy.zookeeper.watches.forget(self._session)
+        sessions.past = total((sessions.past, self.traffic))
+        if sessions.clients.get(session) is self:
+            del sessions.clients[session]
+            sessions.copy.zookeeper.watches.forget(session)
 
     def pause_writing(self) -> None:
-        """Let requests wait, as the client doesn't read its answers."""
+        """Hold back requests while the client does not read its responses."""
         self._has_room.clear()
 
     def resume_writing(self) -> None:
-        """Go on with requests."""
+        """Continue with the requests."""
         self._has_room.set()
 
     def close(self) -> None:
-        """Close the connection behind what was sent, such as the answer to the end of a session."""
-        if self._transport is not None and not self._is_leaving:
+        """Close the connection after what was sent, including the response to `closeSession`."""
+        if not self._is_leaving:
             self._transport.close()
 
+    def _reject(self, kind: str, detail: str) -> None:
+        self._sessions.log_rejection(self, kind, detail)
+        self.close()
+
     def data_received(self, data: bytes) -> None:
-        """Take bytes of the client."""
-        self._buffer = data = self._buffer + data if self._buffer else data
-        at = 0
-        while len(data) - at >= 4:
+        """Handle bytes from the client."""
+        if self._buffer:
+            self._buffer += data
+            if len(self._buffer) < self._needed:
+                return
+            data, self._buffer = bytes(self._buffer), bytearray()
+        at, size, size_max = 0, 0, self._sessions.request_size_max
+        while len(data) - at >= 4 and not self._transport.is_closing():
             size = int.from_bytes(data[at : at + 4], "big", signed=True)
-            if not self._session and not self._queue and data[at : at + 4].isalpha():
+            if not self.traffic.received and data[at : at + 4].isalpha():
                 self._transport.write(self._answer_word(data[at : at + 4].decode()).encode())
                 self.close()
                 return
-            if not 0 <= size <= self._settings.packet:
-                self.close()
+            if not 0 <= size <= size_max:
+                self._reject("invalid request size", f"{size} bytes; jute.maxbuffer={size_max}")
                 return
             if len(data) - at - 4 < size:
                 break
             self._take(data[at + 4 : at + 4 + size])
-            at += 4 + size
-        self._buffer = data[at:]
+            at, size = at + 4 + size, 0
+        if at < len(data) and not self._transport.is_closing():
+            self._buffer, self._needed = bytearray(data[at:]), 4 + size
 
     def _take(self, packet: bytes) -> None:
-        """Answer a request at once if nothing has to be waited for."""
+        """Respond to a request immediately if it needs no waiting; otherwise queue it."""
         self.traffic.ask()
-        if self._session:
-            self._sessions.heard(self._session)
-        is_free = self._work is None and self._has_room.is_set()
-        if is_free and self._client is not None and len(packet) >= _HEAD.size:
-            xid, op = _HEAD.unpack_from(packet)
-            if op in READS or op in {Op.PING, Op.AUTH}:
-                self._answer_here(self._client, xid, op, packet)
-                return
+        client = self._client
+        if client is not None:
+            self._sessions.heard(self._grant.session)
+            is_free = self._work is None and self._has_room.is_set()
+            if is_free and len(packet) >= _HEAD.size and self._authentication.is_sufficient:
+                xid, op = _HEAD.unpack_from(packet)
+                if op in _LOCAL:
+                    self._answer_locally(client, xid, op, packet)
+                    return
         self._queue.append(packet)
-        self._queued += len(packet)
-        if self._queued > WAITING_MAX:
+        self._queued_size += len(packet)
+        self._sessions.queued += 1
+        if self._is_throttled:
             self._transport.pause_reading()
         if self._work is None:
             self._work = asyncio.create_task(self._work_off())
 
+    @property
+    def _is_throttled(self) -> bool:
+        is_over_limit = 0 < self._settings.outstanding_max < self._sessions.queued
+        return self._queued_size > QUEUED_SIZE_MAX or (is_over_limit and bool(self._queue))
+
     # --- requests in order
 
     async def _work_off(self) -> None:
-        """Answer what waits."""
         try:
             while self._queue and not self._transport.is_closing():
                 await self._has_room.wait()
                 if self._client is None:
-                    await self._begin(self._next())
+                    await self._handshake(self._next())
                 elif not await self._answer_next(self._client):
                     self.close()
-        except (ShoalError, TimeoutError, JuteError, struct.error):
-            # The client tries again, at another server.
-            self.close()
+        except (ShoalError, TimeoutError) as error:
+            self._is_leaving = False
+            self._reject("the ensemble did not respond", str(error) or "timeout")
+        except (JuteError, struct.error) as error:
+            self._reject("malformed request", str(error))
         finally:
             self._work = None
 
     def _next(self) -> bytes:
         packet = self._queue.popleft()
-        self._queued -= len(packet)
-        if self._queued <= WAITING_MAX:
+        self._queued_size -= len(packet)
+        self._sessions.queued -= 1
+        if not self._is_throttled:
             self._transport.resume_reading()
         return packet
 
     async def _answer_next(self, asker: Asker) -> bool:
-        """Answer the next requests; return whether the connection goes on."""
+        """Respond to the next requests; return whether the connection stays open."""
         xid, op = _HEAD.unpack_from(self._queue[0])
+        self._sessions.heard(self._grant.session)  # a throttled client cannot ping
+        if op != Op.AUTH and not self._authentication.is_sufficient:
+            self._reply(xid, _AUTH_REQUIRED)
+            self._reject("the client has not authenticated", "enforce.auth.enabled=true")
+            return False
         if op in CHANGES:
-            await self._change()
-            return True
+            return await self._write()
         packet = self._next()
         if op == Op.CLOSE_SESSION:
             self._is_leaving = True
-            await self._sessions.close(self._session)
+            await self._sessions.close(self._grant)
             self._reply(xid, 0)
             self._is_leaving = False
             return False
@@ -206,15 +241,17 @@ class Connection(asyncio.Protocol):
             await self._sessions.node.catch_up()
             self._reply(xid, 0, pack_text(Reader(packet, _HEAD.size).text()))
             return True
-        self._answer_here(asker, xid, op, packet)
-        return op in READS or op in {Op.PING, Op.AUTH}  # as the original, which ends with others
+        self._answer_locally(asker, xid, op, packet)
+        if op not in _LOCAL:  # ZooKeeper closes the connection, too
+            self._reject("unsupported request", "SASL" if op == Op.SASL else f"type {op}")
+        return True
 
-    async def _change(self) -> None:
-        """Have the next requests that change something run, in order."""
+    async def _write(self) -> bool:
+        """Run the next write requests in order; return whether the connection stays open."""
         xids: list[int] = []
         packets: list[tuple[int, bytes]] = []
         size = 0
-        while self._queue and len(packets) < TOGETHER_MAX and size < TOGETHER_BYTES_MAX:
+        while self._queue and len(packets) < BATCH_MAX and size < BATCH_SIZE_MAX:
             xid, op = _HEAD.unpack_from(self._queue[0])
             if op not in CHANGES:
                 break
@@ -222,28 +259,32 @@ class Connection(asyncio.Protocol):
             xids.append(xid)
             packets.append((op, packet[_HEAD.size :]))
             size += len(packet)
-        answers = await self._sessions.change(self._session, self._identities, packets)
-        self._sessions.tell()
+        results = await self._sessions.write(self._grant, self.identities, packets)
+        self._sessions.send_events()
+        if self._settings.security.audits:
+            for request, (code, _, response) in zip(packets, results, strict=True):
+                audit(self._grant.session, self.identities, request, code, response)
         replies = [
-            _framed(_REPLY.pack(xid, zxid, code) + answer)
-            for xid, (code, zxid, answer) in zip(xids, answers, strict=True)
+            _framed(_REPLY.pack(xid, zxid, code) + response)
+            for xid, (code, zxid, response) in zip(xids, results, strict=True)
         ]
         for _ in replies:
             self.traffic.answer()
         self._transport.write(b"".join(replies))
+        return results[-1][0] != Code.SESSION_MOVED
 
-    def _answer_here(self, asker: Asker, xid: int, op: int, packet: bytes) -> None:
-        """Answer a request from our own copy."""
+    def _answer_locally(self, asker: Asker, xid: int, op: int, packet: bytes) -> None:
+        """Respond to a request from this server's copy."""
         if op == Op.PING:
             self._reply(xid, 0)
             return
         if op == Op.AUTH:
             self._authenticate(xid, Reader(packet, _HEAD.size))
             return
-        code, answer = Code.OK, b""
+        code, response = Code.OK, b""
         try:
             if op in READS:
-                answer = READS[op](asker, Reader(packet, _HEAD.size))
+                response = READS[op](asker, Reader(packet, _HEAD.size))
             else:
                 code = Code.UNIMPLEMENTED
         except ZookeeperError as error:
@@ -251,64 +292,80 @@ class Connection(asyncio.Protocol):
             code = Code.NO_NODE if is_no_path else error.code
         except JuteError:
             code = Code.MARSHALLING_ERROR
-        self._reply(xid, code, answer)
+        self._reply(xid, code, response)
 
     def _authenticate(self, xid: int, reader: Reader) -> None:
         try:
             _, scheme, credentials = reader.int(), reader.text(), reader.buffer() or b""
         except JuteError:
             scheme, credentials = "", b""
-        if scheme == "digest":
-            self._identities.append(("digest", digest_of(credentials)))
-        elif scheme != "ip":
+        if self._authentication.authenticate(scheme, credentials):
+            self._reply(xid, 0)
+        else:
             self._reply(xid, Code.AUTH_FAILED)
-            self.close()
-            return
-        self._reply(xid, 0)
+            self._reject("authentication failed", f"scheme {scheme[:40]}")
 
     # --- the session
 
-    async def _begin(self, packet: bytes) -> None:
-        """Begin a session, or take one up again."""
+    async def _handshake(self, packet: bytes) -> None:
+        """Begin a session, or resume one."""
         reader = Reader(packet)
         reader.int()
         seen, timeout, session = reader.long(), reader.int(), reader.long()
         password = reader.buffer() or b""
-        is_modern = not reader.is_at_end  # clients since 3.4 say whether a read-only server will do
+        tail = b"" if reader.is_at_end else b"\0"  # since 3.4: whether the server is read-only
         sessions = self._sessions
-        if not sessions.is_serving:
-            self.close()
+        if not sessions.accepts_handshakes:
+            self._reject("the server has no leader", "the client should try another server")
             return
-        async with asyncio.timeout(BEHIND):
-            await sessions.wait_for(seen)
-        if session:
-            given = await sessions.attach(session, password)
+        limit = max(COMMIT_TIMEOUT_MIN, timeout / 2000) if self._settings.members else None
+        sessions.handshakes.add(self)
+        try:
+            async with asyncio.timeout(limit):
+                await sessions.wait_for_upgrade()
+                if not await self._has_caught_up(seen):
+                    return
+                if session:
+                    grant = await sessions.attach(session, password)
+                else:
+                    grant, password = await sessions.open(timeout)
+        finally:
+            sessions.handshakes.discard(self)
+        if grant is None or grant.session not in sessions.copy.passwords:
+            self._transport.write(_framed(bytes(16) + pack_buffer(bytes(16)) + tail))
+            self.close()
+        elif sessions.copy.has_moved(grant.session, grant.connected_at):
+            self.close()
         else:
-            session, given, password = await sessions.open(timeout)
-        tail = b"\0" if is_modern else b""
-        if not given:
-            self._transport.write(
-                _framed(struct.pack(">iiq", 0, 0, 0) + pack_buffer(bytes(16)) + tail)
-            )
-            self.close()
-            return
-        former = sessions.clients.get(session)
-        self._session = session
-        sessions.clients[session] = self
+            self._begin(grant)
+            head = struct.pack(">iiq", 0, grant.timeout, grant.session)
+            self._transport.write(_framed(head + pack_buffer(password) + tail))
+
+    async def _has_caught_up(self, zxid: int) -> bool:
+        try:
+            async with asyncio.timeout(CATCH_UP_TIMEOUT):
+                await self._sessions.wait_for(zxid)
+        except TimeoutError:
+            detail = f"it has seen {zxid:#x}, and this server is at {self._sessions.zxid:#x}"
+            self._reject("the client has seen a later zxid", detail)
+            return False
+        return True
+
+    def _begin(self, grant: Grant) -> None:
+        sessions, copy = self._sessions, self._sessions.copy
+        former = sessions.clients.get(grant.session)
+        self._grant = grant
+        sessions.clients[grant.session] = self
         if former is not None:
-            sessions.copy.zookeeper.watches.forget(session)
+            copy.zookeeper.watches.forget(grant.session)
             former.close()
-        self._client = Asker(
-            sessions.copy, sessions.copy.zookeeper.session(session), self._identities, self.notify
-        )
-        assert self._deadline is not None
+        session = copy.zookeeper.session(grant.session)
+        self._client = Asker(copy, session, self.identities, self.notify)
+        sessions.heard(grant.session)
         self._deadline.cancel()
         self.traffic.answer()
-        self._transport.write(
-            _framed(struct.pack(">iiq", 0, given, session) + pack_buffer(password) + tail)
-        )
 
-    # --- answers
+    # --- responses
 
     def notify(self, event: WatchedEvent) -> None:
         """Send an event."""
@@ -316,11 +373,11 @@ class Connection(asyncio.Protocol):
         self.traffic.sent += 1
         self._transport.write(_framed(head + pack_text(event.path)))
 
-    def _reply(self, xid: int, code: int, answer: bytes = b"") -> None:
-        self._sessions.tell()
+    def _reply(self, xid: int, code: int, response: bytes = b"") -> None:
+        self._sessions.send_events()
         zxid = self._sessions.zxid
         self.traffic.answer()
-        self._transport.write(_framed(_REPLY.pack(xid, zxid, code) + answer))
+        self._transport.write(_framed(_REPLY.pack(xid, zxid, code) + response))
 
 
 def _framed(data: bytes) -> bytes:

@@ -17,7 +17,8 @@ from shoal.metrics import Family, gauge, render
 from shoal.zookeeper.clients.sessions import Sessions
 from shoal.zookeeper.settings import Settings
 
-VERSION: Final = "3.8.0"
+#: The version in ZooKeeper's format, which clients parse. The date is that of ZooKeeper 3.8.0.
+VERSION: Final = "3.8.0-shoal, built on 02/25/2022 08:49 UTC"
 
 
 class Figures:
@@ -33,6 +34,8 @@ class Figures:
         """What the server is in the ensemble."""
         if not self.settings.members:
             return "standalone"
+        if not self.settings.members[self.settings.number].votes:
+            return "observer"
         return "leader" if self.sessions.node.leads else "follower"
 
     @property
@@ -57,7 +60,7 @@ class Figures:
         traffic = sessions.traffic
         least, average, most = traffic.latency
         return {
-            "version": f"{VERSION}, built on Shoal",
+            "version": VERSION,
             "server_state": self.mode,
             "ephemerals_count": sum(map(len, self.ephemerals.values())),
             "num_alive_connections": len(sessions.clients),
@@ -88,6 +91,7 @@ class Figures:
             "quorum_size": len(voters) + 1,
             "learners": len(status.peers),
             "synced_followers": len(synced),
+            "synced_observers": len(status.peers) - len(voters),
         }
 
     def metrics(self) -> str:

@@ -7,23 +7,23 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from html import escape
 from typing import Any, Final
 
 from shoal.metrics.serving import OK, Page
 from shoal.zookeeper.clients.figures import VERSION, Figures
 from shoal.zookeeper.clients.sessions import Client
 
-_COMMANDS: Final = "/commands"
-
 
 def command_page(figures: Figures, path: str) -> Page:
     """Return the page at a path. All of them only read."""
-    if path.rstrip("/") == _COMMANDS:
-        links = (f'<a href="{_COMMANDS}/{name}">{name}</a>\n<br/>\n' for name in _PAGES)
+    root = figures.settings.command_url
+    if path.rstrip("/") == root:
+        links = (f'<a href="{escape(root)}/{name}">{name}</a>\n<br/>\n' for name in _PAGES)
         return Page(OK, "".join(links), "text/html; charset=utf-8")
-    if not path.startswith(f"{_COMMANDS}/"):
-        return Page("404 Not Found", f"the commands are at {_COMMANDS}\n", "text/plain")
-    name = path.removeprefix(f"{_COMMANDS}/")
+    if not path.startswith(f"{root}/"):
+        return Page("404 Not Found", f"the commands are at {root}\n", "text/plain")
+    name = path.removeprefix(f"{root}/")
     name = _OTHER_NAMES.get(name, name)
     found: dict[str, Any] = {"command": name, "error": None}
     if name not in _PAGES:
@@ -85,6 +85,11 @@ def _server_stats(figures: Figures) -> dict[str, Any]:
     }
 
 
+def _voting_view(figures: Figures) -> dict[str, Any]:
+    members = figures.settings.members.items()
+    return {"current_config": {number: str(member) for number, member in members if member.votes}}
+
+
 def _watch_summary(figures: Figures) -> dict[str, Any]:
     watches = figures.sessions.copy.zookeeper.watches
     return {
@@ -103,13 +108,14 @@ _PAGES: Final[dict[str, Callable[[Figures], dict[str, Any]]]] = {
     "configuration": _configuration,
     "connections": _connections,
     "dump": lambda figures: {"session_id_to_ephemeral_paths": figures.ephemerals},
-    "environment": lambda _: {"zookeeper.version": f"{VERSION}, built on Shoal"},
+    "environment": lambda _: {"zookeeper.version": VERSION},
     "is_read_only": lambda _: {"read_only": False},
-    "leader": lambda figures: {"is_leader": figures.mode != "follower"},
+    "leader": lambda figures: {"is_leader": figures.sessions.node.leads},
     "monitor": lambda figures: dict(figures.monitor()),
     "ruok": lambda _: {},
     "server_stats": _server_stats,
     "stats": lambda figures: _server_stats(figures) | _connections(figures),
+    "voting_view": _voting_view,
     "watch_summary": _watch_summary,
     "watches": _watches,
     "watches_by_path": lambda figures: {"path_to_session_ids": figures.sessions.watchers()},

@@ -1,64 +1,68 @@
-"""The sessions whose clients are connected to one server, and its way to the log."""
+"""The sessions of the clients that are connected to one server, and its periodic work."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import time
 from collections import Counter
 from collections.abc import Sequence
 from secrets import token_bytes
-from typing import Any, Final, Protocol, cast
-
-import msgpack
+from typing import Final, NamedTuple, Protocol, cast
 
 from kvstore.dialects.zookeeper.quotas import exceeded
+from kvstore.dialects.zookeeper.sizes import PACKET_SIZE_MAX
 from kvstore.dialects.zookeeper.values import WatchedEvent
-from shoal.errors import CannotStart, ShoalError
-from shoal.frontend.node import FrontendNode
+from shoal.errors import ShoalError
 from shoal.parsing.text import printable
 from shoal.zookeeper.clients.traffic import Traffic, total
+from shoal.zookeeper.ensemble import ZookeeperNode
 from shoal.zookeeper.settings import Settings
-from shoal.zookeeper.state.access import Identities
-from shoal.zookeeper.state.loading import Row
+from shoal.zookeeper.state.access import FORMER_X509, SUPER, Identities
 from shoal.zookeeper.state.replica import (
     ATTACH,
     CHANGE,
     CLOSE,
+    CONFIG_NODE,
+    CONFIGURE,
     EXPIRE,
-    LOAD,
     OPEN,
     RENEW,
+    VERSION,
+    WRITE,
+    Option,
     ZookeeperReplica,
-    encode_request,
 )
 
 LOGGER = logging.getLogger("shoal.zookeeper")
 
-#: Seconds between two looks at what is due.
-PULSE: Final = 0.5
+#: The range of seconds between two renewals of sessions; within it, a quarter of the shortest
+#: session timeout.
+PULSE_MIN, PULSE_MAX = 0.01, 0.5
 
-#: Seconds between two looks at soft quotas.
+#: Seconds between two checks of soft quotas.
 QUOTA_PAUSE: Final = 60.0
 
 #: Seconds for which a server without a leader keeps its clients.
 LEADERLESS: Final = 2.0
 
-
-class ZookeeperNode(FrontendNode):
-    """The node of a ZooKeeper."""
-
-    replica = ZookeeperReplica
+#: The minimum seconds between two log lines about the same kind of rejected client.
+REJECTION_PAUSE: Final = 10.0
 
 
 class Client(Protocol):
-    """A connection with a session."""
+    """A client's connection."""
 
     traffic: Traffic
 
     @property
     def place(self) -> str:
-        """Where the client is."""
+        """The client's address."""
+
+    @property
+    def identities(self) -> Identities:
+        """The client's identities."""
 
     def notify(self, event: WatchedEvent) -> None:
         """Send an event."""
@@ -67,16 +71,34 @@ class Client(Protocol):
         """Close the connection."""
 
 
+class Grant(NamedTuple):
+    """A session as one connection holds it.
+
+    Attributes:
+        session: The session's ID.
+        timeout: Its timeout in milliseconds.
+        connected_at: The zxid of the handshake. It fences the connection's writes: they fail once
+            the session has a later handshake.
+    """
+
+    session: int
+    timeout: int
+    connected_at: int
+
+
 class Sessions:
     """All clients of one server.
 
     Args:
         node: The server's node.
-        settings: The server's configuration.
+        settings: The server's settings.
 
     Attributes:
         clients: The connections, by session.
-        hosts: How many connections each address has.
+        handshakes: The connections that wait for a session.
+        hosts: The number of connections from each address.
+        ports: The number of connections to each port.
+        queued: The number of requests that wait in all connections.
         past: The traffic of connections that have ended.
     """
 
@@ -84,30 +106,41 @@ class Sessions:
         self.node = node
         self._settings = settings
         self.clients: dict[int, Client] = {}
+        self.handshakes: set[Client] = set()
         self.hosts: Counter[str] = Counter()
+        self.ports: Counter[int] = Counter()
+        self.queued = 0
         self.past = Traffic()
         self._loop = asyncio.get_running_loop()
         self._heard: dict[int, None] = {}
-        self._led = self._loop.time()
-        self._looked = self._led
+        self._had_leader_at = -math.inf
+        self._quotas_checked_at = self._containers_checked_at = self._loop.time()
         self._exceeded: set[str] = set()
+        self._rejections_logged_at: dict[str, float] = {}
+        self._proposals: set[asyncio.Task[None]] = set()
+        self._configuring: asyncio.Task[None] | None = None
+        self._ensemble = settings.ensemble.encode()
+        self._options = (Option.ENFORCE_QUOTAS.value if settings.enforces_quotas else 0) | (
+            0 if settings.allows_ttl else Option.NO_TTL_NODES.value
+        )
         self.copy.attached = self._attached
         self.copy.ended = self._ended
-        node.on_change = self.tell
+        self.copy.identities_of = self._identities_of
+        node.on_change = self._changed
 
     @property
     def copy(self) -> ZookeeperReplica:
-        """Our own copy of the state, which may be behind."""
-        return cast("ZookeeperReplica", self.node.copy)
+        """This server's copy of the state, which may lag."""
+        return self.node.tree
 
     @property
     def zxid(self) -> int:
-        """The last transaction in our copy."""
+        """The last transaction in this server's copy."""
         return self.copy.store.applied_index
 
     @property
     def traffic(self) -> Traffic:
-        """What all clients sent and got. Complexity: O(connections)."""
+        """The traffic of all clients. Complexity: O(connections)."""
         return total((self.past, *(client.traffic for client in self.clients.values())))
 
     def watchers(self) -> dict[str, list[int]]:
@@ -120,80 +153,102 @@ class Sessions:
 
     @property
     def is_serving(self) -> bool:
-        """Whether we belong to a majority: else clients have to go to another server."""
-        return self._loop.time() - self._led < LEADERLESS
+        """Whether the server has a leader, or had one a moment ago."""
+        has_leader = self.node.raft.leader is not None
+        return has_leader or self._loop.time() - self._had_leader_at < LEADERLESS
 
-    # --- the log
+    @property
+    def accepts_handshakes(self) -> bool:
+        """Whether a new client should wait here; otherwise it should try another server."""
+        return self.node.raft.leader is not None or not self._settings.members
 
-    async def _run(self, kind: int, *fields: object) -> Any:
-        """Have a request run by all servers, and wait until our own copy has it."""
-        zxid, answer = msgpack.unpackb(
-            await self.node.change(encode_request(kind, *fields)), use_list=False
-        )
-        await self.wait_for(zxid)
-        return answer
+    @property
+    def request_size_max(self) -> int:
+        """The maximum size of a request; servers of version 1 support only the default."""
+        size = self._settings.packet
+        return size if self.copy.version > 1 else min(size, PACKET_SIZE_MAX)
+
+    def log_rejection(self, client: Client, kind: str, detail: str) -> None:
+        """Log why a connection is closed, unless the same kind of reason was logged recently."""
+        now = self._loop.time()
+        if now - self._rejections_logged_at.get(kind, -math.inf) >= REJECTION_PAUSE:
+            self._rejections_logged_at[kind] = now
+            text = "%s: closing the connection from %s: %s (%s)"
+            LOGGER.warning(text, self.node.name, client.place, kind, printable(detail))
+
+    # --- requests
 
     async def wait_for(self, zxid: int) -> None:
-        """Wait until our copy has a transaction."""
+        """Wait until this server's copy has a transaction."""
         await self.node.until(lambda: self.zxid >= zxid)
 
-    async def open(self, life: int) -> tuple[int, int, bytes]:
-        """Begin a session of so many milliseconds; return it with its timeout and its password."""
+    async def wait_for_upgrade(self) -> None:
+        """Wait until the state has the latest version, if all servers support that."""
+        await self.node.until(lambda: self.copy.version == VERSION or not self.node.can_upgrade)
+
+    async def open(self, timeout: int) -> tuple[Grant, bytes]:
+        """Begin a session with a timeout in milliseconds; return it with its password."""
         password = token_bytes(16)
-        given = max(self._settings.session_min, min(life, self._settings.session_max))
-        session, given = await self._run(OPEN, given, password)
-        return session, given, password
+        timeout = max(1, self._settings.session_min, min(timeout, self._settings.session_max))
+        zxid, (session, timeout) = await self.node.run(OPEN, timeout, password)
+        return Grant(session, timeout, zxid), password
 
-    async def attach(self, session: int, password: bytes) -> int:
-        """Take up a session; return its timeout, or 0 if it is over."""
-        return int(await self._run(ATTACH, session, password, self.node.name))
+    async def attach(self, session: int, password: bytes) -> Grant | None:
+        """Move a session to this server; return None if it has expired."""
+        zxid, timeout = await self.node.run(ATTACH, session, password, self.node.name)
+        return Grant(session, timeout, zxid) if timeout else None
 
-    async def change(
-        self, session: int, identities: Identities, packets: Sequence[tuple[int, bytes]]
+    async def write(
+        self, grant: Grant, identities: Identities, packets: Sequence[tuple[int, bytes]]
     ) -> Sequence[tuple[int, int, bytes]]:
-        """Run requests of a client in order; return the error, the zxid and the answer of each."""
-        # All servers have to judge a change alike: so it says whether quotas count for it.
-        more = (True,) if self._settings.enforces_quotas else ()
-        answers: Sequence[tuple[int, int, bytes]] = await self._run(
-            CHANGE, _wall(), session, identities, packets, *more
-        )
-        return answers
+        """Run a client's requests in order; return the code, zxid and response of each."""
+        if self.copy.version > 1:
+            kind, more = WRITE, [self._options, grant.connected_at]
+        else:
+            kind, more = CHANGE, [True] if self._settings.enforces_quotas else []
+            identities = [
+                ("x509" if scheme == FORMER_X509 else scheme, name)
+                for scheme, name in identities
+                if (scheme, name) != SUPER
+            ]
+        _, responses = await self.node.run(kind, _wall(), grant.session, identities, packets, *more)
+        return cast("Sequence[tuple[int, int, bytes]]", responses)
 
-    async def close(self, session: int) -> None:
+    async def close(self, grant: Grant) -> None:
         """End a session."""
-        await self._run(CLOSE, session)
+        fence = [grant.connected_at] if self.copy.version > 1 else []
+        await self.node.run(CLOSE, grant.session, *fence)
 
-    async def load(self, rows: Sequence[Row]) -> None:
-        """Take over nodes of another ZooKeeper.
-
-        Raises:
-            CannotStart: They were not taken.
-        """
-        taken = await self._run(LOAD, rows)
-        if taken != len(rows):
-            raise CannotStart(f"the nodes were not taken: {taken}")
-
-    # --- what happens to sessions
+    # --- events
 
     def heard(self, session: int) -> None:
-        """Note that a client lives."""
+        """Record that a session's client is alive."""
         self._heard[session] = None
 
+    def _identities_of(self, session: int) -> Identities:
+        client = self.clients.get(session)
+        return () if client is None else client.identities
+
     def _attached(self, session: int, server: str) -> None:
-        """Close our connection for a session that goes on at another server."""
+        """Close the connection of a session that has moved to another server."""
         if server != self.node.name:
             self._ended(session)
 
     def _ended(self, session: int) -> None:
         client = self.clients.get(session)
         if client is not None:
-            self.tell()
+            self.send_events()
             del self.clients[session]
             self.copy.zookeeper.watches.forget(session)
             client.close()
 
-    def tell(self) -> None:
-        """Send all events that wait: before any answer that shows what caused them."""
+    def _changed(self) -> None:
+        self.send_events()
+        if self.copy.version < VERSION:
+            self._configure()
+
+    def send_events(self) -> None:
+        """Send all waiting events. Call this before any response that shows their cause."""
         watches = self.copy.zookeeper.watches
         for session in watches.waiting:
             client = self.clients.get(session)
@@ -205,31 +260,83 @@ class Sessions:
         """Close all connections."""
         for session in tuple(self.clients):
             self._ended(session)
+        self._end_handshakes()
+
+    def _end_handshakes(self) -> None:
+        for client in tuple(self.handshakes):
+            client.close()
+
+    # --- periodic work
 
     async def live(self) -> None:
-        """Renew the sessions of living clients, and end what is due, for ever."""
-        while True:
-            await asyncio.sleep(PULSE)
-            now = self._loop.time()
-            if self.node.raft.leader is not None:
-                self._led = now
-            elif not self.is_serving and self.clients:
-                LOGGER.warning("%s: sends its clients away: no leader", self.node.name)
-                self.end()
-            if self.node.leads and now - self._looked >= QUOTA_PAUSE:
-                self._looked = now
-                self._look_at_quotas()
-            heard, self._heard = self._heard, {}
-            try:
-                if heard:
-                    await self._run(RENEW, tuple(heard))
-                if self.node.leads and self.copy.zookeeper.expiry.may_be_due(_wall()):
-                    await self._run(EXPIRE, _wall())
-            except ShoalError as error:
-                LOGGER.debug("%s: sessions were not renewed: %s", self.node.name, error)
+        """Renew sessions and do the leader's housekeeping, until cancelled."""
+        shortest = min(self._settings.session_min, self._settings.container_interval) / 1000
+        pulse = max(PULSE_MIN, min(shortest / 4, PULSE_MAX))
+        try:
+            while True:
+                self._pulse(self._loop.time())
+                await asyncio.sleep(pulse)
+        finally:
+            for task in self._proposals:
+                task.cancel()
 
-    def _look_at_quotas(self) -> None:
-        """Warn of each quota that is newly exceeded."""
+    def _pulse(self, now: float) -> None:
+        if self.node.raft.leader is not None:
+            self._had_leader_at = now
+        elif not self.is_serving and self.clients:
+            LOGGER.warning("%s: closing all client connections: no leader", self.node.name)
+            self.end()
+        elif not self.accepts_handshakes:
+            self._end_handshakes()
+        if self._heard:
+            # Without waiting for earlier renewals: a slow disk must not stretch their interval.
+            self._propose(RENEW, tuple(self._heard))
+            self._heard = {}
+        if self.node.leads:
+            self._configure()
+            self._delete_expired_nodes(now)
+            self._check_quotas(now)
+
+    def _propose(self, kind: int, *fields: object) -> asyncio.Task[None]:
+        """Replicate a request in the background. If that fails, a later pulse proposes another."""
+
+        async def propose() -> None:
+            try:
+                await self.node.run(kind, *fields)
+            except ShoalError as error:
+                LOGGER.debug("%s: a background request failed: %s", self.node.name, error)
+
+        task = asyncio.create_task(propose())
+        self._proposals.add(task)
+        task.add_done_callback(self._proposals.discard)
+        return task
+
+    def _configure(self) -> None:
+        """As the leader, upgrade the state and publish the list of servers, if that is due."""
+        if self.node.has_ended or not self.node.leads or self._configuring in self._proposals:
+            return
+        if self.copy.version < VERSION:
+            is_due = self.node.can_upgrade
+        else:
+            published = self.copy.store.get(CONFIG_NODE)
+            is_due = published is None or published.value != self._ensemble
+        if is_due:
+            self._configuring = self._propose(CONFIGURE, self._ensemble)
+
+    def _delete_expired_nodes(self, now: float) -> None:
+        interval = self._settings.container_interval / 1000
+        if now - self._containers_checked_at < interval:
+            return
+        self._containers_checked_at = now
+        if self.copy.zookeeper.expiry.may_be_due(_wall()):
+            limit = math.ceil(self._settings.containers_per_minute * interval / 60)
+            self._propose(EXPIRE, _wall(), *([limit] if self.copy.version > 1 else []))
+
+    def _check_quotas(self, now: float) -> None:
+        """Warn about each soft quota that is newly exceeded."""
+        if now - self._quotas_checked_at < QUOTA_PAUSE:
+            return
+        self._quotas_checked_at = now
         found = set(exceeded(self.copy.store, self.copy.zookeeper.usage))
         for path in sorted(found - self._exceeded):
             LOGGER.warning("%s: %s has more than its quota", self.node.name, printable(path))

@@ -1,4 +1,4 @@
-"""The four-letter commands: text for people and their scripts.
+"""The four-letter commands.
 
 Source: ZooKeeper's administrator's guide, and its server.command package.
 """
@@ -30,7 +30,7 @@ def answer_word(figures: Figures, word: str) -> str:
 def _srvr(figures: Figures) -> Iterator[str]:
     sessions = figures.sessions
     traffic = sessions.traffic
-    yield f"Zookeeper version: {VERSION}, built on Shoal\n"
+    yield f"Zookeeper version: {VERSION}\n"
     yield f"Latency min/avg/max: {'/'.join(map(str, traffic.latency))}\n"
     yield f"Received: {traffic.received}\nSent: {traffic.sent}\n"
     yield f"Connections: {len(sessions.clients)}\nOutstanding: {traffic.outstanding}\n"
@@ -68,10 +68,13 @@ def _conf(figures: Figures) -> Iterator[str]:
     yield f"tickTime={settings.tick_time}\nmaxClientCnxns={settings.per_host}\n"
     yield f"minSessionTimeout={settings.session_min}\n"
     yield f"maxSessionTimeout={settings.session_max}\nserverId={settings.number}\n"
+    if (own := settings.members.get(settings.number)) is not None:
+        yield f"electionPort={own.store}\nquorumPort={own.gossip}\npeerType={int(not own.votes)}\n"
+        yield f"membership: \n{settings.ensemble}"
 
 
 def _envi(_: Figures) -> Iterator[str]:
-    yield f"Environment:\nzookeeper.version={VERSION}, built on Shoal\n"
+    yield f"Environment:\nzookeeper.version={VERSION}\n"
     yield f"host.name={socket.gethostname()}\n"
 
 

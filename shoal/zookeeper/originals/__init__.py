@@ -1,1 +1,5 @@
-"""The data of a real ZooKeeper: `reading` has its files, `importing` gives them to a new server."""
+"""The import of an Apache ZooKeeper's data.
+
+`files` reads its snapshots and transaction logs, `tree` replays the transactions, and `importing`
+writes the result into the data directory of a new server.
+"""

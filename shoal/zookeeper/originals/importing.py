@@ -1,62 +1,145 @@
-"""`shoal zookeeper import`: has a new server begin with the nodes of a real ZooKeeper.
+"""`shoal zookeeper import`: creates a server's data directory from an Apache ZooKeeper's files.
 
-A server alone takes them into its log. Others that join it copy them.
+A temporary single server writes the tree to its log. Servers that join later copy the log.
 """
 
 from __future__ import annotations
 
+import os
+import shutil
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from attrs import evolve
-
+from kvstore.dialects.zookeeper.nodes import Node, parent_of
+from kvstore.dialects.zookeeper.values import Stat
 from shoal.errors import CannotStart
-from shoal.zookeeper.originals.reading import NotReadable, Tree, read_directory
-from shoal.zookeeper.serving import Server
+from shoal.parsing.text import printable
+from shoal.zookeeper.ensemble import ZookeeperNode
+from shoal.zookeeper.originals.files import NotReadable, find_files, read_directories
+from shoal.zookeeper.originals.tree import Tree
 from shoal.zookeeper.settings import Settings
-from shoal.zookeeper.state.loading import Row
+from shoal.zookeeper.state.access import is_valid
+from shoal.zookeeper.state.loading import encode_tree
+from shoal.zookeeper.state.replica import IMPORT
+from shoal.zookeeper.wire.requests import REQUEST_SIZE_LIMIT, Acl
 
-#: Bytes of data in one entry of the log.
-ENTRY_SIZE: Final = 1 << 20
+#: Bytes of the tree in one entry of the log.
+ENTRY_SIZE: Final = 2 << 20
+
+#: Seconds that one entry may take, including the last, which builds the whole tree.
+ENTRY_TIMEOUT: Final = 3600.0
 
 
-async def import_directory(directory: Path, settings: Settings) -> str:
-    """Give a new server the nodes of a directory; return what it has in words.
+async def import_directory(
+    directory: Path,
+    settings: Settings,
+    log_directory: Path | None = None,
+    *,
+    snapshot_only: bool = False,
+    skip_digest: bool = False,
+) -> str:
+    """Import a ZooKeeper's data, and return a report. A failed import can be repeated.
+
+    Args:
+        directory: ZooKeeper's `dataDir`.
+        settings: The settings of the new server.
+        log_directory: ZooKeeper's `dataLogDir`. By default that of `settings` is used, if
+            `directory` has no transaction log.
+        snapshot_only: See `read_directories`.
+        skip_digest: See `read_directories`.
 
     Raises:
-        CannotStart: The server has data, or the directory can't be read.
+        CannotStart: The server already has data, or ZooKeeper's files are damaged or incomplete.
     """
-    if (settings.directory / "shoal").exists():
-        raise CannotStart(f"{settings.directory} has data of a server of ours already")
+    target = settings.state_directory
+    if target.exists():
+        raise CannotStart(f"{target} already contains the data of a Shoal server")
     try:
-        tree = read_directory(directory)
+        if log_directory is None and not find_files([directory], "log"):
+            log_directory = settings.log_directory
+        directories = [directory] if log_directory is None else [directory, log_directory]
+        found = read_directories(directories, snapshot_only=snapshot_only, skip_digest=skip_digest)
+        tree, report = found.tree, found.report
+        report += _warnings(tree, settings)
+        # Like a new ZooKeeper leader, start a new epoch: no client can have seen one of its zxids.
+        zxid = found.epoch + 1 << 32
+        await _write(encode_tree(_persistent_nodes(tree, zxid), zxid), settings)
     except (NotReadable, OSError) as error:
         raise CannotStart(str(error)) from error
-    alone = evolve(settings, client=("127.0.0.1", 0), secure=None, members={})
-    count = 0
-    async with Server(alone) as server:
-        await server.ready()
-        for rows in _entries(tree):
-            await server.sessions.load(rows)
-            count += len(rows)
-    left = len(tree.nodes) - count
-    return f"{count} nodes, up to zxid {tree.zxid:#x}; {left} ephemeral ones were left out"
+    ephemeral = sum(node.is_ephemeral for node in tree.nodes.values())
+    report.append(
+        f"imported {len(tree.nodes) - ephemeral} nodes, up to zxid {tree.zxid:#x}; "
+        f"left out {ephemeral} ephemeral nodes; zxids continue from {zxid:#x}"
+    )
+    return "\n".join(map(printable, report))
 
 
-def _entries(tree: Tree) -> Iterator[list[Row]]:
-    """Yield the nodes for each entry of the log, parents first."""
-    rows: list[Row] = []
-    size = 0
-    for path, node in sorted(tree.nodes.items()):
+def _warnings(tree: Tree, settings: Settings) -> Iterator[str]:
+    """Yield a line for each kind of node that clients will not be able to use as before."""
+    unsupported: dict[str, list[str]] = {}
+    for path, node in tree.nodes.items():
+        size = len(node.data or b"")
+        if size > REQUEST_SIZE_LIMIT:
+            raise NotReadable(f"{path} has {size} bytes; the limit is {REQUEST_SIZE_LIMIT}")
+        if size > settings.packet:
+            yield f"warning: {path} has {size} bytes; raise jute.maxbuffer to write it again"
+        for scheme in {entry.scheme for entry in node.acl if not is_valid(entry)}:
+            unsupported.setdefault(scheme, []).append(path)
+        if not node.acl:
+            unsupported.setdefault("unknown", []).append(path)
+    for scheme, paths in sorted(unsupported.items()):
+        yield (
+            f"warning: {len(paths)} nodes, such as {min(paths)}, have ACL entries of the scheme "
+            f"{scheme}, which match no client here; change these ACLs as the super user "
+            "(DigestAuthenticationProvider.superDigest) or with skipACL=yes"
+        )
+
+
+def _persistent_nodes(tree: Tree, zxid: int) -> Iterator[tuple[str, Node, Acl]]:
+    """Yield the nodes as they are after all sessions have ended in transaction `zxid`."""
+    children: Counter[str] = Counter()
+    changed: dict[str, int] = {}
+    for path, node in tree.nodes.items():
+        if path != "/":
+            parent = parent_of(path)
+            children[parent] += not node.is_ephemeral
+            changed[parent] = max(changed.get(parent, 0), zxid if node.is_ephemeral else node.czxid)
+    for path, node in tree.nodes.items():
         if node.is_ephemeral:
             continue
-        acl = [(each.permissions, each.scheme, each.id) for each in node.acl]
-        times = node.ctime, node.mtime
-        rows.append((path, node.data, node.version, node.creates, *times, node.lifetime, acl))
-        size += len(path) + len(node.data or b"")
-        if size >= ENTRY_SIZE:
-            yield rows
-            rows, size = [], 0
-    if rows:
-        yield rows
+        count, czxid = children[path], max(node.czxid, 1)  # the store has no revision 0
+        stat = Stat(
+            czxid=czxid,
+            mzxid=max(node.mzxid, czxid),
+            ctime=node.ctime,
+            mtime=node.mtime,
+            version=node.version,
+            cversion=2 * max(node.creates % 2**32, count) - count,
+            aversion=node.aversion,
+            ephemeralOwner=0,
+            dataLength=len(node.data or b""),
+            numChildren=count,
+            pzxid=max(node.pzxid, czxid, changed.get(path, 0)),
+        )
+        yield path, Node(node.data, stat, node.lifetime), node.acl
+
+
+async def _write(data: bytes, settings: Settings) -> None:
+    """Write the state to a temporary directory, and rename that once it is complete."""
+    partial = settings.state_directory.with_suffix(".importing")
+    shutil.rmtree(partial, ignore_errors=True)
+    async with ZookeeperNode(
+        settings.name, directory=partial, bind="127.0.0.1:0", patience=ENTRY_TIMEOUT
+    ) as node:
+        for at in (*range(0, len(data), ENTRY_SIZE), len(data)):
+            _, error = await node.run(IMPORT, data[at : at + ENTRY_SIZE])
+            if error is not None:
+                raise CannotStart(f"the imported tree was rejected: {error}")
+    partial.rename(settings.state_directory)
+    descriptor = os.open(settings.directory, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -1,4 +1,4 @@
-"""The replicated state: `replica` runs requests from the log, and `reads` are answered beside it.
+"""The replicated state: `replica` runs requests from the log, and `reads` serves the others.
 
-`access` keeps who may do what; `loading` takes over the nodes of another ZooKeeper.
+`access` holds the ACLs, and `loading` converts an imported tree.
 """

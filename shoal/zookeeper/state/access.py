@@ -1,6 +1,4 @@
-"""Access lists: who may do what with a node, by whom a client has shown to be.
-
-A list is bound to the creation of its node, so that nothing has to be done when a node goes.
+"""Access control lists (ACLs): which identities may do what with a node.
 
 Source: ZooKeeper PrepRequestProcessor.java (checkACL, fixupACL), the AuthenticationProviders.
 """
@@ -9,12 +7,13 @@ from __future__ import annotations
 
 import base64
 import hashlib
+from collections import deque
 from collections.abc import Iterable, Sequence
 from ipaddress import ip_address, ip_network
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 import msgpack
-from attrs import evolve, frozen
+from attrs import evolve
 
 from kvstore.dialects.zookeeper.nodes import parent_of, read_node
 from kvstore.dialects.zookeeper.values import (
@@ -23,57 +22,69 @@ from kvstore.dialects.zookeeper.values import (
     CreateRequest,
     CreateResult,
     DeleteRequest,
+    EventType,
     Request,
     Result,
     SetDataRequest,
     Stat,
+    WatchedEvent,
     ZookeeperError,
 )
 from kvstore.store import Store
-from shoal.zookeeper.wire.requests import OPEN, Acl, Entry
+from shoal.zookeeper.wire.requests import OPEN, Acl, Change, Entry
 
 READ, WRITE, CREATE, DELETE, ADMIN = 1, 2, 4, 8, 16
 
-#: Who a client is: pairs of a scheme and a name there.
+#: A client's identities: pairs of a scheme and an ID in that scheme.
 Identities: TypeAlias = Sequence[tuple[str, str]]
+
+#: The identity of a client that passes every ACL check.
+SUPER: Final = ("super", "")
+
+#: The scheme of a certificate's subject as version 0.1 spelled it. It matches stored x509 entries.
+FORMER_X509: Final = "x509.former"
+
+#: The schemes that the "auth" entry of a new ACL expands to.
+AUTHENTICATED: Final = frozenset({"digest", "x509"})
+
+#: The nodes that belong to the server, parents first.
+SYSTEM_NODES: Final = ("/zookeeper", "/zookeeper/config", "/zookeeper/quota")
 
 _ANYBODY: Final = ("world", "anyone")
 
 
-@frozen
-class _Kept:
-    """A node's list, and how often it was set."""
+class _Stored(NamedTuple):
+    """A node's ACL and its `aversion`. The czxid is only part of the snapshot format."""
 
     czxid: int
     version: int
     acl: Acl
 
 
-def digest_of(credentials: bytes) -> str:
-    """Return the name of `user:password` in the scheme "digest".
+def digest_of(credentials: bytes, algorithm: str = "sha1") -> str:
+    """Return the ID of `user:password` in the scheme "digest".
 
     >>> digest_of(b"super:secret")
     'super:lK75jTNcA+U9vtVEw5vB51mj/w4='
     """
     user = credentials.partition(b":")[0].decode(errors="replace")
-    # ZooKeeper's digest scheme.
-    return f"{user}:{base64.b64encode(hashlib.sha1(credentials).digest()).decode()}"  # noqa: S324
+    return f"{user}:{base64.b64encode(hashlib.new(algorithm, credentials).digest()).decode()}"
 
 
 def checked(acl: Acl, identities: Identities, path: str) -> Acl:
-    """Return a new list as it is kept: "auth" stands for all whom the client has shown to be.
+    """Return a new ACL as it is stored, with "auth" expanded to the client's identities.
 
     Raises:
-        ZookeeperError: It is empty or malformed.
+        ZookeeperError: The ACL is empty or malformed.
     """
     entries: dict[Entry, None] = {}
     for entry in acl:
         if entry.scheme == "auth":
-            known = [each for each in identities if each[0] not in {"ip", "world"}]
+            known = [each for each in identities if each[0] in AUTHENTICATED]
             entries.update(dict.fromkeys(Entry(entry.permissions, *each) for each in known))
             if not known:
                 raise ZookeeperError(Code.INVALID_ACL, path)
-        elif _is_valid(entry):
+        elif is_valid(entry):
             entries[entry] = None
         else:
             raise ZookeeperError(Code.INVALID_ACL, path)
@@ -82,7 +93,8 @@ def checked(acl: Acl, identities: Identities, path: str) -> Acl:
     return tuple(entries)
 
 
-def _is_valid(entry: Entry) -> bool:
+def is_valid(entry: Entry) -> bool:
+    """Return whether an entry has a supported scheme and a well-formed ID."""
     match entry.scheme:
         case "world":
             return entry.id == "anyone"
@@ -98,130 +110,171 @@ def _is_valid(entry: Entry) -> bool:
     return False
 
 
+def allows(acl: Iterable[Entry], permission: int, identities: Identities) -> bool:
+    """Return whether an ACL grants one of the bits of `permission` to a client."""
+    return SUPER in identities or any(
+        entry.permissions & permission and _matches(entry, identities) for entry in acl
+    )
+
+
 def _matches(entry: Entry, identities: Identities) -> bool:
     if (entry.scheme, entry.id) == _ANYBODY or (entry.scheme, entry.id) in identities:
         return True
-    if entry.scheme != "ip":
+    if entry.scheme == "x509":
+        return (FORMER_X509, entry.id) in identities
+    if entry.scheme != "ip" or not is_valid(entry):
         return False
     network = ip_network(entry.id, strict=False)
-    addresses = [ip_address(name) for scheme, name in identities if scheme == "ip"]
-    return any(address in network for address in addresses)
+    return any(ip_address(name) in network for scheme, name in identities if scheme == "ip")
 
 
 class AccessLists:
-    """The lists of all nodes that not anybody may use."""
+    """The ACLs of all nodes whose ACL is not the open default.
+
+    Attributes:
+        pending: The ACLs of the nodes that the current transaction creates, in order.
+    """
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._kept: dict[str, _Kept] = {}
+        self._stored: dict[str, _Stored] = {}
+        self.pending: deque[Acl] = deque()
 
-    # --- questions
+    # --- queries
 
     def of(self, path: str, stat: Stat) -> tuple[Acl, Stat]:
-        """Return a node's list, and its stat with the version of that."""
-        kept = self._kept.get(path)
-        if kept is None or kept.czxid != stat.czxid:
+        """Return a node's ACL, and its stat with the ACL's version."""
+        stored = self._stored.get(path)
+        if stored is None:
             return OPEN, stat
-        return kept.acl, evolve(stat, aversion=kept.version)
+        return stored.acl, evolve(stat, aversion=stored.version)
+
+    def version(self, path: str) -> int:
+        """Return a node's `aversion`."""
+        stored = self._stored.get(path)
+        return 0 if stored is None else stored.version
 
     def require(self, permission: int, path: str, identities: Identities) -> None:
-        """Raise NoAuth if a client may not do something with a node that is there."""
-        kept = self._kept.get(path)
-        if kept is None:
-            return
-        entry = self._store.get(path)
-        if entry is None or entry.create_revision != kept.czxid:
-            return
-        if not _allows(kept.acl, permission, identities):
+        """Raise NoAuth if a node exists and the client lacks a permission for it."""
+        stored = self._stored.get(path)
+        if stored is not None and not allows(stored.acl, permission, identities):
             raise ZookeeperError(Code.NO_AUTH, path)
 
     # --- changes
 
     def set(self, path: str, acl: Acl, version: int, identities: Identities) -> Stat:
-        """Replace a node's list, and return its stat.
+        """Replace a node's ACL at a client's request, and return the node's stat.
 
         Raises:
-            ZookeeperError: NoNode, NoAuth, InvalidACL, BadVersion.
+            ZookeeperError: InvalidACL, NoNode, NoAuth, BadVersion.
         """
+        new = checked(acl, identities, path)
         node = read_node(self._store, path)
         if node is None:
             raise ZookeeperError(Code.NO_NODE, path)
         self.require(ADMIN, path, identities)
-        new = checked(acl, identities, path)
-        _, stat = self.of(path, node.stat)
-        if version not in {ANY_VERSION, stat.aversion}:
+        current = self.version(path)
+        if version not in {ANY_VERSION, current}:
             raise ZookeeperError(Code.BAD_VERSION, path)
-        self._kept[path] = _Kept(stat.czxid, stat.aversion + 1, new)
-        return evolve(stat, aversion=stat.aversion + 1)
+        self.assign(path, node.stat.czxid, new, current + 1)
+        return evolve(node.stat, aversion=current + 1)
 
-    def created(self, path: str, czxid: int, acl: Acl) -> None:
-        """Note the list of a new node."""
-        if acl != OPEN:
-            self._kept[path] = _Kept(czxid, 0, acl)
+    def assign(self, path: str, czxid: int, acl: Acl, version: int = 0) -> None:
+        """Set the ACL of an existing node without any check."""
+        if acl != OPEN or version:
+            self._stored[path] = _Stored(czxid, version, acl)
+        else:
+            self._stored.pop(path, None)
+
+    def on_event(self, event: WatchedEvent) -> Acl | None:
+        """Follow a change of the tree; return the ACL that guards its event, or None if open."""
+        if event.type is EventType.DELETED:
+            stored = self._stored.pop(event.path, None)
+        else:
+            if event.type is EventType.CREATED and self.pending:
+                self.assign(event.path, self._store.applied_index, self.pending.popleft())
+            stored = self._stored.get(event.path)
+        return None if stored is None else stored.acl
 
     # --- snapshots
 
     def export(self) -> bytes:
-        """Return the lists of all nodes that are there."""
+        """Return all ACLs."""
         rows = [
-            (path, kept.czxid, kept.version, [(e.permissions, e.scheme, e.id) for e in kept.acl])
-            for path, kept in sorted(self._kept.items())
-            if (entry := self._store.get(path)) and entry.create_revision == kept.czxid
+            (path, czxid, version, [(each.permissions, each.scheme, each.id) for each in acl])
+            for path, (czxid, version, acl) in sorted(self._stored.items())
         ]
         return bytes(msgpack.packb(rows))
 
     def restore(self, data: bytes) -> None:
-        """Replace all lists by what `export` returned."""
-        self._kept = {
-            path: _Kept(czxid, version, tuple(Entry(*entry) for entry in entries))
+        """Replace all ACLs by what `export` returned."""
+        self._stored = {
+            path: _Stored(czxid, version, tuple(Entry(*entry) for entry in entries))
             for path, czxid, version, entries in msgpack.unpackb(data, use_list=False)
         }
 
 
-def _allows(acl: Iterable[Entry], permission: int, identities: Identities) -> bool:
-    return any(entry.permissions & permission and _matches(entry, identities) for entry in acl)
-
-
 class Permits:
-    """Whether a client may do each of some requests, which are run one after the other.
+    """Checks the requests of one transaction in order, each with the effects of those before it.
 
     Args:
-        lists: The lists of the nodes that are there.
-        identities: Who the client is.
-        acls: The lists for the nodes that each of the requests creates.
+        lists: The ACLs of the existing nodes.
+        identities: The client's identities.
+        changes: The requests.
+        allows_ttl: Whether nodes with a time to live may be created.
+        is_current: False to apply the rules of version 1 of the state, in which system nodes can
+            be deleted and a sequential node counts under its requested name.
+
+    Attributes:
+        aversions: For each checked request, the `aversion` of its node.
     """
 
-    def __init__(self, lists: AccessLists, identities: Identities, acls: Sequence[Acl]) -> None:
+    def __init__(
+        self,
+        lists: AccessLists,
+        identities: Identities,
+        changes: Sequence[Change],
+        *,
+        allows_ttl: bool,
+        is_current: bool,
+    ) -> None:
         self._lists = lists
         self._identities = identities
-        self._acls = list(acls)
-        self._count = 0
-        # The lists of nodes that the requests before have created, or None where there was one.
+        self._changes = changes
+        self._is_current = is_current
+        self._allows_ttl = allows_ttl
+        # The ACLs of the nodes that earlier requests created; None for those that they deleted.
         self._new: dict[str, Acl | None] = {}
+        self.aversions: list[int] = []
 
     def __call__(self, request: Request) -> None:
-        """Raise NoAuth or InvalidACL if the next request must not be done."""
+        """Raise a `ZookeeperError` if the next request is not allowed."""
         path = request.path
         parent = parent_of(path) if path.startswith("/") else path
         if isinstance(request, CreateRequest):
-            acl = checked(self._acls[self._count], self._identities, path)
+            if request.mode.has_ttl and not self._allows_ttl:
+                raise ZookeeperError(Code.UNIMPLEMENTED)
+            acl = checked(self._changes[len(self.aversions)].acl, self._identities, path)
             self._require(CREATE, parent)
-            self._acls[self._count] = self._new[path] = acl
+            self._lists.pending.append(acl)
+            if not self._is_current:
+                self._new[path] = acl
         elif isinstance(request, DeleteRequest):
+            if self._is_current and path in SYSTEM_NODES:
+                raise ZookeeperError(Code.BAD_ARGUMENTS, path)
             self._require(DELETE, parent)
             self._new[path] = None
         else:
             self._require(WRITE if isinstance(request, SetDataRequest) else READ, path)
-        self._count += 1
+        self.aversions.append(0 if path in self._new else self._lists.version(path))
+
+    def on_result(self, result: Result) -> None:
+        """Record the ACL of a created node under its actual path, which may have a number."""
+        if self._is_current and isinstance(result, CreateResult):
+            self._new[result.path] = self._lists.pending[-1]
 
     def _require(self, permission: int, path: str) -> None:
         if path not in self._new:
             self._lists.require(permission, path, self._identities)
-        elif (acl := self._new[path]) and not _allows(acl, permission, self._identities):
+        elif (acl := self._new[path]) and not allows(acl, permission, self._identities):
             raise ZookeeperError(Code.NO_AUTH, path)
-
-    def keep(self, results: Sequence[Result]) -> None:
-        """Note the lists of the nodes that were created, now that all is done."""
-        for acl, result in zip(self._acls, results, strict=True):
-            if isinstance(result, CreateResult):
-                self._lists.created(result.path, result.stat.czxid, acl)

@@ -1,26 +1,68 @@
-"""Nodes that another ZooKeeper had, put into the store with their stamps."""
+"""Converts the tree of an Apache ZooKeeper into the state of a server."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from typing import TypeAlias
 
+import msgpack
+from attrs import evolve
+
 from kvstore.commands import Operation, Txn
-from kvstore.dialects.zookeeper.nodes import Node, changes, read_node
+from kvstore.dialects.zookeeper import CONFIG
+from kvstore.dialects.zookeeper.nodes import Node, changes, read_node, stored_keys
 from kvstore.dialects.zookeeper.values import Stat
+from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
+from kvstore.state.directories import Directories
 from kvstore.store import Store
 from shoal.zookeeper.state.access import AccessLists
-from shoal.zookeeper.wire.requests import Entry
+from shoal.zookeeper.wire.requests import OPEN, REQUEST_SIZE_LIMIT, Acl, Entry
+
+
+def encode_tree(nodes: Iterable[tuple[str, Node, Acl]], zxid: int) -> bytes:
+    """Return a state in which the nodes have exactly their stats, and whose last zxid is `zxid`."""
+    empty = Store(evolve(CONFIG, value_size_max=REQUEST_SIZE_LIMIT))
+    lists = AccessLists(empty)
+    keys: list[tuple[str, bytes, int, int, int, int]] = []
+    for path, node, acl in nodes:
+        keys += stored_keys(path, node)
+        lists.assign(path, node.stat.czxid, acl, node.stat.aversion)
+    keys.sort()
+
+    # The store derives pzxid from the latest change in each of its directories.
+    directories, latest = Directories(CONFIG.separator), dict[str, int]()
+    for key, _, _, _, modified, _ in keys:
+        for name in directories.above(key):
+            if latest.get(name, 0) >= modified:
+                break
+            latest[name] = modified
+
+    view = empty.view()
+    revision = max(key[4] for key in keys)
+    counts = {"sequence": len(keys), "floor_sequence": len(keys)}
+    numbers = {"applied_index": zxid, "revision": revision, "floor": revision}
+    importer = Store.importer({**view.header, **counts, **numbers})
+    view.close()
+    importer.add("entries", [(*key, None, sequence) for sequence, key in enumerate(keys)])
+    importer.add("directories", sorted(latest.items()))
+    snapshot = b"".join(SnapshotWriter(importer.finish().view()))
+    return bytes(msgpack.packb((snapshot, lists.export())))
+
+
+def decode_tree(data: bytes) -> tuple[Store, bytes]:
+    """Return the store and the exported ACLs of a state that `encode_tree` returned."""
+    snapshot, acls = msgpack.unpackb(data)
+    reader = SnapshotReader(Store.importer)
+    reader.feed(snapshot)
+    return reader.finish(), acls
+
 
 #: path, data, version, children ever created, ctime, mtime, lifetime, access list
 Row: TypeAlias = tuple[str, bytes | None, int, int, int, int, int, Iterable[tuple[int, str, str]]]
 
 
 def load(store: Store, lists: AccessLists, rows: Iterable[Row]) -> int:
-    """Put nodes into a store, whose sequential names go on after those; return how many.
-
-    A node that is there already gets the data. Parents have to come before their children.
-    """
+    """Replay a log entry of an import by version 0.1; return the number of its nodes."""
     operations: list[Operation] = []
     acls: dict[str, tuple[Entry, ...]] = {}
     zxid = store.state.newest + 1
@@ -33,9 +75,10 @@ def load(store: Store, lists: AccessLists, rows: Iterable[Row]) -> int:
         stat = Stat(zxid, zxid, ctime, mtime, *numbers, zxid)
         node = Node(data, stat, lifetime, writes)
         operations += changes(path, before, node, zxid)
-        acls[path] = tuple(Entry(*entry) for entry in acl)
+        # That version left the nodes open that every server has from the start.
+        acls[path] = tuple(Entry(*entry) for entry in acl) if before is None else OPEN
     applied = store.apply(Txn(then=tuple(operations)))
     assert applied.ok, applied.result
     for path, entries in acls.items():
-        lists.created(path, zxid, entries)
+        lists.assign(path, zxid, entries)
     return len(acls)

@@ -18,7 +18,7 @@ from kvstore.dialects.zookeeper.values import (
     WatcherType,
     ZookeeperError,
 )
-from shoal.zookeeper.state.access import ADMIN, READ, Identities
+from shoal.zookeeper.state.access import ADMIN, AUTHENTICATED, READ, Identities
 from shoal.zookeeper.state.replica import ZookeeperReplica
 from shoal.zookeeper.wire.jute import (
     Reader,
@@ -96,7 +96,7 @@ def _get_acl(asker: Asker, reader: Reader) -> bytes:
         is_admin = False
 
     def shown(scheme: str, name: str) -> str:
-        # Who may not change the list doesn't see the digests of passwords.
+        # Only a client with the ADMIN permission sees the digests of passwords.
         return f"{name.partition(':')[0]}:x" if scheme == "digest" and not is_admin else name
 
     entries = (
@@ -133,11 +133,17 @@ def _get_ephemerals(asker: Asker, reader: Reader) -> bytes:
 
 
 def _count_children(asker: Asker, reader: Reader) -> bytes:
-    return pack_int(asker.session.get_all_children_number(reader.text()))
+    path = reader.text()
+    asker.require(READ, path)
+    return pack_int(asker.session.get_all_children_number(path))
 
 
 def _who_am_i(asker: Asker, _: Reader) -> bytes:
-    return pack_vector(pack_text(scheme) + pack_text(name) for scheme, name in asker.identities)
+    return pack_vector(
+        pack_text(scheme) + pack_text(name.partition(":")[0] if scheme == "digest" else name)
+        for scheme, name in asker.identities
+        if scheme == "ip" or scheme in AUTHENTICATED
+    )
 
 
 def _reconfigure(_: Asker, __: Reader) -> bytes:

@@ -1,32 +1,56 @@
-"""One server's copy of the nodes: it runs clients' requests where they stand in the log.
+"""One server's copy of the tree. It runs the clients' requests when their log entries are applied.
 
-request    number of the kind, and its fields, by msgpack
-snapshot   length of the first part (8 bytes), passwords and access lists, the base's snapshot
+    request    its kind and its fields, in msgpack
+    snapshot   length of the header (8 bytes), the header in msgpack, the base class's snapshot
+
+All servers must apply an entry identically, also during a rolling upgrade, and an old log must
+replay as it first ran. The state therefore has a version. It starts as 1, and the leader raises it
+with `CONFIGURE` once every server supports version 2. Version 2 adds `WRITE`, which replaces
+`CHANGE`: it is fenced by the session's connection, protects `/zookeeper`, and allows large nodes.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from functools import partial
+from enum import IntFlag
 from itertools import chain
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import msgpack
+from attrs import evolve
 
 from kvstore.codec.codec import encode_result, read_command
-from kvstore.commands import Noop, SessionClose, SessionRenew, Tick
+from kvstore.commands import Configure, Noop, SessionClose, SessionRenew, Tick
 from kvstore.dialects.zookeeper import CONFIG, Zookeeper
 from kvstore.dialects.zookeeper.nodes import session_id
-from kvstore.dialects.zookeeper.values import Code, ErrorResult, ZookeeperError
+from kvstore.dialects.zookeeper.sizes import PACKET_SIZE_MAX
+from kvstore.dialects.zookeeper.values import (
+    Code,
+    CreateRequest,
+    ErrorResult,
+    SetDataRequest,
+    SetDataResult,
+    WatchedEvent,
+    ZookeeperError,
+)
 from kvstore.results import TickOk
 from shoal.frontend.replica import REQUEST, FrontendReplica
 from shoal.node.state.replica import CannotRestore
-from shoal.zookeeper.state.access import AccessLists, Identities, Permits
-from shoal.zookeeper.state.loading import Row, load
+from shoal.zookeeper.state.access import (
+    READ,
+    SYSTEM_NODES,
+    AccessLists,
+    Identities,
+    Permits,
+    allows,
+)
+from shoal.zookeeper.state.loading import Row, decode_tree, load
 from shoal.zookeeper.wire.jute import JuteError, Reader, pack_stat
 from shoal.zookeeper.wire.requests import (
     LAST_PART,
+    REQUEST_SIZE_LIMIT,
     Change,
+    Entry,
     Op,
     pack_part,
     pack_result,
@@ -35,14 +59,41 @@ from shoal.zookeeper.wire.requests import (
     read_parts,
 )
 
-OPEN, ATTACH, RENEW, CHANGE, CLOSE, EXPIRE, LOAD = range(7)
+OPEN, ATTACH, RENEW, CHANGE, CLOSE, EXPIRE, LOAD, CONFIGURE, WRITE, IMPORT = range(10)
 
-#: Nodes that are there from the beginning.
-FIRST_NODES: Final = ("/zookeeper", "/zookeeper/config", "/zookeeper/quota")
+#: The latest version of the state.
+VERSION: Final = 2
+
+#: The node that lists the servers of the ensemble.
+CONFIG_NODE: Final = "/zookeeper/config"
+
+#: Bytes of a request from which the store's history is dropped immediately. The store otherwise
+#: keeps about a thousand overwritten values, which ZooKeeper's API cannot read.
+LARGE_REQUEST: Final = 8 << 10
 
 _LENGTH: Final = 8
+_READ_ONLY: Final = (Entry(READ, "world", "anyone"),)
 
-_Write: TypeAlias = Callable[[list[Change]], list[bytes | ErrorResult]]
+Packets = tuple[tuple[int, bytes], ...]
+
+
+class Option(IntFlag):
+    """Settings of the proposing server. They travel with a write, so all servers use the same."""
+
+    ENFORCE_QUOTAS = 1
+    NO_TTL_NODES = 2
+
+
+class _Writer(NamedTuple):
+    """The origin of a write; `is_current` is false for an entry of version 1."""
+
+    now: int
+    wall: int
+    session: int
+    identities: Identities
+    enforces_quotas: bool
+    allows_ttl: bool
+    is_current: bool
 
 
 def encode_request(kind: int, *fields: object) -> bytes:
@@ -51,41 +102,70 @@ def encode_request(kind: int, *fields: object) -> bytes:
 
 
 class ZookeeperReplica(FrontendReplica):
-    """The nodes, sessions and access lists, as one server has them.
+    """The nodes, sessions and ACLs of one server.
 
     Attributes:
-        zookeeper: The nodes; for reads and watches only.
-        lists: Who may do what with them.
-        attached: Called when a session has come to a server: with it, and that server's name.
+        zookeeper: The tree; for reads and watches only.
+        lists: The ACLs.
+        version: The version of the state.
+        passwords: The password of each open session.
+        attached: Called with a session and a server's name when the session has moved there.
         ended: Called when a session has ended, or its watches are lost.
+        identities_of: Returns the identities of a session that is connected to this server.
     """
 
-    __slots__ = ("attached", "ended", "lists", "passwords", "zookeeper")
+    __slots__ = (
+        "_imported",
+        "_moved_at",
+        "attached",
+        "ended",
+        "identities_of",
+        "lists",
+        "passwords",
+        "version",
+        "zookeeper",
+    )
 
     config = CONFIG
 
     def __init__(self) -> None:
         super().__init__()
+        self.version = 1
         self.passwords: dict[int, bytes] = {}
+        self._moved_at: dict[int, int] = {}  # the zxid at which each session last reconnected
+        self._imported: list[bytes] = []
         self.attached: Callable[[int, str], None] = lambda *_: None
         self.ended: Callable[[int], None] = lambda _: None
+        self.identities_of: Callable[[int], Identities] = lambda _: ()
         self._begin()
-        session = self.zookeeper.open_session()
-        for path in FIRST_NODES:
+        session = self.zookeeper.open_session(now=0)
+        for path in SYSTEM_NODES:
             session.create(path)
         session.close()
 
     def _begin(self) -> None:
         self.zookeeper = Zookeeper(self.store, extended_types=True)
+        self.zookeeper.watches.audience = self._audience
         self.lists = AccessLists(self.store)
+
+    def _audience(self, event: WatchedEvent) -> Callable[[int], bool] | None:
+        """Restrict an event to the sessions that may read its node."""
+        acl = self.lists.on_event(event)
+        if acl is None:
+            return None
+        return lambda session: allows(acl, READ, self.identities_of(session))
+
+    def has_moved(self, session: int, connected_at: int) -> bool:
+        """Return whether a session has reconnected since the zxid at which a connection began."""
+        return self._moved_at.get(session, 0) > connected_at
 
     # --- the log
 
     def run(self, request: bytes, now: int) -> bytes:
-        """Run a request; return the zxid after it, and what it returns, by msgpack."""
+        """Run a request; return the zxid after it and its result, in msgpack."""
         try:
             kind, *fields = msgpack.unpackb(request, use_list=False)
-            answer = _WORKS[kind](self, now, *fields)
+            answer = _HANDLERS[kind](self, now, *fields)
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 - all servers have the entry: it must stop none
@@ -98,118 +178,69 @@ class ZookeeperReplica(FrontendReplica):
         command, own_time, _ = read_command(data)
         now = own_time if milliseconds is None else milliseconds
         if isinstance(command, Tick) and now is not None:
-            self._expire(now)
+            # From version 2 on, only `EXPIRE` deletes containers.
+            self._expire(now, limit=None if self.version == 1 else 0)
             return encode_result(TickOk((), 0, False))
         applied = self.store.apply(command, now=now)
         self.zookeeper.publish(applied)
         return encode_result(applied.result)
 
-    def _expire(self, now: int, wall: int = 0) -> None:
-        """End the sessions that are due, and delete nodes whose time is over."""
-        for session in self.zookeeper.tick(now, wall):
+    def _expire(self, now: int, wall: int = 0, limit: int | None = None) -> None:
+        """End the expired sessions, and delete up to `limit` empty containers and TTL nodes."""
+        for session in self.zookeeper.tick(now, wall, limit=limit):
             self._forget(session)
 
-    def _forget(self, session: int) -> None:
-        self.passwords.pop(session, None)
-        self.ended(session)
+    def _configure(self, now: int, ensemble: bytes) -> None:
+        """Raise the version of the state, and publish the list of servers."""
+        if self.version == 1:
+            self.version = VERSION
+            config = evolve(self.store.config, value_size_max=REQUEST_SIZE_LIMIT)
+            self.store.apply(Configure(config), now=now)
+        for path in SYSTEM_NODES:
+            if self.store.get(path) is None:
+                self.zookeeper.write(0, [CreateRequest(path)], now, time=0)
+        node = self.store.get(CONFIG_NODE)
+        assert node is not None
+        self.lists.assign(CONFIG_NODE, node.create_revision, _READ_ONLY)
+        if node.value != ensemble:
+            self.zookeeper.write(0, [SetDataRequest(CONFIG_NODE, ensemble)], now, time=0)
 
-    # --- requests
+    # --- sessions
 
     def _open(self, now: int, timeout: int, password: bytes) -> tuple[int, int]:
-        """Begin a session; return it with its timeout."""
+        """Begin a session; return its ID and its timeout."""
         session = self.zookeeper.open_session(timeout, now=now, limits=(timeout, timeout))
         self.passwords[session.id] = password
         return session.id, session.timeout
 
     def _attach(self, now: int, session: int, password: bytes, server: str) -> int:
-        """Have a session go on at a server; return its timeout, or 0 if it is over."""
+        """Move a session to a new connection; return its timeout, or 0 if it has expired."""
         if self.passwords.get(session) != password:
             return 0
         self._renew(now, (session,))
+        if self.version > 1:
+            self._moved_at[session] = self.store.applied_index
         self.attached(session, server)
         return self.zookeeper.session(session).timeout
 
     def _renew(self, now: int, sessions: tuple[int, ...]) -> None:
-        """Begin the time of some sessions anew; those that are over stay so."""
+        """Restart the timeouts of those sessions that are still open."""
         living = tuple(session_id(each) for each in sessions if each in self.passwords)
         self.store.apply(SessionRenew(living), now=now)
 
-    def _close(self, now: int, session: int) -> None:
-        """End a session."""
-        if session in self.passwords:
+    def _close(self, now: int, session: int, connected_at: int | None = None) -> None:
+        """End a session, unless the request comes from a connection that the session has left."""
+        is_stale = connected_at is not None and self.has_moved(session, connected_at)
+        if session in self.passwords and not is_stale:
             applied = self.store.apply(SessionClose(session_id(session)), now=now)
-            self.zookeeper.publish(applied)  # its client hears of its own nodes, too
+            self.zookeeper.publish(applied)  # the client gets the events of its own nodes, too
             self._forget(session)
             self.zookeeper.watches.forget(session)
 
-    def _run_changes(
-        self,
-        now: int,
-        wall: int,
-        session: int,
-        identities: Identities,
-        packets: tuple[tuple[int, bytes], ...],
-        enforces_quotas: bool = False,
-    ) -> list[tuple[int, int, bytes]]:
-        """Run requests of a client in order; return the error, the zxid and the answer of each."""
-        write = partial(self._write, now, wall, session, identities, enforces_quotas)
-        answers: list[tuple[int, int, bytes]] = []
-        for op, data in packets:
-            answer = b""
-            code = Code.SESSION_EXPIRED
-            if session in self.passwords:
-                code = Code.OK
-                try:
-                    answer = self._run_change(now, write, identities, op, Reader(data))
-                except JuteError:
-                    code = Code.MARSHALLING_ERROR
-                except ZookeeperError as error:
-                    code = error.code
-            answers.append((code, self.store.applied_index, answer))
-        return answers
-
-    def _run_change(
-        self, now: int, write: _Write, identities: Identities, op: int, reader: Reader
-    ) -> bytes:
-        if op == Op.SET_ACL:
-            path, acl, version = reader.text(), read_acl(reader), reader.int()
-            self.store.apply(Noop(), now=now)
-            return pack_stat(self.lists.set(path, acl, version, identities))
-        if op != Op.MULTI:
-            change = read_change(op, reader)
-            (answer,) = write([change])
-            if isinstance(answer, ErrorResult):
-                raise ZookeeperError(answer.code, change.request.path)
-            return answer
-        changes = [read_change(part, reader) for part in read_parts(reader)]
-        results = write(changes)
-        parts = zip(changes, results, strict=True)
-        return b"".join(pack_part(change.op, result) for change, result in parts) + LAST_PART
-
-    def _write(
-        self,
-        now: int,
-        wall: int,
-        session: int,
-        identities: Identities,
-        enforces_quotas: bool,
-        changes: list[Change],
-    ) -> list[bytes | ErrorResult]:
-        """Do all or none; return the answer to each."""
-        requests = [change.request for change in changes]
-        permits = Permits(self.lists, identities, [change.acl for change in changes])
-        results = self.zookeeper.write(
-            session, requests, now, permits, wall, enforces_quotas=enforces_quotas
-        )
-        permits.keep(results)
-        return [
-            result if isinstance(result, ErrorResult) else pack_result(change.op, result)
-            for change, result in zip(changes, results, strict=True)
-        ]
-
-    def _load(self, _: int, rows: tuple[Row, ...]) -> int:
-        """Take over nodes of another ZooKeeper; return how many."""
-        return load(self.store, self.lists, rows)
+    def _forget(self, session: int) -> None:
+        self.passwords.pop(session, None)
+        self._moved_at.pop(session, None)
+        self.ended(session)
 
     def skip_to(self, index: int) -> None:
         """Also expire all sessions, which is how ZooKeeper reports that watches are lost."""
@@ -217,34 +248,151 @@ class ZookeeperReplica(FrontendReplica):
             self._close(self.store.clock - self.store.clock_offset, session)
         super().skip_to(index)
 
+    # --- writes
+
+    def _write(
+        self,
+        now: int,
+        wall: int,
+        session: int,
+        identities: Identities,
+        packets: Packets,
+        options: int,
+        connected_at: int,
+    ) -> list[tuple[int, int, bytes]]:
+        """Run a connection's requests in order; return the code, zxid and response of each."""
+        if self.has_moved(session, connected_at):
+            return [(Code.SESSION_MOVED, self.store.applied_index, b"")] * len(packets)
+        quotas, no_ttl = options & Option.ENFORCE_QUOTAS.value, options & Option.NO_TTL_NODES.value
+        writer = _Writer(now, wall, session, identities, bool(quotas), not no_ttl, is_current=True)
+        return [self._run_packet(writer, op, data) for op, data in packets]
+
+    def _write_version_1(
+        self,
+        now: int,
+        wall: int,
+        session: int,
+        identities: Identities,
+        packets: Packets,
+        enforces_quotas: bool = False,
+    ) -> list[tuple[int, int, bytes]]:
+        writer = _Writer(
+            now, wall, session, identities, enforces_quotas, allows_ttl=True, is_current=False
+        )
+        return [self._run_packet(writer, op, data) for op, data in packets]
+
+    def _run_packet(self, writer: _Writer, op: int, data: bytes) -> tuple[int, int, bytes]:
+        code, response = Code.OK, b""
+        try:
+            response = self._run_request(writer, op, Reader(data))
+        except JuteError:
+            code = Code.MARSHALLING_ERROR
+        except ZookeeperError as error:
+            code = error.code
+        if writer.is_current and len(data) >= LARGE_REQUEST:
+            tree = self.store.state.tree
+            tree.history.raise_floor(max(tree.revision, tree.history.floor))
+        return code, self.store.applied_index, response
+
+    def _run_request(self, writer: _Writer, op: int, reader: Reader) -> bytes:
+        if writer.session not in self.passwords:
+            raise ZookeeperError(Code.SESSION_EXPIRED)
+        if op == Op.SET_ACL:
+            path, acl, version = reader.text(), read_acl(reader), reader.int()
+            self.store.apply(Noop(), now=writer.now)
+            return pack_stat(self.lists.set(path, acl, version, writer.identities))
+        if op != Op.MULTI:
+            change = read_change(op, reader)
+            (response,) = self._transact(writer, [change])
+            if isinstance(response, ErrorResult):
+                raise ZookeeperError(response.code, change.request.path)
+            return response
+        changes = [read_change(part, reader) for part in read_parts(reader)]
+        parts = zip(changes, self._transact(writer, changes), strict=True)
+        return b"".join(pack_part(change.op, result) for change, result in parts) + LAST_PART
+
+    def _transact(self, writer: _Writer, changes: list[Change]) -> list[bytes | ErrorResult]:
+        """Apply all changes or none; return the response to each."""
+        permits = Permits(
+            self.lists,
+            writer.identities,
+            changes,
+            allows_ttl=writer.allows_ttl,
+            is_current=writer.is_current,
+        )
+        try:
+            results = self.zookeeper.write(
+                writer.session,
+                [change.request for change in changes],
+                writer.now,
+                permits,
+                writer.wall,
+                enforces_quotas=writer.enforces_quotas,
+                size_max=REQUEST_SIZE_LIMIT if writer.is_current else PACKET_SIZE_MAX,
+                on_result=permits.on_result,
+            )
+        finally:
+            self.lists.pending.clear()
+        for at, aversion in enumerate(permits.aversions):
+            if aversion and isinstance(result := results[at], SetDataResult):
+                results[at] = SetDataResult(evolve(result.stat, aversion=aversion))
+        return [
+            result if isinstance(result, ErrorResult) else pack_result(change.op, result)
+            for change, result in zip(changes, results, strict=True)
+        ]
+
+    # --- data of an Apache ZooKeeper
+
+    def _import(self, now: int, part: bytes) -> None:
+        """Collect a part of an encoded tree; an empty part replaces the state by that tree."""
+        if part:
+            self._imported.append(part)
+            return
+        data, self._imported = b"".join(self._imported), []
+        self.store, acls = decode_tree(data)
+        self._begin()
+        self.lists.restore(acls)
+        self._configure(now, b"")
+
+    def _load(self, _: int, rows: tuple[Row, ...]) -> int:
+        return load(self.store, self.lists, rows)
+
     # --- snapshots
 
     def snapshot_pieces(self) -> Iterator[bytes]:
-        """Return the present state in pieces; entries may be applied meanwhile."""
-        head = bytes(msgpack.packb((self.passwords, self.lists.export())))
+        """Return the current state in pieces; entries may be applied meanwhile."""
+        fields: list[object] = [self.passwords, self.lists.export()]
+        if self.version > 1 or self._imported:
+            fields += [self.version, self._moved_at, self._imported]
+        head = bytes(msgpack.packb(fields))
         return chain((len(head).to_bytes(_LENGTH, "big") + head,), super().snapshot_pieces())
 
     def restore(self, data: bytes) -> None:
-        """Replace the state by one that `snapshot` returned; clients have to come again."""
-        behind = _LENGTH + int.from_bytes(data[:_LENGTH], "big")
-        super().restore(data[behind:])
+        """Replace the state by one that `snapshot` returned; clients have to reconnect."""
+        end = _LENGTH + int.from_bytes(data[:_LENGTH], "big")
+        super().restore(data[end:])
         before = tuple(self.passwords)
         try:
-            self.passwords, lists = msgpack.unpackb(data[_LENGTH:behind], strict_map_key=False)
+            self.passwords, lists, *rest = msgpack.unpackb(data[_LENGTH:end], strict_map_key=False)
+            self.version, self._moved_at, self._imported = rest or (1, {}, [])
             self._begin()
             self.lists.restore(lists)
         except (ValueError, TypeError) as error:
-            raise CannotRestore(f"the snapshot is not a ZooKeeper's: {error}") from error
+            raise CannotRestore(f"the snapshot is not a ZooKeeper server's: {error}") from error
         for session in before:
             self.ended(session)
 
 
-_WORKS: Final[dict[int, Callable[..., Any]]] = {
-    OPEN: ZookeeperReplica._open,  # noqa: SLF001 - its own
-    ATTACH: ZookeeperReplica._attach,  # noqa: SLF001
-    RENEW: ZookeeperReplica._renew,  # noqa: SLF001
-    CHANGE: ZookeeperReplica._run_changes,  # noqa: SLF001
-    CLOSE: ZookeeperReplica._close,  # noqa: SLF001
-    EXPIRE: ZookeeperReplica._expire,  # noqa: SLF001
-    LOAD: ZookeeperReplica._load,  # noqa: SLF001
+# ruff: noqa: SLF001 - the table belongs to the class
+_HANDLERS: Final[dict[int, Callable[..., Any]]] = {
+    OPEN: ZookeeperReplica._open,
+    ATTACH: ZookeeperReplica._attach,
+    RENEW: ZookeeperReplica._renew,
+    CHANGE: ZookeeperReplica._write_version_1,
+    CLOSE: ZookeeperReplica._close,
+    EXPIRE: ZookeeperReplica._expire,
+    LOAD: ZookeeperReplica._load,
+    CONFIGURE: ZookeeperReplica._configure,
+    WRITE: ZookeeperReplica._write,
+    IMPORT: ZookeeperReplica._import,
 }

@@ -5,6 +5,7 @@ Source: ZooKeeper BinaryInputArchive.java, BinaryOutputArchive.java.
 
 from __future__ import annotations
 
+import builtins
 import struct
 from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeVar
@@ -57,6 +58,10 @@ class Reader:
         size = self._unpack(_INT)
         if size < 0:
             return None
+        return self.raw(size)
+
+    def raw(self, size: builtins.int) -> bytes:
+        """Return a number of bytes."""
         if size > len(self._data) - self._at:
             raise JuteError("too short")
         self._at += size
@@ -75,6 +80,11 @@ class Reader:
         if count > len(self._data) - self._at:
             raise JuteError("too short")
         return [read() for _ in range(count)]
+
+    @property
+    def remaining(self) -> Any:
+        """The number of unread bytes."""
+        return len(self._data) - self._at
 
     @property
     def is_at_end(self) -> Any:

@@ -67,6 +67,9 @@ class Op(IntEnum):
     WHO_AM_I = 107
 
 
+#: The maximum value of `jute.maxbuffer`: a request has to fit into one entry of the log.
+REQUEST_SIZE_LIMIT: Final = 56 << 20
+
 CREATES: Final = frozenset({Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL})
 
 #: Requests that go through the log.
@@ -155,6 +158,8 @@ def pack_part(op: int, answer: bytes | ErrorResult) -> bytes:
     if isinstance(answer, ErrorResult):
         code = pack_int(answer.code)
         return pack_int(-1) + b"\0" + code + code
+    if op in {Op.CREATE_CONTAINER, Op.CREATE_TTL}:
+        op = Op.CREATE2  # the Java client knows no other type for a result with a stat
     return pack_int(op) + b"\0" + pack_int(0) + answer
 
 

@@ -70,7 +70,8 @@ def test_random_bytes_end_only_their_connection(
     assert client.command(b"ruok") == "imok"
     client.stop()
     client.close()
-    assert caplog.text == ""
+    assert all("closing the connection from" in line for line in caplog.messages)
+    assert len(caplog.messages) < 10
 
 
 def test_who_does_not_read_answers_is_not_asked_for_more(server: RunningServer) -> None:

@@ -30,6 +30,11 @@ server.3=10.0.0.3:2888:3888:observer;2181
 """
 
 
+@pytest.fixture(autouse=True)
+def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
 def saved(folder: Path, data: bytes, number: bytes = b"2\n") -> Settings:
     (folder / "data").mkdir(exist_ok=True)
     (folder / "data" / "myid").write_bytes(number)
@@ -54,7 +59,7 @@ def test_an_ensemble_is_read_however_its_file_was_saved(tmp_path: Path, data: by
 
     assert settings.directory == tmp_path / "data"
     assert (settings.number, settings.client) == (2, ("0.0.0.0", 2181))
-    assert settings.words == {"mntr", "ruok", "stat"}
+    assert settings.words == {"mntr", "ruok", "stat", "srvr"}
     assert settings.members == {
         1: Member("zoo1.example", 2888, 3888),
         2: Member("2001:db8::2", 2888, 3888, client=("::", 2182)),
@@ -90,7 +95,7 @@ def test_pages_are_served_only_where_the_file_asks_for_them() -> None:
 
 def test_a_protection_is_refused_only_if_it_is_asked_for() -> None:
     assert settings(quorum_auth_enableSasl="false").ignored == ("quorum.auth.enableSasl",)
-    with pytest.raises(ConfigurationError, match=r"quorum\.auth\.enableSasl: there is no such"):
+    with pytest.raises(ConfigurationError, match=r"quorum\.auth\.enableSasl is not supported"):
         settings(quorum_auth_enableSasl="true")
 
 

@@ -1,0 +1,54 @@
+"""The audit log: one line for each change that a client requested.
+
+Source: the fields of ZooKeeper's audit log.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+from kvstore.dialects.zookeeper.values import ZookeeperError
+from shoal.parsing.text import printable
+from shoal.zookeeper.state.access import AUTHENTICATED, Identities
+from shoal.zookeeper.wire.jute import JuteError, Reader
+from shoal.zookeeper.wire.requests import CREATES, Op, read_change, read_parts
+
+LOGGER = logging.getLogger("shoal.zookeeper.audit")
+
+_OPERATIONS: Final[dict[int, str]] = {
+    **dict.fromkeys(CREATES, "create"),
+    Op.DELETE: "delete",
+    Op.SET_DATA: "setData",
+    Op.SET_ACL: "setAcl",
+}
+
+#: The type of the first result of a multi that failed.
+_FAILED: Final = b"\xff\xff\xff\xff"
+
+
+def audit(
+    session: int, identities: Identities, request: tuple[int, bytes], code: int, response: bytes
+) -> None:
+    """Log a write request and its result."""
+    op, reader = request[0], Reader(request[1])
+    try:
+        if op == Op.MULTI:
+            parts = [(part, read_change(part, reader).request.path) for part in read_parts(reader)]
+        else:
+            parts = [(op, reader.text())]
+    except (JuteError, ZookeeperError):
+        return  # a malformed request changes nothing
+    has_failed = code or (op == Op.MULTI and response.startswith(_FAILED))
+    users = ",".join(
+        name.partition(":")[0] if scheme == "digest" else name
+        for scheme, name in identities
+        if scheme in AUTHENTICATED
+    )
+    for part, path in parts:
+        if part in _OPERATIONS:
+            LOGGER.info(
+                "session=%#x\tuser=%s\tip=%s\toperation=%s\tznode=%s\tresult=%s",
+                *(session, printable(users), dict(identities)["ip"], _OPERATIONS[part]),
+                *(printable(path), "failure" if has_failed else "success"),
+            )

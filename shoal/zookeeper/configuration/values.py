@@ -1,0 +1,160 @@
+"""The keys and values of `zoo.cfg`, checked against the table of settings."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from shoal.errors import CannotStart, describe_os_error
+from shoal.parsing.text import decode_text
+from shoal.zookeeper.configuration.table import OFF, Treatment, find_setting
+
+PORT_MAX: Final = 65_535
+
+#: The prefix of ZooKeeper's system properties, which is optional in `zoo.cfg`.
+_PREFIX: Final = "zookeeper."
+
+#: Unknown keys with these prefixes are logged instead of rejected: plugins define their own.
+_EXTENSIBLE: Final = (_PREFIX, "admin.", "metricsProvider.", "ssl.quorum.")
+
+
+class ConfigurationError(CannotStart):
+    """The configuration is invalid; the message names the setting."""
+
+
+def read_properties(text: str) -> dict[str, str]:
+    r"""Return the keys and values of a Java properties file.
+
+    >>> read_properties("# a \\\ntickTime = 2000\r\nserver.1=a:2888:\\\n  3888")
+    {'tickTime': '2000', 'server.1': 'a:2888:3888'}
+    """
+    found: dict[str, str] = {}
+    without_comments = re.sub(r"(?m)^[ \t]*[#!].*", "", text)
+    for line in map(str.strip, re.sub(r"\\\r?\n[ \t]*", "", without_comments).splitlines()):
+        if line:
+            key, *value = re.split(r"(?<!\\)[ \t]*[=: \t][ \t]*", line, maxsplit=1)
+            found[key.replace("\\", "")] = re.sub(r"\\(.)", r"\1", "".join(value)).strip()
+    return found
+
+
+def read_text(path: Path) -> str:
+    """Return the content of a text file in any common encoding.
+
+    Raises:
+        ConfigurationError: The file cannot be read.
+    """
+    try:
+        return decode_text(path.read_bytes())
+    except (OSError, ValueError) as error:
+        raise ConfigurationError(f"can't read {path}: {describe_os_error(error)}") from error
+
+
+def system_properties(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the known settings among the `-D` options that `zkServer.sh` would pass to Java.
+
+    >>> system_properties({"JVMFLAGS": "-Xmx1g -Dzookeeper.skipACL=yes -Dfile.encoding=UTF-8"})
+    {'skipACL': 'yes'}
+    """
+    found = {}
+    for variable in ("SERVER_JVMFLAGS", "JVMFLAGS"):
+        try:
+            words = shlex.split(environment.get(variable, ""))
+        except ValueError as error:
+            raise ConfigurationError(f"can't parse {variable}: {error}") from error
+        for word in words:
+            name, _, value = word.removeprefix("-D").removeprefix(_PREFIX).partition("=")
+            if word.startswith("-D") and find_setting(name):
+                found[name] = value
+    return found
+
+
+def parse_int(key: str, text: str) -> int:
+    """Return a decimal or hexadecimal number; the error names `key`."""
+    try:
+        return int(text, 16 if text.lower().startswith("0x") else 10)
+    except ValueError:
+        raise ConfigurationError(f"{key} must be a whole number, not {text!r}") from None
+
+
+class Values:
+    """Typed access to the supported settings. Invalid values raise `ConfigurationError`.
+
+    Args:
+        given: The keys and values.
+        folder: The directory of `zoo.cfg`.
+
+    Attributes:
+        ignored: The given keys that have no effect.
+        warnings: Messages for the log.
+
+    Raises:
+        ConfigurationError: A key is unknown or rejected.
+    """
+
+    def __init__(self, given: Mapping[str, str], folder: Path) -> None:
+        self.folder = folder
+        self.ignored: list[str] = []
+        self.warnings: list[str] = []
+        self._supported: dict[str, str] = {}
+        self.add(given)
+
+    def add(self, given: Mapping[str, str]) -> None:
+        """Add keys and values."""
+        for key, value in given.items():
+            name = key.removeprefix(_PREFIX)
+            setting = find_setting(name)
+            if setting is None:
+                if not key.startswith(_EXTENSIBLE):
+                    raise ConfigurationError(f"{key}: there is no such key")
+                self.warnings.append(f"{key} is unknown and has no effect")
+            elif setting.treatment is Treatment.SUPPORTED:
+                self._supported[name] = value
+            elif setting.treatment is Treatment.REJECTED and value.lower() not in OFF:
+                raise ConfigurationError(f"{key} is not supported: {setting.note}")
+            else:
+                self.ignored.append(key)
+
+    def text(self, key: str) -> str:
+        """Return a value, or "" if the key is absent."""
+        return self._supported.get(key, "")
+
+    def below(self, prefix: str) -> dict[str, str]:
+        """Return the keys that start with a prefix, and their values."""
+        return {key: value for key, value in self._supported.items() if key.startswith(prefix)}
+
+    def words(self, key: str) -> tuple[str, ...]:
+        """Return a comma-separated list."""
+        return tuple(self.text(key).replace(",", " ").split())
+
+    def number(self, key: str, default: int, *, least: int = -1) -> int:
+        """Return a number; -1, where it is allowed, stands for the default."""
+        text = self.text(key)
+        value = parse_int(key, text) if text else default
+        if value < least:
+            raise ConfigurationError(f"{key} must be {least} or more, not {value}")
+        return default if value == -1 else value
+
+    def port(self, key: str, default: int) -> int:
+        """Return a port number."""
+        value = self.number(key, default)
+        if value > PORT_MAX:
+            raise ConfigurationError(f"{key} must be {PORT_MAX} or less, not {value}")
+        return value
+
+    def flag(self, key: str, *, default: bool = False) -> bool:
+        """Return a boolean."""
+        text = self.text(key).lower()
+        if text not in {"", "true", "false"}:
+            raise ConfigurationError(f"{key} must be true or false, not {text!r}")
+        return text == "true" if text else default
+
+    def path(self, key: str) -> Path | None:
+        """Return a path to read: relative to the working directory, or else to `zoo.cfg`."""
+        text = self.text(key)
+        if not text:
+            return None
+        beside = self.folder / text
+        return beside if beside.exists() and not Path(text).exists() else Path(text)

@@ -1,0 +1,131 @@
+"""A server's node in the ensemble: its addresses, its vote, and the version of the state."""
+
+from __future__ import annotations
+
+import socket
+from ipaddress import ip_address
+from typing import Any, Final, cast
+
+import msgpack
+
+import memberlist
+import raft
+from shoal.errors import CannotStart
+from shoal.frontend.node import FrontendNode
+from shoal.net.addresses import format_address
+from shoal.node.cluster.roster import Assignment
+from shoal.zookeeper.settings import EVERYWHERE, Member, Settings
+from shoal.zookeeper.state.replica import VERSION, ZookeeperReplica, encode_request
+from shoal.zookeeper.wire.requests import REQUEST_SIZE_LIMIT
+
+#: Seconds after which a request to the ensemble fails. The client's connection is then closed, and
+#: the client tries another server.
+REQUEST_TIMEOUT: Final = 7.0
+
+#: The gossip tag with the latest version of the state that a server supports.
+VERSION_TAG: Final = "zookeeper"
+
+#: An entry holds one request of the maximum size and the smaller ones that were batched before it.
+_CONSENSUS: Final = raft.Config(payload_size_max=REQUEST_SIZE_LIMIT + (4 << 20))
+
+
+class ZookeeperNode(FrontendNode):
+    """The node of a ZooKeeper server."""
+
+    replica = ZookeeperReplica
+
+    @property
+    def tree(self) -> ZookeeperReplica:
+        """This server's copy of the state, which may lag."""
+        return cast("ZookeeperReplica", self.copy)
+
+    async def run(self, kind: int, *fields: object) -> tuple[int, Any]:
+        """Replicate a request; return its zxid and its result once this server has applied it."""
+        response = await self.change(encode_request(kind, *fields))
+        zxid, result = msgpack.unpackb(response, use_list=False)
+        await self.until(lambda: self.copy.store.applied_index >= zxid)
+        return zxid, result
+
+    @property
+    def can_upgrade(self) -> bool:
+        """Whether all servers are known to support the latest version of the state."""
+        servers, configuration = self.machine.servers, self.raft.configuration
+        alive = (id_ for id_, known in servers.items() if known.is_alive)
+        return all(
+            id_ in servers and self._is_current(servers[id_].name)
+            for id_ in (*configuration.voters, *configuration.learners, *alive)
+        )
+
+    def follow(self, members: dict[str, Member]) -> None:
+        """As the leader, give votes to exactly the participants among `members`."""
+
+        def assign(raft_id: str, name: str) -> Assignment:
+            known = self.machine.servers.get(raft_id)
+            if self.tree.version > 1 and known and known.is_alive and not self._is_current(name):
+                return Assignment.REMOVED  # it would skip the entries that it does not understand
+            votes = name in members and members[name].votes
+            return Assignment.VOTER if votes else Assignment.OBSERVER
+
+        self.roster = assign
+
+    def _is_current(self, name: str) -> bool:
+        member = self.machine.events.member(name)
+        return member is not None and VERSION_TAG in member.tags
+
+
+def make_node(settings: Settings, profile: memberlist.Config | str) -> ZookeeperNode:
+    """Return the node that the settings describe.
+
+    Raises:
+        CannotStart: A setting cannot be used.
+    """
+    own = settings.members.get(settings.number)
+    bind, advertise = _addresses(own, everywhere=settings.listens_everywhere)
+    voters = sum(member.votes for member in settings.members.values()) or 1
+    bootstraps = settings.may_bootstrap and (own is None or own.votes)
+    if own is None and not bootstraps and not settings.state_directory.exists():
+        raise CannotStart(
+            f"db.autocreate is false, and {settings.directory} has neither data nor a file named "
+            "initialize"
+        )
+    try:
+        node = ZookeeperNode(
+            settings.name,
+            directory=settings.state_directory,
+            bind=bind,
+            advertise=advertise,
+            store_port=0 if own is None else own.store,
+            join=[
+                format_address((member.host, member.gossip))
+                for member in settings.members.values()
+                if member is not own
+            ],
+            expect=voters if bootstraps else 0,
+            tags={VERSION_TAG: str(VERSION)},
+            patience=REQUEST_TIMEOUT,
+            consensus=_CONSENSUS,
+            tls=None if settings.quorum_tls is None else settings.quorum_tls.credentials(),
+            profile=profile,  # type: ignore[arg-type]  # the node validates the name
+        )
+    except ValueError as error:
+        raise CannotStart(str(error)) from error
+    if settings.members:
+        node.follow({f"server.{number}": member for number, member in settings.members.items()})
+    if settings.snapshot_count:
+        node.compact_every = settings.snapshot_count
+    return node
+
+
+def _addresses(own: Member | None, *, everywhere: bool) -> tuple[str, str | None]:
+    """Return the gossip address to bind, and the one to advertise if it differs."""
+    if own is None:
+        return "127.0.0.1:0", None
+    if not everywhere:
+        return format_address((own.host, own.gossip)), None
+    try:
+        host = str(socket.getaddrinfo(own.host, None, type=socket.SOCK_STREAM)[0][4][0])
+    except (OSError, UnicodeError):
+        host = EVERYWHERE  # as in Kubernetes, where the name appears once the server is ready
+    bind = format_address(("::" if ":" in host else EVERYWHERE, own.gossip))
+    is_private = ip_address(host).is_loopback or ip_address(host).is_unspecified
+    return bind, None if is_private else format_address((host, own.gossip))
