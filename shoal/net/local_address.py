@@ -77,7 +77,8 @@ def own_host(family: socket.AddressFamily, towards: Iterable[str] = ()) -> str:
         sources = {ip: _source(version, (ip, 9)) for ip in (*targets, OUTSIDE[version])}
         routed = [found for ip, found in sources.items() if found != ip]  # else that is ourselves
         for found in (*routed, *_of_interfaces(version)):
-            if found and not (ip_address(found).is_loopback or ip_address(found).is_link_local):
+            ip = ip_address(found or 0)  # the loopback interface reports the unspecified address
+            if not (ip.is_unspecified or ip.is_loopback or ip.is_link_local):
                 return found
     return "127.0.0.1" if family == socket.AF_INET else "::1"
 

@@ -102,7 +102,7 @@ def make_node(settings: Settings, profile: memberlist.Config | str) -> Zookeeper
             ],
             expect=voters if bootstraps else 0,
             tags={VERSION_TAG: str(VERSION)},
-            patience=REQUEST_TIMEOUT,
+            timeout=REQUEST_TIMEOUT,
             consensus=_CONSENSUS,
             tls=None if settings.quorum_tls is None else settings.quorum_tls.credentials(),
             profile=profile,  # type: ignore[arg-type]  # the node validates the name

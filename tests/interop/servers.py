@@ -106,9 +106,10 @@ class ZooKeeper(Started):
     Args:
         directory: For its data and its log; must be empty.
         extended_types: Whether nodes may have a time to live, which is off by default.
+        more: Further lines of `zoo.cfg`.
     """
 
-    def __init__(self, directory: Path, *, extended_types: bool = True) -> None:
+    def __init__(self, directory: Path, *, extended_types: bool = True, more: str = "") -> None:
         assert JAVA is not None
         self.address: Address = free_address()
         settings = directory / "zoo.cfg"
@@ -121,7 +122,7 @@ class ZooKeeper(Started):
             "maxSessionTimeout=60000\n"
             "maxClientCnxns=0\n"
             "admin.enableServer=false\n"
-            "4lw.commands.whitelist=*\n"
+            f"4lw.commands.whitelist=*\n{more}\n"
         )
         command = [JAVA, "-Xmx256m", "-cp", str(ZOOKEEPER_JAR)]
         if extended_types:

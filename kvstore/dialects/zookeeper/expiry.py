@@ -47,7 +47,11 @@ class Expiry:
         end = self._store.state.tree.history.sequence
         self._noticed = end if self._noticed == end - len(changes) else None
         for change in changes:
-            path = path_of_birth(change[CHANGED_KEY])
+            key = change[CHANGED_KEY]
+            if change[OLD] is None and key.endswith("//") and key != "//":
+                # A first child, which the same transaction may have deleted again.
+                self._suspects.add(key[:-2])
+            path = path_of_birth(key)
             if path is None:
                 continue
             if (new := change[NEW]) is None:

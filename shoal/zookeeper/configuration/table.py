@@ -136,6 +136,7 @@ _NO_EFFECT: Final = {
     (
         "kerberos.* jaasLoginRenew superUser superUser.* allowSaslFailedClients sasl.* kinit "
         "letAnySaslUserDoX requireKerberosConfig security.auth_to_local "
+        "SASLAuthenticationProvider.superPassword "
         "quorum.auth.kerberos.servicePrincipal quorum.auth.*.saslLoginContext"
     ): "These tune SASL, which has to be off.",
     "peerType": "As in ZooKeeper, the `server.N` line decides the role.",

@@ -131,7 +131,7 @@ async def _write(data: bytes, settings: Settings) -> None:
     partial = settings.state_directory.with_suffix(".importing")
     shutil.rmtree(partial, ignore_errors=True)
     async with ZookeeperNode(
-        settings.name, directory=partial, bind="127.0.0.1:0", patience=ENTRY_TIMEOUT
+        settings.name, directory=partial, bind="127.0.0.1:0", timeout=ENTRY_TIMEOUT
     ) as node:
         for at in (*range(0, len(data), ENTRY_SIZE), len(data)):
             _, error = await node.run(IMPORT, data[at : at + ENTRY_SIZE])

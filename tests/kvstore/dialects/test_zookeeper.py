@@ -11,7 +11,7 @@ import pytest
 from kvstore.commands import Compact, Put, SessionOpen, SetQuota
 from kvstore.config import Config
 from kvstore.dialects.zookeeper import CONFIG, Session, Zookeeper
-from kvstore.dialects.zookeeper.nodes import TTL_MAX, session_id
+from kvstore.dialects.zookeeper.nodes import TTL_MAX, session_id, stored_keys
 from kvstore.dialects.zookeeper.values import (
     CheckResult,
     CheckVersionRequest,
@@ -596,3 +596,25 @@ def test_who_may_not_do_one_request_does_none_of_them(
 
     assert results == [ErrorResult(Code.OK), ErrorResult(Code.NO_AUTH)]
     assert session.exists("/a") is None
+
+
+def test_a_write_reports_each_provisional_result_and_takes_a_size_limit() -> None:
+    zookeeper, seen = Zookeeper(), []
+    results = zookeeper.write(0, [CreateRequest("/a")], 0, on_result=seen.append)
+    assert seen == results
+    with pytest.raises(ZookeeperError, match="ConnectionLoss"):
+        zookeeper.write(0, [CreateRequest("/b")], 0, size_max=10)
+
+
+def test_the_stored_keys_of_a_node_are_those_that_its_requests_wrote() -> None:
+    zookeeper = Zookeeper()
+    session = zookeeper.open_session(now=0)
+    session.create("/a", None, CreateMode.CONTAINER, now=7)
+    session.create("/a/b", b"data", now=9)
+    keys = {
+        key[0]: key[1:3]
+        for path in ("/", "/a", "/a/b")
+        for key in stored_keys(path, zookeeper.node(path))
+    }
+    entries = map(zookeeper.store.get, zookeeper.store.range("").keys)
+    assert keys == {entry.key: (entry.value, entry.flags) for entry in entries}

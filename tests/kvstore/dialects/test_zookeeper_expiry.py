@@ -140,3 +140,22 @@ def test_who_has_to_tick_is_told_when_something_may_be_due(
     session.create("/b", now=0)
     session.delete("/b", now=0)
     assert zookeeper.expiry.may_be_due(0)
+
+
+def test_a_container_whose_only_child_came_and_went_in_one_transaction_is_deleted() -> None:
+    zookeeper = Zookeeper()
+    session = zookeeper.open_session(now=0)
+    session.create("/c", mode=CreateMode.CONTAINER)
+    session.multi([CreateRequest("/c/a"), DeleteRequest("/c/a")])
+    zookeeper.tick(1)
+    assert session.exists("/c") is None
+
+
+def test_nodes_beyond_the_limit_of_a_tick_wait_for_the_next() -> None:
+    zookeeper = Zookeeper(extended_types=True)
+    session = zookeeper.open_session(now=0)
+    for name in "abc":
+        session.create(f"/{name}", mode=CreateMode.PERSISTENT_WITH_TTL, ttl=1)
+    for limit, left in ((0, "abc"), (2, "c"), (2, "")):
+        zookeeper.tick(5, limit=limit)
+        assert session.get_children("/")[0] == tuple(left)

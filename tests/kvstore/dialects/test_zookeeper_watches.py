@@ -299,3 +299,13 @@ def test_a_server_can_say_who_watches_what_and_for_whom_events_wait(
     assert list(watches.waiting) == [session.id]
     assert told(session) == [("data", "/a")]
     assert not watches.waiting
+
+
+def test_an_event_reaches_only_its_audience() -> None:
+    zookeeper = Zookeeper()
+    allowed, denied = zookeeper.open_session(now=0), zookeeper.open_session(now=0)
+    zookeeper.watches.audience = lambda _: lambda session: session == allowed.id
+    for session in (allowed, denied):
+        session.exists("/a", watch=True)
+    allowed.create("/a")
+    assert (allowed.poll().path, denied.poll(), zookeeper.watches.count) == ("/a", None, 0)

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import codecs
+import re
+import zipfile
 from pathlib import Path
 
 import pytest
 
+from shoal.zookeeper.configuration.table import SETTINGS, Treatment, find_setting
+from shoal.zookeeper.configuration.values import Values
 from shoal.zookeeper.settings import (
     ConfigurationError,
     Member,
@@ -14,6 +18,8 @@ from shoal.zookeeper.settings import (
     make_settings,
     read_settings,
 )
+from tests.interop.conftest import required
+from tests.interop.servers import JAVA, ZOOKEEPER_JAR
 
 ENSEMBLE = """\
 # The number of milliseconds of each tick
@@ -118,3 +124,90 @@ def test_a_protection_is_refused_only_if_it_is_asked_for() -> None:
 def test_a_mistake_is_named(keys: dict[str, str], message: str) -> None:
     with pytest.raises(ConfigurationError, match=message):
         make_settings({"dataDir": "d", "clientPort": "2181"} | keys)
+
+
+# --- the table of settings
+
+
+def names(treatment):
+    rows = [row for row in SETTINGS if row.treatment is treatment]
+    return [name.replace("*", "1") for row in rows for name in row.names]
+
+
+def test_a_setting_without_effect_is_logged_and_a_rejected_one_is_named() -> None:
+    base = {"dataDir": "d", "clientPort": "2181"}
+    for name in names(Treatment.NO_EFFECT):
+        assert make_settings(base | {name: "true"}).ignored == (name,)
+    for name in names(Treatment.REJECTED):
+        assert make_settings(base | {name: "false"}).ignored == (name,)
+        for key in (name, f"zookeeper.{name}"):
+            with pytest.raises(ConfigurationError, match=f"{key} is not supported"):
+                make_settings(base | {key: "true"})
+
+
+def test_the_parser_reads_exactly_the_supported_settings(monkeypatch) -> None:
+    read, text, below = set(), Values.text, Values.below
+    monkeypatch.setattr(Values, "text", lambda self, key: read.add(key) or text(self, key))
+    monkeypatch.setattr(Values, "below", lambda self, key: read.add(f"{key}1") or below(self, key))
+    stores = "ssl.keyStore", "ssl.trustStore", "ssl.quorum.keyStore", "ssl.quorum.trustStore"
+    files = {f"{store}.location": "a.pem" for store in stores}
+    make_settings({"dataDir": "d", "secureClientPort": "2281", "sslQuorum": "true"} | files)
+    assert read == set(names(Treatment.SUPPORTED))
+
+
+def test_the_manual_has_the_table() -> None:
+    page = (Path(__file__).parents[3] / "docs/reference/zookeeper-settings.md").read_text()
+    rows = [f"| {', '.join(f'`{name}`' for name in row.names)} | {row.note} |" for row in SETTINGS]
+    assert [line for line in page.splitlines() if line.startswith("| `")] == rows
+
+
+@pytest.mark.interop
+def test_the_table_has_every_system_property_of_a_real_server() -> None:
+    required(JAVA, "zookeeper", "zookeeper")
+    with zipfile.ZipFile(ZOOKEEPER_JAR) as jar:
+        classes = [jar.read(name) for name in jar.namelist() if "/server/" in name]
+    pattern = rb"\x01\x00.zookeeper\.([A-Za-z0-9_.]*[A-Za-z0-9])(?![\w.])"
+    found = {name.decode() for data in classes for name in re.findall(pattern, data, re.DOTALL)}
+    assert len(found) > 80
+    for_tests = {"testingonly.initialZxid", "controllerPort", "configuration", "version"}
+    assert {name for name in found if find_setting(name) is None} <= for_tests
+
+
+def test_system_properties_in_the_environment_count(tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("SERVER_JVMFLAGS", "-Xmx1g -Djute.maxbuffer=0x400000 -Dlog4j.debug")
+    assert saved(tmp_path, ENSEMBLE.encode()).packet == 4 << 20
+    monkeypatch.setenv("JVMFLAGS", "-Dzookeeper.sessionRequireClientSASLAuth=true")
+    with pytest.raises(ConfigurationError, match="sessionRequireClientSASLAuth is not supported"):
+        saved(tmp_path, ENSEMBLE.encode())
+
+
+def test_only_the_built_in_authentication_providers_without_sasl_are_accepted() -> None:
+    package = "org.apache.zookeeper.server.auth"
+    settings(authProvider_x509=f"{package}.X509AuthenticationProvider", adminPort="9990")
+    with pytest.raises(ConfigurationError, match=r"authProvider\.1 is not supported"):
+        settings(authProvider_1=f"{package}.SASLAuthenticationProvider")
+
+
+def test_the_servers_may_be_in_a_dynamic_file(tmp_path: Path) -> None:
+    lines = "server.1=a:2888:3888:participant;2181\nserver.2=b:2888:3888:observer;[::1]:2182\n"
+    (tmp_path / "zoo.cfg.dynamic").write_text(f"{lines}version=100000000\n")
+    found = saved(
+        tmp_path, b"dataDir=data\nreconfigEnabled=true\ndynamicConfigFile=zoo.cfg.dynamic"
+    )
+    assert found.client == ("::1", 2182)
+    assert found.ensemble == lines.replace(";2181", ";0.0.0.0:2181") + "version=0"
+
+
+def test_a_relative_data_directory_starts_at_the_working_directory_unless_data_is_elsewhere(
+    tmp_path: Path,
+) -> None:
+    def read() -> Settings:
+        return make_settings({"dataDir": "data", "clientPort": "2181"}, tmp_path / "conf")
+
+    assert (read().directory, read().warnings) == (tmp_path / "data", ())
+    (tmp_path / "conf/data/shoal").mkdir(parents=True)
+    assert read().directory == tmp_path / "conf/data"
+    assert "use an absolute path" in read().warnings[0]
+    (tmp_path / "data/shoal").mkdir(parents=True)
+    with pytest.raises(ConfigurationError, match="ambiguous"):
+        read()

@@ -1,0 +1,119 @@
+"""Ensembles of server processes: who votes, and what happens to sessions when servers fail."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+import time
+
+import pytest
+
+from tests.shoal.ports import free_port
+from tests.shoal.zookeeper.raw import Client, connect, create, mode, set_data, wait_for, word
+
+pytestmark = pytest.mark.slow
+
+
+class Ensemble:
+    """Servers 1 to 5, each of which can be started with any list of `server.N` lines."""
+
+    def __init__(self, directory):
+        self._directory = directory
+        self._peers = {n: f"{free_port()}:{free_port()}" for n in range(1, 6)}
+        self.ports = {n: free_port() for n in self._peers}
+        self.processes = {}
+
+    def start(self, numbers, voters, observers=(), *, own_host="127.0.0.1", more=""):
+        for n in numbers:
+            folder = self._directory / str(n)
+            folder.mkdir(exist_ok=True)
+            (folder / "myid").write_text(str(n))
+            lines = [f"dataDir={folder}", f"clientPort={self.ports[n]}", more]
+            lines += ["clientPortAddress=127.0.0.1", "4lw.commands.whitelist=*"]
+            for m in (*voters, *observers):
+                host, role = own_host if m == n else "127.0.0.1", ":observer" * (m in observers)
+                lines.append(f"server.{m}={host}:{self._peers[m]}{role}")
+            (folder / "zoo.cfg").write_text("\n".join(lines))
+            command = [sys.executable, "-m", "shoal", "zookeeper", folder / "zoo.cfg"]
+            self.processes[n] = subprocess.Popen(command)
+
+    def kill(self, *numbers):
+        for n in numbers:
+            process = self.processes.pop(n)
+            process.kill()
+            process.wait()
+
+    def leader(self):
+        return wait_for(lambda: [n for n in self.processes if mode(self.ports[n]) == "leader"])[0]
+
+    def wait_for_sizes(self, voters, observers=0):
+        wanted = {f"zk_quorum_size\t{voters}", f"zk_synced_observers\t{observers}"}
+        wait_for(lambda: wanted <= set(word(self.ports[self.leader()], "mntr").splitlines()))
+
+
+@pytest.fixture
+def ensemble(tmp_path):
+    servers = Ensemble(tmp_path)
+    yield servers
+    servers.kill(*servers.processes)
+
+
+def test_a_majority_bootstraps_and_an_observer_never_votes(ensemble):
+    options = {"own_host": "127.0.1.1", "more": "quorumListenOnAllIPs=true"}
+    ensemble.start([1, 2, 4], voters=[1, 2, 3], observers=[4], **options)
+    with connect(ensemble.ports[4]) as client:
+        client.do(create("/a"))
+        published = client.get("/zookeeper/config").decode()
+    ensemble.wait_for_sizes(2, observers=1)
+
+    assert mode(ensemble.ports[4]) == "observer"
+    assert [line.rpartition(":")[2] for line in published.splitlines()] == [
+        *["participant"] * 3,
+        *("observer", "version=0"),
+    ]
+    assert "server.3=127.0.0.1:" in word(ensemble.ports[1], "conf")
+
+
+def test_servers_that_are_removed_from_the_configuration_lose_their_votes(ensemble):
+    ensemble.start(range(1, 6), voters=range(1, 6))
+    ensemble.wait_for_sizes(5)
+    for n in (1, 2, 3):
+        with connect(ensemble.ports[n]) as client:
+            client.do(create(f"/{n}", b"kept"))
+    ensemble.kill(1, 2, 3, 4, 5)
+    ensemble.start([1, 2, 3], voters=[1, 2, 3])
+    ensemble.wait_for_sizes(3)
+    with connect(ensemble.ports[1]) as client:
+        wait_for(lambda: b"server.4" not in client.get("/zookeeper/config"))
+        client.do(create("/later"))
+    ensemble.kill(3)
+    with connect(ensemble.ports[1]) as client:
+        assert client.get("/3") == b"kept"
+
+
+def test_a_stalled_server_neither_overwrites_a_later_write_nor_holds_handshakes(ensemble):
+    ensemble.start([1, 2, 3], voters=[1, 2, 3])
+    ensemble.wait_for_sizes(3)
+    leader = ensemble.leader()
+    follower, other = {1, 2, 3} - {leader}
+    with connect(ensemble.ports[follower]) as old:
+        old.do(create("/value"))
+        ensemble.processes[follower].send_signal(signal.SIGSTOP)
+        old.send(set_data("/value", b"first"))
+        with connect(ensemble.ports[leader]) as busy:  # so the follower learns of the move late
+            busy.do(create("/other"))
+            for _ in range(5):
+                busy.do(set_data("/other", bytes(500_000)))
+        with connect(ensemble.ports[leader], resume=old) as new:
+            new.do(set_data("/value", b"second"))
+            ensemble.processes[follower].send_signal(signal.SIGCONT)
+            with connect(ensemble.ports[follower]) as later:
+                later.do(set_data("/other"))
+                assert later.get("/value") == b"second"
+
+    ensemble.kill(leader, other)
+    began = time.monotonic()
+    with pytest.raises(ConnectionError):
+        Client(ensemble.ports[follower], timeout=4000)
+    assert time.monotonic() - began < 6  # the timeout of a request is 7 seconds
