@@ -6,12 +6,16 @@ import os
 import re
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from random import Random
 
 from tests.nemesis import disk
 from tests.nemesis.hosts import Hosts
+
+#: Seconds between two restarts of a rolling restart.
+RESTART_PAUSE = 2.0
 
 
 class Cluster:
@@ -90,6 +94,9 @@ class Cluster:
         """Take back what a killed server had not synced; return how many writes that were."""
         return disk.forget(self.folder / f"{name}.journal", rng)
 
+    def set_voting(self, name: str, *, votes: bool) -> None:
+        """Take a server's vote or give it back, where the operator decides who votes."""
+
     def leader(self) -> str:
         """Return the server that leads in the highest term, by what it said."""
         terms = {
@@ -151,6 +158,16 @@ class EtcdCluster(Cluster):
 class ZookeeperCluster(Cluster):
     """Servers of `shoal zookeeper`, and clients beside each."""
 
+    observer: str | None = None
+
+    def set_voting(self, name: str, *, votes: bool) -> None:
+        """Change a server's role in every `zoo.cfg`, and restart the servers one at a time."""
+        self.observer = None if votes else name
+        for server in self.servers:
+            self.kill(server)
+            self.start(server)
+            time.sleep(RESTART_PAUSE)
+
     def lines(self, name: str) -> list[list[str]]:
         """See `Cluster`."""
         address = self.hosts.address
@@ -163,7 +180,9 @@ class ZookeeperCluster(Cluster):
         directory.mkdir(exist_ok=True)
         (directory / "myid").write_text(f"{name[1:]}\n")
         lines = [f"dataDir={directory}", "clientPort=2181", "tickTime=2000"]
-        lines += [f"server.{each[1:]}={address[each]}:2888:3888" for each in self.servers]
+        for each in self.servers:
+            role = "observer" if each == self.observer else "participant"
+            lines.append(f"server.{each[1:]}={address[each]}:2888:3888:{role}")
         file = self.folder / f"{name}.cfg"
         file.write_text("\n".join(lines) + "\n")
         server = ["command", name, str(self.folder), "--directory", str(directory)]

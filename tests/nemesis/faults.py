@@ -69,6 +69,24 @@ def pause(cluster: Cluster, rng: Random) -> Iterator[str]:
 
 
 @contextmanager
+def stall(cluster: Cluster, rng: Random) -> Iterator[str]:
+    """A follower is paused, with its clients' requests in its sockets."""
+    follower = rng.choice([name for name in cluster.servers if name != cluster.leader()])
+    cluster.send(follower, signal.SIGSTOP)
+    yield f"{follower} paused"
+    cluster.send(follower, signal.SIGCONT)
+
+
+@contextmanager
+def demote(cluster: Cluster, rng: Random) -> Iterator[str]:
+    """The operator takes the leader's vote, and later gives it back."""
+    leader = cluster.leader()
+    cluster.set_voting(leader, votes=False)
+    yield f"{leader} without a vote"
+    cluster.set_voting(leader, votes=True)
+
+
+@contextmanager
 def power(cluster: Cluster, rng: Random) -> Iterator[str]:
     """All servers lose power at once, and what they had not synced."""
     cluster.kill(*cluster.servers)
@@ -89,5 +107,6 @@ def disk(cluster: Cluster, rng: Random) -> Iterator[str]:
 
 
 FAULTS: dict[str, Fault] = {
-    fault.__name__: fault for fault in (halves, mute, blackout, loss, kill, pause, power, disk)
+    fault.__name__: fault
+    for fault in (halves, mute, blackout, loss, kill, pause, stall, demote, power, disk)
 }

@@ -81,6 +81,7 @@ class History:
         watches: What each watch told.
         lost_watches: Which clients were told that they had missed changes.
         writes: When each write that was acknowledged began, and when its answer came.
+        orders: The numbers of one session's writes, in the order in which they were applied.
     """
 
     registers: tuple[Operation, ...] = ()
@@ -91,6 +92,7 @@ class History:
     watches: tuple[tuple[Change, ...], ...] = ()
     lost_watches: tuple[str, ...] = ()
     writes: tuple[tuple[float, float], ...] = field(default=(), repr=False)
+    orders: tuple[tuple[int, ...], ...] = field(default=(), repr=False)
 
 
 def read_notes(folder: Path) -> Iterator[Note]:

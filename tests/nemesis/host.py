@@ -8,6 +8,7 @@ import logging
 import os
 import signal
 import sys
+import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -89,10 +90,18 @@ async def open_etcd(options: argparse.Namespace) -> AsyncIterator[Store]:
 @asynccontextmanager
 async def open_zookeeper(options: argparse.Namespace) -> AsyncIterator[Store]:
     """Use servers of ZooKeeper's protocol."""
+    from tests.nemesis.zookeeper_order import write_in_order  # noqa: PLC0415
     from tests.nemesis.zookeeper_store import ZookeeperStore  # noqa: PLC0415
 
     store = ZookeeperStore(options.join.split(","))
     await store.start()
+    if options.name.startswith("c"):  # a host that is never paused together with a server
+        addresses = options.join.split(",")
+        for first in range(len(addresses)):
+            name = f"order.{os.getpid()}.{first}"
+            notes = Notes(options.folder / f"{name}.notes", name)
+            arguments = addresses[first:] + addresses[:first], f"/{name}", notes
+            threading.Thread(target=write_in_order, args=arguments, daemon=True).start()
     yield store
 
 

@@ -64,6 +64,7 @@ def gather(notes: Sequence[Note], final: Sequence[str], read: float = inf) -> Hi
         watches=tuple(map(tuple, watches)),
         lost_watches=tuple(note.client for note in notes if note.what == "watch lost"),
         writes=tuple(sorted(writes)),
+        orders=tuple(tuple(note.details["numbers"]) for note in notes if note.what == "order"),
     )
 
 
@@ -102,6 +103,7 @@ def judge(history: History) -> list[str]:
         *_elements(history),
         *_locks(history),
         *_watches(history),
+        *_orders(history),
     ]
 
 
@@ -135,6 +137,12 @@ def _watches(history: History) -> Iterator[str]:
         told = list(watch[len(REGISTERS) :])  # the first may be what was there
         if told and told != [c for c in every if _place(told[0]) <= _place(c) <= _place(told[-1])]:
             yield f"a watch missed changes, or told them twice or in another order: {watch}"
+
+
+def _orders(history: History) -> Iterator[str]:
+    pairs = {pair for order in history.orders for pair in pairwise(order) if pair[0] >= pair[1]}
+    for later, earlier in sorted(pairs):
+        yield f"a session's write {earlier} was applied after its write {later}"
 
 
 def _place(change: Change) -> tuple[int, str]:
