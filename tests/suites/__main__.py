@@ -1,0 +1,41 @@
+"""The command line; see the package."""
+
+from __future__ import annotations
+
+import sys
+import tempfile
+from argparse import ArgumentParser
+from pathlib import Path
+
+from tests.suites import zookeeper
+from tests.suites.suite import Unavailable, compare
+
+SUITES = {suite.name: suite for suite in [*zookeeper.SUITES]}
+
+
+def main() -> int:
+    """Run the command; return the exit code."""
+    parser = ArgumentParser("python -m tests.suites", description="Compare with the originals.")
+    parser.add_argument("names", nargs="*", metavar="SUITE", help=f"of {', '.join(SUITES)}")
+    parser.add_argument("--quick", action="store_true", help="run only the part that CI runs")
+    parser.add_argument("--install", action="store_true", help="only install the suites")
+    options = parser.parse_args()
+    if unknown := set(options.names) - SUITES.keys():
+        parser.error(f"unknown suites: {', '.join(sorted(unknown))}")
+    work, code = Path(tempfile.mkdtemp(prefix="suites-")), 0
+    print(f"logs: {work}", flush=True)
+    for name in options.names or SUITES:
+        try:
+            SUITES[name].installed()
+            if not options.install:
+                comparison = compare(SUITES[name], work, quick=options.quick)
+                print(comparison, flush=True)
+                code = code or bool(comparison.regressions)
+        except Unavailable as error:
+            print(f"{name}: unavailable: {error}", file=sys.stderr)
+            code = 1
+    return int(code)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,38 @@
+"""The quick part of every suite, and the comparison itself."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from tests.suites.__main__ import SUITES
+from tests.suites.suite import Comparison, Suite, Unavailable, compare
+
+
+def test_only_a_test_that_passes_with_the_original_alone_is_a_regression():
+    suite = Suite("example", print, print, {"known": "a reason"})
+    original = dict.fromkeys(("same", "worse", "missing", "known"), "passed") | {"better": "failed"}
+    shoal = {"same": "passed", "worse": "skipped", "known": "failed", "better": "passed"}
+    comparison = Comparison(suite, shoal, original)
+
+    assert comparison.regressions == ["missing", "worse"]
+    assert str(comparison).splitlines() == [
+        "example: 5 tests; Shoal passes 2, the original 4",
+        "  better: Shoal passed, original failed",
+        "  known: Shoal failed, original passed (a reason)",
+        "  missing: Shoal not run, original passed",
+        "  worse: Shoal skipped, original passed",
+    ]
+
+
+@pytest.mark.interop
+@pytest.mark.parametrize("name", SUITES)
+def test_what_passes_with_the_original_passes_with_shoal(name, tmp_path):
+    try:
+        comparison = compare(SUITES[name], tmp_path, quick=True)
+    except Unavailable as error:
+        if os.environ.get("SHOAL_REQUIRE_PEERS") == "1":
+            raise
+        pytest.skip(str(error))
+    assert not comparison.regressions, str(comparison)

@@ -1,0 +1,131 @@
+"""The suites of ZooKeeper's clients: aiozk, tooz, and the Go client."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+import tarfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.shoal.ports import free_port
+from tests.shoal.zookeeper.raw import mode, wait_for
+from tests.suites.suite import (
+    Results,
+    Side,
+    Suite,
+    Unavailable,
+    install_step,
+    python_environment,
+    run_go_tests,
+    run_pytest,
+)
+
+AIOZK, TOOZ = "aiozk==0.32.0", "tooz[zookeeper,etcd3gw,redis,memcached,ipc]==9.2.0"
+
+JAVA, ZOOKEEPER_JAR = shutil.which("java"), Path("/usr/share/java/zookeeper.jar")
+
+GO_CLIENT = Path("/usr/share/gocode/src/github.com/samuel/go-zookeeper/zk")
+
+
+def server_command(side: Side) -> list[str]:
+    """Return the command that starts a server, without the path of `zoo.cfg`."""
+    if side == "shoal":
+        return [sys.executable, "-m", "shoal", "zookeeper"]
+    if JAVA is None or not ZOOKEEPER_JAR.exists():
+        raise Unavailable("ZooKeeper is not installed (Debian: apt-get install zookeeper)")
+    options = ["-Xmx256m", "-XX:TieredStopAtLevel=1", "-Dzookeeper.admin.enableServer=false"]
+    main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
+    return [JAVA, *options, "-cp", str(ZOOKEEPER_JAR), main]
+
+
+@contextmanager
+def standalone(side: Side, work: Path) -> Iterator[int]:
+    """Run a standalone server, and yield its port."""
+    port, config = free_port(), work / "zoo.cfg"
+    config.write_text(
+        f"dataDir={work / 'data'}\nclientPortAddress=127.0.0.1\nclientPort={port}\n"
+        "tickTime=2000\nmaxClientCnxns=0\n4lw.commands.whitelist=*\n"
+    )
+    command = [*server_command(side), str(config)]
+    with (
+        (work / "server.log").open("w") as log,
+        subprocess.Popen(command, stdout=log, stderr=log) as server,
+    ):
+        try:
+            wait_for(lambda: mode(port))
+            yield port
+        finally:
+            server.kill()
+
+
+def install_aiozk(directory: Path) -> None:
+    python_environment(directory, "pytest-asyncio")
+    download = ["download", "--no-deps", "--no-binary=aiozk", f"--dest={directory}", AIOZK]
+    install_step(directory / "venv/bin/pip", *download)
+    with tarfile.open(next(directory.glob("aiozk-*.tar.gz"))) as archive:
+        archive.extractall(directory, filter="data")
+
+
+def run_aiozk(directory: Path, work: Path, side: Side, quick: bool) -> Results:
+    source = next(path for path in directory.glob("aiozk-*") if path.is_dir())
+    names = ["test_client.py", "test_transaction.py", "test_counter.py"] if quick else [""]
+    arguments = ["-o", "addopts=", *(str(source / "aiozk/test" / name) for name in names)]
+    with standalone(side, work) as port:
+        return run_pytest(directory, work, arguments, ZK_HOST="127.0.0.1", ZK_PORT=str(port))
+
+
+def install_tooz(directory: Path) -> None:
+    python_environment(directory, TOOZ, "fixtures", "testtools")
+
+
+def run_tooz(directory: Path, work: Path, side: Side, quick: bool) -> Results:
+    modules = ["tooz.tests.test_coordination", "tooz.tests.test_partitioner"]
+    selection = ["-k", "create_group or join_group or capabilities"] if quick else []
+    with standalone(side, work) as port:
+        url = f"kazoo://127.0.0.1:{port}?timeout=5"
+        return run_pytest(directory, work, [*selection, "--pyargs", *modules], TOOZ_TEST_URL=url)
+
+
+def install_go_client(directory: Path) -> None:
+    if not GO_CLIENT.is_dir():
+        raise Unavailable("Debian: apt-get install golang-go golang-github-samuel-go-zookeeper-dev")
+    source = shutil.copytree(GO_CLIENT, directory / "zk", dirs_exist_ok=True)
+    # The client predates the `srvr` output of ZooKeeper 3.6, by which its tests wait for servers:
+    # the average latency has a fraction now, and Debian's version contains a plus sign.
+    parser = source / "flw.go"
+    text = parser.read_text().replace(r"(\d+)/(\d+)/(\d+)", r"(\d+)/(\d+)[.\d]*/(\d+)")
+    parser.write_text(text.replace(r"([A-Za-z0-9\.\-]+), built", r"([^,]+), built"))
+    # On a busy host, a server needs more than ten seconds to start.
+    helper = source / "server_help.go"
+    helper.write_text(
+        helper.read_text().replace(
+            "waitForStart(10, time.Second)", "waitForStart(300, time.Second/5)"
+        )
+    )
+    variables = {**os.environ, "GO111MODULE": "off", "CGO_ENABLED": "0"}
+    install_step("go", "test", "-c", "-vet=off", "-o", "../tests", cwd=source, env=variables)
+
+
+def run_go_client(directory: Path, work: Path, side: Side, quick: bool) -> Results:
+    # The tests start each server as `java -jar JAR server zoo.cfg`.
+    java = work / "java"
+    java.write_text(f'#!/bin/sh\nexec {shlex.join(server_command(side))} "$4"\n')
+    java.chmod(0o755)
+    jar = work / "contrib/fatjar/zookeeper-0-fatjar.jar"
+    jar.parent.mkdir(parents=True)
+    jar.touch()
+    pattern = "^Test(Multi|ChildWatch|GetSetACL)$" if quick else "^Test"
+    variables = {"PATH": f"{work}:{os.environ['PATH']}", "ZOOKEEPER_PATH": str(work)}
+    return run_go_tests(directory / "tests", work, pattern, **variables)
+
+
+SUITES = [
+    Suite("aiozk", install_aiozk, run_aiozk),
+    Suite("tooz", install_tooz, run_tooz),
+    Suite("go-zookeeper", install_go_client, run_go_client),
+]
