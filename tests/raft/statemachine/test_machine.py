@@ -425,6 +425,14 @@ def test_adding_an_unreachable_server_times_out():
     assert service.machine("n1").configuration.voters == ("n1", "n2", "n3")
 
 
+@pytest.mark.parametrize("name", ["n1", "n2"])
+@pytest.mark.parametrize("count", [2, 3])
+def test_a_server_removes_itself(name, count):
+    service = Service(count=count)
+
+    assert isinstance(service.request(name, "remove_server", name), RequestCompleted)
+
+
 def test_the_last_voter_cannot_be_removed():
     service = Service(count=1)
 
