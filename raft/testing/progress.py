@@ -96,6 +96,11 @@ def _may_sleep(cluster: Cluster, leader: str) -> bool:
         and all(name in cluster.machines for name in members)
         and all(cluster.config_of(name).quiescence for name in members)
         and cluster.agreed()
+        # A removed server that has not learned of its removal campaigns, which wakes the group.
+        and not any(
+            name not in members and cluster.machine(name).configuration.is_electable(name)
+            for name in cluster.machines
+        )
     )
 
 

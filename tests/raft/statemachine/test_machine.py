@@ -339,6 +339,8 @@ def test_a_stalled_application_causes_no_election_and_bounds_the_log():
         for _ in range(10):
             service.call("n1", "propose_internal", b"tick")
             service.run(0.5)
+    with pytest.raises(ProposalDropped, match="unapplied_max"):
+        service.call("n1", "execute", encode_request(Register()))
     service.server("n1").is_stalled = service.server("n3").is_stalled = False
 
     assert service.request("n3", "submit", b"last").result == b"27"
@@ -457,6 +459,19 @@ def test_operators_move_the_leadership_and_reload_the_config():
 
     assert service.request("n1", "submit", b"a").result == b"1"
     assert service.machine("n1").config == Config(heartbeat_interval=0.05, forwarding=True)
+
+
+def test_a_sleeping_group_wakes_for_a_server_that_is_reachable_again():
+    service = Service(config=Config(quiescence=True))
+    service.crash("n3")
+    fill(service, 1)
+    service.run(0.5)
+    service.call("n1", "unreachable", "n3")
+    assert service.call("n1", "quiesce")
+
+    service.call("n1", "reachable", "n3")
+
+    assert not service.machine("n1").status().quiescent
 
 
 # --- misuse
