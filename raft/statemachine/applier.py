@@ -95,8 +95,8 @@ class Applier(SessionState):
     def run(self, task: Task) -> Any:
         """Run a task and return the result to pass to `finished`.
 
-        An exception of the application propagates. Unless the task is a `Query`, the state is then
-        undefined and the server must stop.
+        An exception of the application's `query` is returned, and fails that request. Any other
+        exception propagates; the state is then undefined, and the server must stop.
 
         Raises:
             ValueError: An earlier task was skipped or has failed.
@@ -106,7 +106,10 @@ class Applier(SessionState):
             case Apply(entries):
                 return self._apply_all(entries)
             case Query(_, query):
-                return self.application.query(query)
+                try:
+                    return self.application.query(query)
+                except Exception as error:  # noqa: BLE001  # A query changes nothing.
+                    return error
             case TakeSnapshot(index):
                 self._check_reached(index)
                 # A durable state can be ahead of the log that is being replayed.

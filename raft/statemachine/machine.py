@@ -251,7 +251,10 @@ class ReplicatedStateMachine:
         elif type(task) is Query:
             _check_open(task.request in self._queries, task)
             self._queries.remove(task.request)
-            self._outputs.append(RequestCompleted(task.request, result, task.context))
+            if isinstance(result, Exception):
+                self._fail_query(task, f"the application's query raised {result!r}")
+            else:
+                self._outputs.append(RequestCompleted(task.request, result, task.context))
         elif type(task) is TakeSnapshot:
             self._on_snapshot(task, result, now)
         elif type(task) is Restore:

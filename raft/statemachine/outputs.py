@@ -31,6 +31,8 @@ class Apply:
 class Query:
     """Evaluate a linearizable query. The task's result becomes the result of the request.
 
+    If the result is an exception, the request fails.
+
     Attributes:
         request: The number that `query` returned.
         query: The argument of `query`.

@@ -230,6 +230,14 @@ def test_a_witness_rejects_requests_and_installs_snapshots():
         assert "witness" in service.request("n3", method, argument).reason
 
 
+def test_an_exception_of_a_query_fails_only_that_request():
+    service = Service(count=1)
+    service.server("n1").applier.application.query = {b"known": 1}.__getitem__
+
+    assert "KeyError(b'unknown')" in service.request("n1", "query", b"unknown").reason
+    assert service.request("n1", "query", b"known").result == 1
+
+
 def test_an_isolated_leader_does_not_answer_a_query():
     service = Service()
     service.partition(["n1"])
@@ -433,6 +441,19 @@ def test_a_server_removes_itself(name, count):
     service = Service(count=count)
 
     assert isinstance(service.request(name, "remove_server", name), RequestCompleted)
+
+
+def test_a_lagging_server_does_not_report_a_removal_from_its_old_configuration():
+    service = Service()
+    service.add("n4")
+    service.partition(["n3"])
+    service.request("n1", "add_server", "n4")
+    request = service.call("n3", "remove_server", "n4")
+    service.run(1.0)
+    service.heal()
+
+    assert isinstance(service.outcome("n3", request), RequestCompleted)
+    assert "n4" not in service.machine(service.leader).configuration.members
 
 
 def test_the_last_voter_cannot_be_removed():
