@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import secrets
 import socket
+from collections.abc import Collection
 from ipaddress import ip_address
 from typing import Any, Final, cast
 
@@ -14,6 +16,7 @@ from shoal.errors import CannotStart
 from shoal.frontend.node import FrontendNode
 from shoal.net.addresses import format_address
 from shoal.node.cluster.roster import Assignment
+from shoal.node.cluster.server_tag import Stage
 from shoal.zookeeper.settings import EVERYWHERE, Member, Settings
 from shoal.zookeeper.state.replica import VERSION, ZookeeperReplica, encode_request
 from shoal.zookeeper.wire.requests import REQUEST_SIZE_LIMIT
@@ -55,6 +58,19 @@ class ZookeeperNode(FrontendNode):
             id_ in servers and self._is_current(servers[id_].name)
             for id_ in (*configuration.voters, *configuration.learners, *alive)
         )
+
+    def is_outnumbered(self, participants: Collection[str]) -> bool:
+        """Return whether a majority of the participants has bootstrapped another cluster.
+
+        That happens if empty servers are started without the one that has the imported data.
+        """
+        elsewhere = [
+            known
+            for known in self.machine.servers.values()
+            if known.is_alive and known.name in participants
+            if known.server.stage is Stage.MEMBER and known.server.cluster != self.machine.cluster
+        ]
+        return bool(self.machine.cluster) and 2 * len(elsewhere) > len(participants)
 
     def follow(self, members: dict[str, Member]) -> None:
         """As the leader, give votes to exactly the participants among `members`."""
@@ -101,6 +117,7 @@ def make_node(settings: Settings, profile: memberlist.Config | str) -> Zookeeper
                 if member is not own
             ],
             expect=voters if bootstraps else 0,
+            key=private_key() if own is None else None,
             tags={VERSION_TAG: str(VERSION)},
             timeout=REQUEST_TIMEOUT,
             consensus=_CONSENSUS,
@@ -114,6 +131,11 @@ def make_node(settings: Settings, profile: memberlist.Config | str) -> Zookeeper
     if settings.snapshot_count:
         node.compact_every = settings.snapshot_count
     return node
+
+
+def private_key() -> bytes:
+    """Return a key for a node without peers, so that nobody can bypass ACLs at its ports."""
+    return secrets.token_bytes(32)
 
 
 def _addresses(own: Member | None, *, everywhere: bool) -> tuple[str, str | None]:

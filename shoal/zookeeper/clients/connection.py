@@ -89,6 +89,11 @@ class Connection(asyncio.Protocol):
         """The client's identities."""
         return self._authentication.identities
 
+    @property
+    def timeout(self) -> int:
+        """The timeout of the client's session, in milliseconds."""
+        return self._grant.timeout
+
     # --- the socket
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -155,7 +160,7 @@ class Connection(asyncio.Protocol):
         at, size, size_max = 0, 0, self._sessions.request_size_max
         while len(data) - at >= 4 and not self._transport.is_closing():
             size = int.from_bytes(data[at : at + 4], "big", signed=True)
-            if not self.traffic.received and data[at : at + 4].isalpha():
+            if self._client is None and self._work is None and data[at : at + 4].isalpha():
                 self._transport.write(self._answer_word(data[at : at + 4].decode()).encode())
                 self.close()
                 return
@@ -175,6 +180,7 @@ class Connection(asyncio.Protocol):
         client = self._client
         if client is not None:
             self._sessions.heard(self._grant.session)
+            self.traffic.last_request = packet[: _HEAD.size]
             is_free = self._work is None and self._has_room.is_set()
             if is_free and len(packet) >= _HEAD.size and self._authentication.is_sufficient:
                 xid, op = _HEAD.unpack_from(packet)
@@ -268,8 +274,8 @@ class Connection(asyncio.Protocol):
             _framed(_REPLY.pack(xid, zxid, code) + response)
             for xid, (code, zxid, response) in zip(xids, results, strict=True)
         ]
-        for _ in replies:
-            self.traffic.answer()
+        for _, zxid, _ in results:
+            self.traffic.answer(zxid)
         self._transport.write(b"".join(replies))
         return results[-1][0] != Code.SESSION_MOVED
 
@@ -363,7 +369,7 @@ class Connection(asyncio.Protocol):
         self._client = Asker(copy, session, self.identities, self.notify)
         sessions.heard(grant.session)
         self._deadline.cancel()
-        self.traffic.answer()
+        self.traffic.answer(grant.connected_at)
 
     # --- responses
 
@@ -376,7 +382,7 @@ class Connection(asyncio.Protocol):
     def _reply(self, xid: int, code: int, response: bytes = b"") -> None:
         self._sessions.send_events()
         zxid = self._sessions.zxid
-        self.traffic.answer()
+        self.traffic.answer(zxid)
         self._transport.write(_framed(_REPLY.pack(xid, zxid, code) + response))
 
 

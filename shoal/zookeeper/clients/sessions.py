@@ -57,6 +57,10 @@ class Client(Protocol):
     traffic: Traffic
 
     @property
+    def timeout(self) -> int:
+        """The timeout of the client's session, in milliseconds."""
+
+    @property
     def place(self) -> str:
         """The client's address."""
 
@@ -114,6 +118,7 @@ class Sessions:
         self._loop = asyncio.get_running_loop()
         self._heard: dict[int, None] = {}
         self._had_leader_at = -math.inf
+        self._is_outnumbered = False
         self._quotas_checked_at = self._containers_checked_at = self._loop.time()
         self._exceeded: set[str] = set()
         self._rejections_logged_at: dict[str, float] = {}
@@ -154,13 +159,16 @@ class Sessions:
     @property
     def is_serving(self) -> bool:
         """Whether the server has a leader, or had one a moment ago."""
-        has_leader = self.node.raft.leader is not None
-        return has_leader or self._loop.time() - self._had_leader_at < LEADERLESS
+        return self._has_leader or self._loop.time() - self._had_leader_at < LEADERLESS
+
+    @property
+    def _has_leader(self) -> bool:
+        return self.node.raft.leader is not None and not self._is_outnumbered
 
     @property
     def accepts_handshakes(self) -> bool:
         """Whether a new client should wait here; otherwise it should try another server."""
-        return self.node.raft.leader is not None or not self._settings.members
+        return self._has_leader or not self._settings.members
 
     @property
     def request_size_max(self) -> int:
@@ -281,7 +289,10 @@ class Sessions:
                 task.cancel()
 
     def _pulse(self, now: float) -> None:
-        if self.node.raft.leader is not None:
+        if self.node.has_ended:
+            return
+        self._check_cluster()
+        if self._has_leader:
             self._had_leader_at = now
         elif not self.is_serving and self.clients:
             LOGGER.warning("%s: closing all client connections: no leader", self.node.name)
@@ -296,6 +307,19 @@ class Sessions:
             self._configure()
             self._delete_expired_nodes(now)
             self._check_quotas(now)
+
+    def _check_cluster(self) -> None:
+        """Stop serving if the same `zoo.cfg` has led to two clusters and this is the minority."""
+        members = self._settings.members.items()
+        participants = [f"server.{number}" for number, member in members if member.votes]
+        if not self._is_outnumbered and self.node.is_outnumbered(participants):
+            self._is_outnumbered = True
+            LOGGER.error(
+                "%s: stops serving: most servers of zoo.cfg have bootstrapped another ensemble. "
+                "Stop all servers, empty the data directories of the ensemble that you do not "
+                "need, and start a server that has data first",
+                self.node.name,
+            )
 
     def _propose(self, kind: int, *fields: object) -> asyncio.Task[None]:
         """Replicate a request in the background. If that fails, a later pulse proposes another."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 from math import inf
-from time import perf_counter
+from time import perf_counter, time
 
 
 class Traffic:
@@ -17,16 +17,39 @@ class Traffic:
         answered: Answers.
         waited: Seconds that all answers took together.
         shortest, longest: Seconds that one answer took.
+        began: When the counting began, in seconds since the epoch.
+        last_request: The header of the latest request: its xid and its type.
+        last_zxid, last_latency, last_answered_at: The zxid of the latest response, its latency, and
+            its time by `perf_counter`.
     """
 
-    __slots__ = ("_waiting", "answered", "longest", "received", "sent", "shortest", "waited")
+    __slots__ = (
+        "_waiting",
+        "answered",
+        "began",
+        "last_answered_at",
+        "last_latency",
+        "last_request",
+        "last_zxid",
+        "longest",
+        "received",
+        "sent",
+        "shortest",
+        "waited",
+    )
 
     def __init__(self) -> None:
-        self.received = self.sent = self.answered = 0
-        self.waited = self.longest = 0.0
-        self.shortest = inf
+        self.reset()
         # When each request came that has no answer yet: answers go out in the order of requests.
         self._waiting: deque[float] = deque()
+
+    def reset(self) -> None:
+        """Set the statistics to zero; requests without a response stay outstanding."""
+        self.received = self.sent = self.answered = self.last_zxid = 0
+        self.waited = self.longest = self.last_latency = 0.0
+        self.shortest = inf
+        self.began, self.last_answered_at = time(), perf_counter()
+        self.last_request = b""
 
     @property
     def outstanding(self) -> int:
@@ -46,9 +69,11 @@ class Traffic:
         self.received += 1
         self._waiting.append(perf_counter())
 
-    def answer(self) -> None:
+    def answer(self, zxid: int) -> None:
         """Count the answer to the oldest request without one."""
-        waited = perf_counter() - self._waiting.popleft()
+        self.last_answered_at = now = perf_counter()
+        self.last_latency = waited = now - self._waiting.popleft()
+        self.last_zxid = zxid
         self.sent += 1
         self.answered += 1
         self.waited += waited

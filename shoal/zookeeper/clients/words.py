@@ -6,10 +6,21 @@ Source: ZooKeeper's administrator's guide, and its server.command package.
 from __future__ import annotations
 
 import socket
+import time
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from typing import Final
 
 from shoal.zookeeper.clients.figures import VERSION, Figures
+from shoal.zookeeper.clients.traffic import total
+from shoal.zookeeper.wire.requests import CREATES, Op
+
+#: ZooKeeper's abbreviations of request types; 0 stands for the handshake.
+_OPERATIONS: Final[dict[int, str]] = {
+    0: "SESS",
+    **{op: op.name.replace("_", "")[:4] for op in Op},
+    **dict.fromkeys(CREATES, "CREA"),
+}
 
 
 def answer_word(figures: Figures, word: str) -> str:
@@ -50,11 +61,40 @@ def _cons(figures: Figures) -> Iterator[str]:
     for session, client in sorted(figures.sessions.clients.items()):
         traffic = client.traffic
         least, average, most = traffic.latency
+        head = traffic.last_request
+        xid, op = int.from_bytes(head[:4], "big"), int.from_bytes(head[4:], "big", signed=True)
+        answered_at = time.time() - time.perf_counter() + traffic.last_answered_at
         yield (
             f" /{client.place}[1](queued={traffic.outstanding},recved={traffic.received}"
-            f",sent={traffic.sent},sid={session:#x}"
+            f",sent={traffic.sent},sid={session:#x},lop={_OPERATIONS.get(op, 'NA')}"
+            f",est={1000 * traffic.began:.0f},to={client.timeout},lcxid={xid:#x}"
+            f",lzxid={traffic.last_zxid:#x},lresp={1000 * answered_at:.0f}"
+            f",llat={1000 * traffic.last_latency:.0f}"
             f",minlat={least},avglat={average:.0f},maxlat={most})\n"
         )
+
+
+def _crst(figures: Figures) -> Iterator[str]:
+    sessions = figures.sessions
+    sessions.past = total((sessions.past, *(each.traffic for each in sessions.clients.values())))
+    sessions.past.end()
+    for client in sessions.clients.values():
+        client.traffic.reset()
+    yield "Connection stats reset.\n"
+
+
+def _srst(figures: Figures) -> Iterator[str]:
+    for traffic in (figures.sessions.past, *(c.traffic for c in figures.sessions.clients.values())):
+        traffic.reset()
+    yield "Server stats reset.\n"
+
+
+def _dirs(figures: Figures) -> Iterator[str]:
+    size = 0
+    for path in figures.settings.state_directory.rglob("*"):
+        with suppress(OSError):  # compaction deletes files
+            size += path.stat().st_size
+    yield f"datadir_size: {size}\nlogdir_size: {size}\n"
 
 
 def _mntr(figures: Figures) -> Iterator[str]:
@@ -112,6 +152,9 @@ _WORDS: Final[dict[str, Callable[[Figures], Iterable[str]]]] = {
     "srvr": _srvr,
     "stat": _stat,
     "cons": _cons,
+    "crst": _crst,
+    "srst": _srst,
+    "dirs": _dirs,
     "mntr": _mntr,
     "conf": _conf,
     "envi": _envi,

@@ -16,7 +16,7 @@ from kvstore.dialects.zookeeper.nodes import Node, parent_of
 from kvstore.dialects.zookeeper.values import Stat
 from shoal.errors import CannotStart
 from shoal.parsing.text import printable
-from shoal.zookeeper.ensemble import ZookeeperNode
+from shoal.zookeeper.ensemble import ZookeeperNode, private_key
 from shoal.zookeeper.originals.files import NotReadable, find_files, read_directories
 from shoal.zookeeper.originals.tree import Tree
 from shoal.zookeeper.settings import Settings
@@ -131,7 +131,11 @@ async def _write(data: bytes, settings: Settings) -> None:
     partial = settings.state_directory.with_suffix(".importing")
     shutil.rmtree(partial, ignore_errors=True)
     async with ZookeeperNode(
-        settings.name, directory=partial, bind="127.0.0.1:0", timeout=ENTRY_TIMEOUT
+        settings.name,
+        directory=partial,
+        bind="127.0.0.1:0",
+        key=private_key(),
+        timeout=ENTRY_TIMEOUT,
     ) as node:
         for at in (*range(0, len(data), ENTRY_SIZE), len(data)):
             _, error = await node.run(IMPORT, data[at : at + ENTRY_SIZE])

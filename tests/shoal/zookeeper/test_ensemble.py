@@ -57,6 +57,18 @@ def test_servers_copy_the_log_by_tls(tmp_path: Path) -> None:
     assert shown.strip() in Path(keys["ssl.quorum.keyStore.location"]).read_text()
 
 
+def test_the_raft_port_of_a_standalone_server_requires_a_secret_key(tmp_path: Path) -> None:
+    keys = {"dataDir": str(tmp_path), "clientPort": "0", "clientPortAddress": "127.0.0.1"}
+
+    async def run() -> tuple[bytes, ...]:
+        async with Server(make_settings(keys)) as server:
+            (own,) = server.node.machine.servers.values()
+            assert own.server.takes_tls
+            return server.node.machine.keys
+
+    assert asyncio.run(run()) != asyncio.run(run())
+
+
 def write_and_read(*ports: int) -> None:
     """Write by one server, and read what it was by each."""
     for port in ports:

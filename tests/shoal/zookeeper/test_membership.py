@@ -36,7 +36,11 @@ class Ensemble:
                 lines.append(f"server.{m}={host}:{self._peers[m]}{role}")
             (folder / "zoo.cfg").write_text("\n".join(lines))
             command = [sys.executable, "-m", "shoal", "zookeeper", folder / "zoo.cfg"]
-            self.processes[n] = subprocess.Popen(command)
+            with (folder / "log").open("a") as log:
+                self.processes[n] = subprocess.Popen(command, stdout=log, stderr=log)
+
+    def log(self, number):
+        return (self._directory / str(number) / "log").read_text()
 
     def kill(self, *numbers):
         for n in numbers:
@@ -73,6 +77,18 @@ def test_a_majority_bootstraps_and_an_observer_never_votes(ensemble):
         *("observer", "version=0"),
     ]
     assert "server.3=127.0.0.1:" in word(ensemble.ports[1], "conf")
+
+
+def test_a_server_stops_serving_if_the_majority_has_bootstrapped_without_it(ensemble):
+    ensemble.start([1], voters=[1], more="standaloneEnabled=false")
+    ensemble.start([2, 3], voters=[2, 3])
+    for port in (ensemble.ports[1], ensemble.ports[2], ensemble.ports[3]):
+        connect(port).close()
+    ensemble.kill(1)
+    ensemble.start([1], voters=[1, 2, 3])
+    wait_for(lambda: "server.1: stops serving" in ensemble.log(1))
+    with pytest.raises(ConnectionError):
+        Client(ensemble.ports[1])
 
 
 def test_servers_that_are_removed_from_the_configuration_lose_their_votes(ensemble):

@@ -39,7 +39,7 @@ CLOSED = acl((31, "ip", "10.0.0.1"))
 def server():
     keys = {
         "jute.maxbuffer": 6 << 20,
-        "4lw.commands.whitelist": "ruok",
+        "4lw.commands.whitelist": "ruok, cons, crst, srst, dirs",
         "DigestAuthenticationProvider.superDigest": digest_of(b"super:secret"),
         "ensembleAuthName": "blue, green",
         "audit.enable": "true",
@@ -61,6 +61,21 @@ def test_srvr_is_always_allowed_and_has_the_version_line_that_clients_parse(serv
     pattern = r"Zookeeper version: \d+\.\d+\.\d+-[\w.-]+, built on \d\d/\d\d/\d{4} \d\d:\d\d UTC\n"
     assert re.match(pattern, word(server.port, "srvr"))
     assert "not in the whitelist" in word(server.port, "mntr")
+
+
+def test_cons_has_every_field_that_clients_parse_and_can_be_reset(server, client):
+    client.call(read(Op.GET_DATA, "/"), xid=26)
+    line = (
+        rf"recved=2,sent=2,sid={client.session:#x},lop=GETD,est=\d{{13}},to=30000,lcxid=0x1a,"
+        rf"lzxid={client.zxid:#x},lresp=\d{{13}},llat=\d+,minlat=\d+,avglat=\d+,maxlat=\d+\)"
+    )
+    assert re.search(line, word(server.port, "cons"))
+    word(server.port, "crst")
+    assert f"recved=0,sent=0,sid={client.session:#x}," in word(server.port, "cons")
+    assert "Received: 0\n" not in word(server.port, "srvr")
+    word(server.port, "srst")
+    assert "Received: 0\n" in word(server.port, "srvr")
+    assert re.fullmatch(r"datadir_size: [1-9]\d*\nlogdir_size: \d+\n", word(server.port, "dirs"))
 
 
 def test_session_limits_of_minus_one_stand_for_the_defaults(server):
