@@ -11,6 +11,7 @@ import socket
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 
+import raft
 from memberlist import Address
 from shoal import metrics
 from shoal.errors import CannotStart, NotRunning, describe_os_error
@@ -20,7 +21,7 @@ from shoal.node.cluster.bootstrap import is_bootstrapped
 from shoal.node.cluster.server_tag import ServerInfo, name_in
 from shoal.node.core import NodeCore, is_disk_full
 from shoal.node.node import Node
-from shoal.process.arguments import Parser, natural, secret, text
+from shoal.process.arguments import Parser, natural, seconds, secret, text, utf8
 from shoal.process.logs import printed_log
 from shoal.process.run import run
 
@@ -58,12 +59,40 @@ def main(arguments: Sequence[str], program: str) -> int:
             join=options.join,
             key=options.key,
             profile=options.profile,
+            tags=dict(options.tag),
+            tls=tls_files(options),
+            consensus=consensus(options.election_timeout),
         )
         port = read_address("metrics", options.metrics, METRICS) if options.metrics else None
     except ValueError as error:
         parser.error(with_flags(str(error)))
     with printed_log(options.log_level.upper()):
         return run(serve(node, options.expect or 0, port))
+
+
+def tls_files(options: argparse.Namespace) -> tuple[str, str, str] | None:
+    """Return the files of the three TLS flags; None if none is given."""
+    files = options.tls_ca_file, options.tls_cert_file, options.tls_key_file
+    if any(files) and not all(files):
+        raise ValueError("--tls-ca-file, --tls-cert-file and --tls-key-file go together")
+    return files if any(files) else None
+
+
+def consensus(election_timeout: float | None) -> raft.Config | None:
+    """Return Raft's configuration for an election timeout, with ten heartbeats in that time."""
+    if election_timeout is None:
+        return None
+    if not 0.05 <= election_timeout <= 60:
+        raise ValueError(f"--election-timeout must be 0.05 to 60 seconds, not {election_timeout:g}")
+    return raft.Config(election_timeout=election_timeout, heartbeat_interval=election_timeout / 10)
+
+
+def tag(value: str) -> tuple[str, str]:
+    """Parse `NAME=VALUE`."""
+    name, equals, rest = utf8(value).partition("=")
+    if not name or not equals:
+        raise argparse.ArgumentTypeError(f"{value!r} is not of the form NAME=VALUE")
+    return name, rest
 
 
 def add_flags(parser: argparse.ArgumentParser) -> None:
@@ -119,6 +148,27 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         default=os.environ.get("SHOAL_KEY") or None,  # where `ps` doesn't show it
         metavar="BASE64",
         help="encrypt gossip and the store with this key (default: $SHOAL_KEY)",
+    )
+    for flag, what in (
+        ("ca", "certificate authority for mutual TLS on the store's port (gossip uses --key)"),
+        ("cert", "certificate of this server"),
+        ("key", "private key of this server"),
+    ):
+        add(f"--tls-{flag}-file", type=text, metavar="PEM", help=what)
+    add(
+        "--tag",
+        type=tag,
+        action="append",
+        default=[],
+        metavar="NAME=VALUE",
+        help="a tag of this member; may be repeated",
+    )
+    add(
+        "--election-timeout",
+        type=seconds,
+        metavar="SECONDS",
+        help="how long a leader may be silent before an election; the same on all servers "
+        "(default 1)",
     )
     add(
         "--metrics",

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Hashable
+from functools import partial
 from typing import Final
 
 from shoal.coordination.claim import Claim, TicketLost
@@ -167,9 +168,10 @@ class Acquisition:
         """Wait for the hold; return False after `timeout` seconds."""
         resource, limit = self.resource, Deadline(timeout)
 
-        def on_wait() -> None:
+        def on_wait(claim: Claim) -> None:
             if limit.start_waiting():
-                LOGGER.info("%s: waits for the %s", resource.store.name, resource.label)
+                holder = f", which {claim.holder} holds" if claim.holder else ""
+                LOGGER.info("%s: waits for the %s%s", resource.store.name, resource.label, holder)
 
         try:
             async with limit.scope:
@@ -184,14 +186,14 @@ class Acquisition:
                 await asyncio.wait([self._cleanup], timeout=RELEASE_TIMEOUT)
         return granted
 
-    async def _contend(self, on_wait: Callable[[], None] | None) -> bool | None:
+    async def _contend(self, on_wait: Callable[[Claim], None] | None) -> bool | None:
         """Contend with one ticket; return whether it was granted, None to start again."""
         store = self.resource.store
         session = await store.sessions.borrow(self.resource.ttl)
         claim, granted = self.resource.make_claim(session), None
         try:
             async with session.lost.interrupting():
-                granted = await claim.acquire(on_wait)
+                granted = await claim.acquire(on_wait and partial(on_wait, claim))
             if granted and not all(each.is_alive for each in claim.sessions):
                 granted = None
         except TicketLost:

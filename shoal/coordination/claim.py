@@ -116,6 +116,7 @@ class Claim(Ticket):
         fencing: The fencing token, once granted.
         held: The entry that proves the hold, as last seen.
         has_succeeded: Whether the holder finished its work without an error.
+        holder: The name of the client that was the holder at this contender's arrival, if known.
     """
 
     def __init__(
@@ -132,6 +133,7 @@ class Claim(Ticket):
         self.fencing = 0
         self.held: Entry | None = None
         self.has_succeeded = False
+        self.holder = ""
         self._value = value if permits is None else b"%d" % permits
         self._is_semaphore = permits is not None
         self._permits = permits or 1

@@ -15,7 +15,6 @@ listed under `_CREATED` instead, and `sweep_lock_keys` deletes it after its hold
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
@@ -40,13 +39,14 @@ from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.coordination.session import RENEWALS, Session
 from shoal.coordination.store import Store, expect, one_key, refusals
 
-LOGGER = logging.getLogger("shoal.node")
-
 #: The flags of a key that a lock has created. Any plain write resets them.
 LOCK_ONLY: Final = 0x73686F616C4C
 
 #: The prefix under which the keys that locks have created are listed.
 _CREATED: Final = "\0shoal/lock-key/"
+
+#: The prefix of the lines of all locks.
+_LINES: Final = "\0shoal/lock/"
 
 #: The value of an exclusive ticket at the head of the line. Contenders share sessions, so the
 #: key's lock session alone does not identify the holder.
@@ -63,15 +63,14 @@ class _KeyLock(Claim):
         super().__init__(store, session, store.line_prefix("lock", name), is_shared=is_shared)
         self._name = name
         self._marker = store.line_prefix("lock-key", name)
-        self._holder = session.id  # the session that locks the key
-        self._is_logged = False
+        self._locker = session.id  # the session that locks the key
 
     def proof(self) -> Check:
         """Return a condition that fails once the next contender can be admitted."""
         return Check(self.key)
 
     def _proves_hold(self, entry: Entry) -> bool:
-        return entry.lock_session == self._holder
+        return entry.lock_session == self._locker
 
     async def _tend(self, entry: Entry) -> float:
         """Keep a key with a TTL from expiring under its holder."""
@@ -82,19 +81,19 @@ class _KeyLock(Claim):
 
     def _create(self, value: bytes) -> tuple[Operation, ...]:
         """Return the operations that lock a key which has no value of its own."""
-        return Lock(self._name, self._holder, value, LOCK_ONLY), Put(
+        return Lock(self._name, self._locker, value, LOCK_ONLY), Put(
             self._marker, self._name.encode()
         )
 
     def _unlock(self, is_disposable: Check, restore: Operation | None = None) -> Txn:
         """Return the operation that unlocks the key, and deletes it under a condition."""
-        delete = Unlock(self._name, self._holder, delete=True)
-        keep = restore or Unlock(self._name, self._holder)
+        delete = Unlock(self._name, self._locker, delete=True)
+        keep = restore or Unlock(self._name, self._locker)
         unlock = Txn((is_disposable,), (delete,), (keep,))
         return Txn((self._is_locked(),), (unlock, Delete(self._marker)))
 
     def _is_locked(self) -> Check:
-        return Check(self._name, "lock", "=", self._holder)
+        return Check(self._name, "lock", "=", self._locker)
 
     async def _read_key(self) -> GetOk:
         while True:
@@ -103,12 +102,6 @@ class _KeyLock(Claim):
 
     async def _wait_until_free(self, found: GetOk) -> None:
         """Wait for a change of a key that a client outside the line has locked."""
-        assert found.entry is not None
-        if not self._is_logged:
-            self._is_logged = True
-            holder = found.entry.lock_session.rpartition("-")[0] or "another client"
-            text = "%s: waits for the lock %r, which %s holds"
-            LOGGER.info(text, self.store.name, self._name, holder)
         await self.store.wait_for_change(one_key(self._name), found.revision, self.recheck)
 
 
@@ -125,7 +118,7 @@ class ExclusiveKeyLock(_KeyLock):
         """Return the operations that lock the key in the usual cases, without a read before."""
         name, value = self._name, self._key_value
         is_stored = Check(name, "lock", "=", ""), Check(name, "flags", "!=", LOCK_ONLY)
-        keep = (Txn(is_stored, (Lock(name, self._holder),)),) if value is None else ()
+        keep = (Txn(is_stored, (Lock(name, self._locker),)),) if value is None else ()
         create = self._create(self.store.name.encode() if value is None else value)
         return Put(self.key, _FIRST), Txn((Check(name, operand=False),), create, keep)
 
@@ -140,10 +133,10 @@ class ExclusiveKeyLock(_KeyLock):
         if entry.flags == LOCK_ONLY or _only_locks_wrote(entry):
             take = self._create(self.store.name.encode() if value is None else value)
         elif value is None:
-            take = (Lock(name, self._holder),)
+            take = (Lock(name, self._locker),)
         else:
             self._displaced = entry.value
-            take = (Lock(name, self._holder, value),)
+            take = (Lock(name, self._locker, value),)
         return Put(self.key, _FIRST), Txn((is_unchanged,), take)
 
     async def _enqueue(self) -> TxnOk:
@@ -152,8 +145,11 @@ class ExclusiveKeyLock(_KeyLock):
         if _delay(result) is not None:
             return await super()._enqueue()
         done = expect(result, TxnOk)
+        entry = expect(done.results[3], GetOk).entry
+        if entry is not None and not _group_ttl(entry.lock_session):
+            self.holder = entry.lock_session.rpartition("-")[0]
         if expect(done.results[2], TxnOk).branch:
-            self._first_try = expect(done.results[3], GetOk).entry
+            self._first_try = entry
         return done
 
     async def _take(self, on_wait: OnWait) -> bool:
@@ -189,8 +185,8 @@ class ExclusiveKeyLock(_KeyLock):
         if self._displaced is not None and self._key_value is not None:
             restore = Txn(
                 (Check(name, "value", "=", self._key_value),),
-                (Unlock(name, self._holder, self._displaced),),
-                (Unlock(name, self._holder),),
+                (Unlock(name, self._locker, self._displaced),),
+                (Unlock(name, self._locker),),
             )
         is_held = Check(self.key, "value", "=", _FIRST), self._is_locked()
         leave = Delete(self.key)
@@ -211,7 +207,7 @@ class SharedKeyLock(_KeyLock):
 
     def _reader(self) -> tuple[str, str]:
         """Return the key that lists this holder in its group, and the prefix of all such keys."""
-        prefix = self.store.line_prefix("reader", self._holder)
+        prefix = self.store.line_prefix("reader", self._locker)
         return prefix + self.key.removeprefix(self.prefix), prefix
 
     async def _take(self, on_wait: OnWait) -> bool:
@@ -241,7 +237,7 @@ class SharedKeyLock(_KeyLock):
         if self._group is not None:
             self._group.remove_user()
         group.add_user()
-        self._group, self._holder = group, group.id
+        self._group, self._locker = group, group.id
 
     async def _join(self, holder: str) -> Result:
         """Become a member of the group that has locked the key."""
@@ -291,7 +287,13 @@ class SharedKeyLock(_KeyLock):
 async def sweep_lock_keys(store: Store) -> None:
     """Delete the keys that locks created and that their dead holders left behind."""
     markers, _ = await store.select(Range(_CREATED), stale=True)
+    if not markers:
+        return
+    tickets, _ = await store.select(Range(_LINES, keys_only=True), stale=True)
+    in_use = {ticket.key.rpartition("/")[0] + "/" for ticket in tickets}
     for marker in markers:
+        if _LINES + marker.key.removeprefix(_CREATED) in in_use:
+            continue
         name = marker.value.decode()
         entry = expect(await store.read(Get(name), stale=True), GetOk).entry
         if entry is None or not entry.lock_session:

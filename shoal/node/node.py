@@ -220,7 +220,7 @@ class _NodeStore(ShoalStore):
         if self.own_client is None or engine is None or engine.is_forked:
             return None
         mailbox, client = self.own_client
-        is_here = mailbox.loop is asyncio.get_running_loop()
+        is_here = mailbox.loop is asyncio.get_running_loop() and not engine.is_here
         return client if is_here and not self._core.has_ended else None
 
     def end_own_client(self, reason: NotRunning) -> None:

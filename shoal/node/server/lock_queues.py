@@ -1,6 +1,7 @@
-"""Who waits for a lock, in order: when it is free, one of them is told, not all.
+"""Queues for the lock clients of version 0.1, which wait at a server instead of in the store.
 
-Without this each release makes every waiter write to the log, and all but one of them in vain.
+When a lock becomes free, only the first waiter is notified. Otherwise each release would make every
+waiter write to the log, and all but one of those writes would fail.
 """
 
 from __future__ import annotations

@@ -1,0 +1,108 @@
+"""The locks of version 0.1 and of this version exclude each other, on the servers of either."""
+
+import io
+import os
+import subprocess
+import sys
+import tarfile
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+import shoal.sync
+
+RELEASE = "fc3626e2"
+ROOT = Path(__file__).parents[3]
+
+#: Runs on version 0.1, and follows the commands on its standard input.
+PROGRAM = """
+import sys
+import shoal, shoal.sync
+assert not hasattr(shoal, "Semaphore")
+directory, *join = sys.argv[1:]
+with shoal.sync.Node("old", directory=directory or None, bind="127.0.0.1:0", join=join) as node:
+    node.put("ready", b"")
+    print("%s:%d" % node.address, flush=True)
+    for line in sys.stdin:
+        if line == "release\\n":
+            lock.__exit__(None, None, None)
+            print("released", flush=True)
+            continue
+        lock = node.lock("job", ttl=30)
+        try:
+            with shoal.sync.timeout(float(line)):
+                print(lock.__enter__().fencing, flush=True)
+        except TimeoutError:
+            print("blocked", flush=True)
+"""
+
+
+@pytest.fixture(scope="module")
+def release(tmp_path_factory):
+    packages = ["examples/shoal", "kvstore", "memberlist", "raft", "serfevents", "vivaldi"]
+    archive = subprocess.run(
+        ["git", "archive", RELEASE, *packages], cwd=ROOT, capture_output=True, check=False
+    )
+    if archive.returncode:
+        pytest.skip(f"this checkout does not have commit {RELEASE}")
+    folder = tmp_path_factory.mktemp("release")
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+        files.extractall(folder, filter="data")
+    return folder
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("server", ["old", "new"])
+def test_locks_of_both_versions_exclude_each_other(release, tmp_path, server):
+    with ExitStack() as stack:
+
+        def start_new(**options):
+            return stack.enter_context(shoal.sync.Node("new", bind="127.0.0.1:0", **options))
+
+        def tell(command):
+            print(command, file=old.stdin, flush=True)
+
+        def ask(command):
+            tell(command)
+            return old.stdout.readline().strip()
+
+        new = start_new(directory=tmp_path) if server == "new" else None
+        arguments = [str(tmp_path)] if new is None else ["", "{}:{}".format(*new.address)]
+        old = stack.enter_context(
+            subprocess.Popen(
+                [sys.executable, "-c", PROGRAM, *arguments],
+                cwd=release,
+                env=os.environ | {"PYTHONPATH": str(release / "examples")},
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                text=True,
+            )
+        )
+        address = old.stdout.readline().strip()
+        new = new or start_new(join=[address])
+
+        for shared in (False, True):
+            lock = new.lock("job", ttl=30, shared=shared)
+            token = int(ask(30))
+            assert not lock.acquire(timeout=0)
+            assert not lock.acquire(timeout=0.3)
+            tell("release")
+            assert lock.acquire(timeout=30)
+            assert old.stdout.readline() == "released\n"
+            assert lock.fencing > token
+            if shared:  # the key stays locked after the reader that locked it has left
+                first, lock = lock, new.lock("job", ttl=30, shared=True)
+                assert lock.acquire(timeout=0)
+                first.release()
+            assert ask(0.7) == "blocked"
+            token = lock.fencing
+            tell(30)
+            lock.release()
+            assert int(old.stdout.readline()) > token
+            assert ask("release") == "released"
+
+        assert [new.increment("orders"), new.increment("orders", 5)] == [1, 6]
+        if server == "old":
+            with pytest.raises(shoal.Refused, match="upgrade"):
+                new.status()
