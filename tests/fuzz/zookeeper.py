@@ -11,7 +11,7 @@ import msgpack
 
 from kvstore.dialects.zookeeper.values import ZookeeperError
 from shoal.zookeeper.state.reads import READS, Asker
-from shoal.zookeeper.state.replica import CHANGE, OPEN, ZookeeperReplica, encode_request
+from shoal.zookeeper.state.replica import CONFIGURE, OPEN, WRITE, ZookeeperReplica, encode_request
 from shoal.zookeeper.wire.jute import JuteError, Reader, pack_int, pack_long, pack_text, pack_vector
 from shoal.zookeeper.wire.requests import CHANGES, Op
 from tests.fuzz.campaign import Feed, Target
@@ -43,6 +43,7 @@ def requests() -> Sequence[bytes]:
 def server() -> Feed:
     """Have a session ask for what bytes say."""
     replica = ZookeeperReplica()
+    replica.run(encode_request(CONFIGURE, b"")[1:], 0)
     _, (session, _) = msgpack.unpackb(replica.run(encode_request(OPEN, 10**9, b"")[1:], 0))
     identities = [("ip", "127.0.0.1")]
     asker = Asker(replica, replica.zookeeper.session(session), identities, lambda _: None)
@@ -50,7 +51,7 @@ def server() -> Feed:
     def feed(data: bytes) -> str:
         op, body = int.from_bytes(data[:4], "big"), data[4:]
         if op in CHANGES:
-            request = encode_request(CHANGE, 0, session, identities, [(op, body)], True)
+            request = encode_request(WRITE, 0, session, identities, [(op, body)], 1, 0)
             _, answers = msgpack.unpackb(replica.run(request[1:], 0))
             assert not isinstance(answers, str), answers
             return f"{op} {answers[0][0]}"

@@ -31,6 +31,27 @@ JAVA, ZOOKEEPER_JAR = shutil.which("java"), Path("/usr/share/java/zookeeper.jar"
 
 GO_CLIENT = Path("/usr/share/gocode/src/github.com/samuel/go-zookeeper/zk")
 
+#: Replaces the function with which the Go client's tests wait for their servers. That function
+#: cannot parse the `srvr` output of ZooKeeper 3.8, and gives up too early on a busy host.
+GO_SERVING = """
+func serving(cluster *TestCluster) error {
+    deadline := time.Now().Add(time.Minute)
+    for _, server := range cluster.Servers {
+        for {
+            text, _ := fourLetterWord(fmt.Sprintf("127.0.0.1:%d", server.Port), "srvr", time.Second)
+            if strings.Contains(string(text), "Mode: ") {
+                break
+            }
+            if time.Now().After(deadline) {
+                return fmt.Errorf("the server at port %d did not start", server.Port)
+            }
+            time.Sleep(100 * time.Millisecond)
+        }
+    }
+    return nil
+}
+"""
+
 
 def server_command(side: Side) -> list[str]:
     """Return the command that starts a server, without the path of `zoo.cfg`."""
@@ -95,18 +116,9 @@ def install_go_client(directory: Path) -> None:
     if not GO_CLIENT.is_dir():
         raise Unavailable("Debian: apt-get install golang-go golang-github-samuel-go-zookeeper-dev")
     source = shutil.copytree(GO_CLIENT, directory / "zk", dirs_exist_ok=True)
-    # The client predates the `srvr` output of ZooKeeper 3.6, by which its tests wait for servers:
-    # the average latency has a fraction now, and Debian's version contains a plus sign.
-    parser = source / "flw.go"
-    text = parser.read_text().replace(r"(\d+)/(\d+)/(\d+)", r"(\d+)/(\d+)[.\d]*/(\d+)")
-    parser.write_text(text.replace(r"([A-Za-z0-9\.\-]+), built", r"([^,]+), built"))
-    # On a busy host, a server needs more than ten seconds to start.
     helper = source / "server_help.go"
-    helper.write_text(
-        helper.read_text().replace(
-            "waitForStart(10, time.Second)", "waitForStart(300, time.Second/5)"
-        )
-    )
+    text = helper.read_text().replace("cluster.waitForStart(10, time.Second)", "serving(cluster)")
+    helper.write_text(text + GO_SERVING)
     variables = {**os.environ, "GO111MODULE": "off", "CGO_ENABLED": "0"}
     install_step("go", "test", "-c", "-vet=off", "-o", "../tests", cwd=source, env=variables)
 

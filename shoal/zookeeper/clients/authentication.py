@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import ssl
+from contextlib import suppress
 from typing import Any, Final
 
 from cryptography import x509
@@ -41,7 +42,8 @@ class Authentication:
         self.is_sufficient = not security.required_schemes
         self._add("ip", host)
         if tls is not None and (der := tls.getpeercert(binary_form=True)):
-            self._add("x509", principal(x509.load_der_x509_certificate(der).subject))
+            with suppress(ValueError):  # OpenSSL accepts some malformed certificates
+                self._add("x509", principal(x509.load_der_x509_certificate(der).subject))
             fields: Any = tls.getpeercert()
             pairs = (f"{key}={value}" for part in fields["subject"] for key, value in part)
             self._add(FORMER_X509, ",".join(pairs))

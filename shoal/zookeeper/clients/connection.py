@@ -327,14 +327,14 @@ class Connection(asyncio.Protocol):
         limit = max(COMMIT_TIMEOUT_MIN, timeout / 2000) if self._settings.members else None
         sessions.handshakes.add(self)
         try:
+            if not await self._has_caught_up(seen):
+                return
             async with asyncio.timeout(limit):
-                await sessions.wait_for_upgrade()
-                if not await self._has_caught_up(seen):
-                    return
                 if session:
                     grant = await sessions.attach(session, password)
                 else:
                     grant, password = await sessions.open(timeout)
+            await sessions.wait_for_upgrade()
         finally:
             sessions.handshakes.discard(self)
         if grant is None or grant.session not in sessions.copy.passwords:

@@ -8,6 +8,7 @@ import math
 import time
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from secrets import token_bytes
 from typing import Final, NamedTuple, Protocol, cast
 
@@ -46,6 +47,9 @@ QUOTA_PAUSE: Final = 60.0
 
 #: Seconds for which a server without a leader keeps its clients.
 LEADERLESS: Final = 2.0
+
+#: Seconds that a handshake waits for the leader to raise the version of the state.
+UPGRADE_TIMEOUT: Final = 1.5
 
 #: The minimum seconds between two log lines about the same kind of rejected client.
 REJECTION_PAUSE: Final = 10.0
@@ -191,8 +195,15 @@ class Sessions:
         await self.node.until(lambda: self.zxid >= zxid)
 
     async def wait_for_upgrade(self) -> None:
-        """Wait until the state has the latest version, if all servers support that."""
-        await self.node.until(lambda: self.copy.version == VERSION or not self.node.can_upgrade)
+        """Wait for the latest version of the state, if all servers support that.
+
+        The wait is bounded, because the leader may know less about a failed server than this one.
+        """
+        with suppress(TimeoutError):
+            async with asyncio.timeout(UPGRADE_TIMEOUT):
+                await self.node.until(
+                    lambda: self.copy.version == VERSION or not self.node.can_upgrade
+                )
 
     async def open(self, timeout: int) -> tuple[Grant, bytes]:
         """Begin a session with a timeout in milliseconds; return it with its password."""

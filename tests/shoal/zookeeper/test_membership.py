@@ -9,8 +9,10 @@ import time
 
 import pytest
 
+from shoal.command.main import main
 from tests.shoal.ports import free_port
 from tests.shoal.zookeeper.raw import Client, connect, create, mode, set_data, wait_for, word
+from tests.shoal.zookeeper.test_import import write_snapshot
 
 pytestmark = pytest.mark.slow
 
@@ -106,6 +108,22 @@ def test_servers_that_are_removed_from_the_configuration_lose_their_votes(ensemb
     ensemble.kill(3)
     with connect(ensemble.ports[1]) as client:
         assert client.get("/3") == b"kept"
+
+
+def test_empty_servers_copy_an_imported_tree(ensemble, tmp_path):
+    write_snapshot(tmp_path / "old", 9, ("/a", bytes(3 << 20), 5, 7, 1))
+    (tmp_path / "import.cfg").write_text(f"dataDir={tmp_path / '1'}\nclientPort=0")
+    assert main(["zookeeper", "import", str(tmp_path / "old"), str(tmp_path / "import.cfg")]) == 0
+    ensemble.start([1], voters=[1, 2, 3])
+    connect(ensemble.ports[1]).close()
+    ensemble.start([2, 3], voters=[1, 2, 3])
+    ensemble.wait_for_sizes(3)
+    for n in (2, 3):
+        connect(ensemble.ports[n]).close()
+    ensemble.kill(1)
+    with connect(ensemble.ports[3], seen=9) as client:
+        assert client.get("/a") == bytes(3 << 20)
+        assert client.zxid > 1 << 32
 
 
 def test_a_stalled_server_neither_overwrites_a_later_write_nor_holds_handshakes(ensemble):

@@ -90,3 +90,12 @@ def test_overwritten_large_values_are_neither_kept_nor_in_snapshots():
     write(replica, session, at, create("/a"), *[set_data("/a", bytes(100_000))] * 30)
     assert sum(change is not None for change in replica.store.state.tree.history.changes) <= 2
     assert len(replica.snapshot()) < 250_000
+
+
+def test_an_import_by_the_previous_release_replays():
+    replica, closed = ZookeeperReplica(), [(1, "digest", "a:b")]
+    rows = [(path, b"data", 3, 0, 1, 2, 0, closed) for path in ("/", "/a")]
+    assert run(replica, kinds.LOAD, rows)[1] == 2
+    node = replica.zookeeper.node("/a")
+    assert (node.data, node.stat.version) == (b"data", 3)
+    assert [row[0] for row in msgpack.unpackb(replica.lists.export())] == ["/a"]

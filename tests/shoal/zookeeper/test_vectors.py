@@ -19,7 +19,14 @@ import pytest
 from kvstore.commands import Noop
 from kvstore.dialects.zookeeper.values import Code, ZookeeperError
 from shoal.zookeeper.state.reads import READS, Asker
-from shoal.zookeeper.state.replica import CHANGE, CLOSE, OPEN, ZookeeperReplica, encode_request
+from shoal.zookeeper.state.replica import (
+    CLOSE,
+    CONFIGURE,
+    OPEN,
+    WRITE,
+    ZookeeperReplica,
+    encode_request,
+)
 from shoal.zookeeper.wire.jute import Reader
 from shoal.zookeeper.wire.requests import CHANGES, CREATES, Op
 from tests.shoal.zookeeper.packets import op_of, packed, unpacked
@@ -56,6 +63,7 @@ class Replay:
     def __init__(self, items: Any) -> None:
         self.replica = ZookeeperReplica()
         self.replica.ended = lambda _: self.poll()  # a client hears of its own nodes, too
+        self.replica.run(encode_request(CONFIGURE, b"")[1:], 0)
         self.base = self.replica.store.applied_index
         self.connects = [item for item in items if item[3] == "connect"]
         self.lasts = {item[2]: item for item in items if item[3] != "event"}
@@ -81,7 +89,7 @@ class Replay:
         if op == Op.SYNC:
             return 0, {"path": fields["path"]}
         if op in CHANGES:
-            ((error, _, answer),) = self.run(second, CHANGE, 0, number, [], [(op, packet)])
+            ((error, _, answer),) = self.run(second, WRITE, 0, number, [], [(op, packet)], 0, 0)
         else:
             asker = Asker(self.replica, self.replica.zookeeper.session(number), [], print)
             try:
