@@ -196,5 +196,8 @@ def test_the_page_of_a_failed_program_opens_at_the_failure(
     chromium.open(path.as_uri())
     assert "more than once: does the job" in chromium.ask("document.body.innerText")
     assert "prints does the job" in chromium.ask("document.body.innerText")
+    messages = "events.filter((event) => event.record.kind === 'message').length"
+    assert chromium.ask(messages) == 0
+    assert chromium.ask(f"document.getElementById('protocols').click(), {messages}") > 0
     assert chromium.ask(DRAWN)
     assert not chromium.errors

@@ -1,4 +1,4 @@
-"""What a test has patched in the program's modules: each process gets it for its own copies."""
+"""Detects what a test has patched in the program's modules, so that each copy can be patched."""
 
 from __future__ import annotations
 
@@ -8,21 +8,21 @@ from typing import Any, Final
 from unittest.mock import NonCallableMock
 from weakref import WeakKeyDictionary
 
-#: What stands for a value that isn't there.
+#: Marks a missing value.
 _NOTHING: Final = object()
 
-#: What is patched on purpose wherever it is, and what in the constants of a class: other values of
-#: objects change as they work.
+#: The types that count as a patch on any object, and those that count only for a class's constants.
+#: Other attributes change in normal operation.
 _FUNCTIONS: Final = (FunctionType, staticmethod, classmethod, property, NonCallableMock)
 _CONSTANTS: Final = (int, float, str, bytes, tuple, frozenset, type(None))
 
 
 class _Seen:
-    """How a module was before a test patched it.
+    """A module's state before a test patched it.
 
     Attributes:
-        values: What it had where others have set something since then.
-        objects: What its classes and other objects had, by their names.
+        values: The original values of the globals that were set from outside.
+        objects: The original attributes of its classes and other objects, by name.
     """
 
     def __init__(self, module: ModuleType) -> None:
@@ -38,7 +38,7 @@ _seen: WeakKeyDictionary[ModuleType, _Seen] = WeakKeyDictionary()
 
 
 class _Watched(ModuleType):
-    """A module that notes what others set in it. What its own functions set is its state."""
+    """A module that records assignments from outside; its own assignments are not patches."""
 
     def __setattr__(self, name: str, value: object) -> None:
         _note(self, name, value)
@@ -56,7 +56,7 @@ def _note(module: ModuleType, name: str, value: object) -> None:
 
 
 def watch(modules: Iterable[ModuleType]) -> None:
-    """Note from now on what is patched in modules."""
+    """Start recording what is patched in some modules."""
     for module in modules:
         if type(module) is ModuleType:
             _seen[module] = _Seen(module)
@@ -64,8 +64,8 @@ def watch(modules: Iterable[ModuleType]) -> None:
 
 
 def _inside(value: object, module: ModuleType) -> Mapping[str, object] | None:
-    """Return what a class of a module has, or an object; None for what others share."""
-    kind = type(value)  # some objects do much when they are asked for anything
+    """Return the attributes of a module's own class or object; None for shared ones."""
+    kind = type(value)  # attribute access on a proxy has side effects
     if issubclass(kind, type):
         return vars(value) if value.__module__ == module.__name__ else None
     if issubclass(kind, ModuleType | FunctionType):
@@ -78,7 +78,7 @@ def _inside(value: object, module: ModuleType) -> Mapping[str, object] | None:
 
 
 def patches(module: ModuleType, test_module: str) -> Iterator[tuple[str, str, Any]]:
-    """Return what is patched in a module: an object's name or nothing, a name, and the value."""
+    """Return each patch of a module: the owner's name (or ""), the attribute and the value."""
     seen = _seen.get(module)
     if seen is None:
         return

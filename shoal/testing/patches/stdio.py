@@ -113,7 +113,7 @@ def printer(listener: Listener) -> Callable[..., None]:
 
 
 class Logs:
-    """The loggers and handlers of each process; the test's handlers listener them, too.
+    """The loggers and handlers of each process; the test's handlers also get all records.
 
     Args:
         test: The test's process, which has those that are there already.

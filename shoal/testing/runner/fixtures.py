@@ -1,4 +1,4 @@
-"""What a test gets from its runner, put back for each run: fixtures and `setUp` are made once."""
+"""Restores a test's fixtures before each seed, because the test runner creates them only once."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ from unittest.mock import NonCallableMock
 
 from shoal.testing.patches.imports import is_own
 
-#: What `unittest` itself notes of a test, such as what is to be cleaned up after it.
+#: The attributes that `unittest` itself keeps on a test case, such as its cleanup functions.
 _RUNNERS: Final = frozenset(vars(TestCase()))
 
-#: How collections are emptied that can be filled again: others refuse it, or do more.
+#: The `clear` methods of the collections that can be emptied and refilled without side effects.
 _CLEAR: Final = (dict.clear, OrderedDict.clear, list.clear, deque.clear, set.clear, bytearray.clear)
 
 
 class FixtureSnapshot:
-    """The contents of lists, dicts, sets, mocks and the user's own objects, however deep they lie.
+    """The contents of lists, dicts, sets, mocks and the user's own objects, at any depth.
 
-    All stay the same objects, as others may have them, too.
+    The objects are restored in place, because other code may refer to them.
 
     Args:
-        things: Where they are looked for.
+        things: The objects from which the search starts.
     """
 
     def __init__(self, things: Iterable[object]) -> None:
@@ -47,12 +47,12 @@ class FixtureSnapshot:
                 left += self._keep(thing)
 
     def restore(self) -> None:
-        """Put back what there was."""
+        """Restore the recorded contents."""
         for change in self._changes:
             change()
 
     def _keep(self, thing: Any) -> Iterable[object]:
-        """Note what a thing has, and return that."""
+        """Record an object's contents, and return them."""
         if getattr(type(thing), "clear", None) in _CLEAR:
             had = dict(thing) if isinstance(thing, dict) else list(thing)
             add = thing.update if hasattr(thing, "update") else thing.extend
@@ -75,7 +75,7 @@ class FixtureSnapshot:
 
 
 def _parts(thing: Any) -> Iterable[object]:
-    """Return what a thing consists of that can't be changed by itself."""
+    """Return the parts of an immutable object."""
     if isinstance(thing, tuple | frozenset):
         return thing
     if isinstance(thing, partial):
@@ -98,7 +98,7 @@ def _slots(thing: object) -> list[str]:
 
 
 def _is_users(thing: object) -> bool:
-    """Return whether an object is of a class of the user's, or made to stand for one."""
+    """Return whether an object is a mock or an instance of one of the user's classes."""
     if isinstance(thing, NonCallableMock | SimpleNamespace):
         return True
     path = getattr(sys.modules.get(type(thing).__module__), "__file__", None)

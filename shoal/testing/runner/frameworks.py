@@ -1,7 +1,7 @@
-"""A test in the form that its runner wants: what it takes beside the cluster, and how to repeat it.
+"""Adapts a simulated test to pytest and unittest, and finds the command that repeats it.
 
-A runner sees a function without the cluster's parameter. So fixtures, `parametrize`, methods, marks
-and `unittest` do what they do for any test.
+The test runner sees a function without the cluster's parameter, so fixtures, `parametrize`, methods
+and marks work as for any other test.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from shoal.testing.runner.fixtures import FixtureSnapshot
 
 Test = Callable[..., Coroutine[Any, Any, object]]
 
-#: Where pytest says which test runs: `tests/test_jobs.py::TestJobs::test_each_once[3] (call)`.
+#: The variable in which pytest names the running test: `tests/test_jobs.py::TestJobs::test_each_once[3] (call)`.
 _CURRENT: Final = "PYTEST_CURRENT_TEST"
 
-#: Parameters that can't be given by name alone.
+#: The kinds of parameters that collect several arguments.
 _VARIABLE: Final = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 
 
@@ -35,27 +35,29 @@ def formed(test: Test, run: Callable[[Test, str], None]) -> Callable[..., None]:
 
     Args:
         test: The test as it is written.
-        run: Gets the test that takes the cluster alone, and the command that repeats it.
+        run: Called with a test that takes only the cluster, and the command that repeats it.
 
     Raises:
-        TypeError: The test has no place for the cluster, or gets it from Hypothesis.
+        TypeError: The test has no parameter for the cluster, or `@given` is below `@faults`.
     """
     if hasattr(test, "hypothesis"):
-        raise TypeError(f"write `@given` above `@faults`, for each of what {test.__name__} gets")
+        raise TypeError(f"write `@given` above `@faults` on {test.__name__}, not below it")
     taken = signature(test)
     place = _place(taken)
     if place is None and not any(each.kind in _VARIABLE for each in taken.parameters.values()):
-        raise TypeError(f"{test.__name__} has to take the cluster: `async def test(cluster)`")
+        raise TypeError(f"{test.__name__} must take the cluster: `async def test(cluster)`")
     others = [each for name, each in taken.parameters.items() if name != place]
     rest = taken.replace(parameters=others, return_annotation=None)
 
     @wraps(test)
     def called(*args: Any, **options: Any) -> None:
+        __tracebackhide__ = True
         given = rest.bind_partial(*args, **options)  # `mock.patch` below us adds some
         kept = FixtureSnapshot([*args, *options.values()])
 
         @wraps(test)
         async def alone(cluster: Cluster) -> None:
+            __tracebackhide__ = True
             kept.restore()
             if place is None:
                 work = test(cluster, *args, **options)
@@ -66,7 +68,7 @@ def formed(test: Test, run: Callable[[Test, str], None]) -> Callable[..., None]:
                     full.arguments["tmp_path"] = _copied(folder)
                 work = test(*full.args, **full.kwargs)
             if not isawaitable(work):
-                raise TypeError(f"{test.__name__} has to be `async def`, and await the cluster")
+                raise TypeError(f"{test.__name__} must be an `async def` function")
             await work
 
         run(alone, _command(test, args))
@@ -86,7 +88,7 @@ def _place(taken: Signature) -> str | None:
 
 
 def _copied(folder: Path) -> Path:
-    """Return a folder for one run, with what fixtures have put there: seeds run side by side."""
+    """Return a copy of `tmp_path` for one run, because seeds run in parallel."""
     own = folder.with_name(f"{folder.name}-{os.getpid()}")
     shutil.rmtree(own, ignore_errors=True)
     shutil.copytree(folder, own)
@@ -94,7 +96,7 @@ def _copied(folder: Path) -> Path:
 
 
 def is_failure(error: BaseException) -> bool:
-    """Return whether a test fails by an error, and is neither skipped nor broken off."""
+    """Return whether an exception fails a test, as opposed to skipping or aborting it."""
     if (pytest := sys.modules.get("pytest")) is not None:
         if isinstance(
             error, pytest.skip.Exception | pytest.xfail.Exception | pytest.exit.Exception
@@ -123,7 +125,7 @@ def _command(test: Test, args: tuple[Any, ...]) -> str:
 
 
 def _found(name: str, near: Path) -> Path:
-    """Return a file that pytest names as seen from its root, which it doesn't tell."""
+    """Find a file whose name is relative to pytest's root directory."""
     here = Path.cwd()
     for folder in (here, *here.parents, *near.parents):
         if (file := folder / name).is_file():

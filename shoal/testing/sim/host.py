@@ -42,7 +42,7 @@ class Directory:
     Attributes:
         disk: The log.
         memory: The server's bootstrap state.
-        was_there: Whether an earlier process left them.
+        was_there: Whether an earlier process created the state.
     """
 
     def __init__(self, id_: str) -> None:
@@ -56,7 +56,7 @@ class Directory:
         return self.disk.stored()
 
     def write(self, what: Any) -> Any:
-        """Make `Persist`s or a memory durable; return the number of the last `Persist`."""
+        """Make `Persist`s or the bootstrap state durable; return the number of the last `Persist`."""
         if isinstance(what, BootstrapState):
             self.memory = what
             return None
@@ -75,7 +75,7 @@ class Writer:
         host.writers.append(self)
 
     def submit(self, function: Callable[[_T], None], argument: _T) -> None:
-        """Have `function(argument)` called later."""
+        """Schedule the call `function(argument)`."""
         self._work.append((function, argument))
         if len(self._work) == 1:
             self._begin()
@@ -91,7 +91,7 @@ class Writer:
             self._begin()
 
     def cut(self) -> None:
-        """Lose power: of what is being written only some first part is kept."""
+        """Crash: only a first part of the pending writes is kept."""
         for _, argument in self._work:
             if isinstance(argument, list) and argument and isinstance(argument[0], Persist):
                 for persist in argument:

@@ -14,18 +14,18 @@ from memberlist import Address
 from memberlist.testing import Birth, Cluster
 from raft import Message, SendMessage
 
-#: Seconds after which TCP sends again what was lost.
+#: Seconds after which TCP retransmits a lost segment.
 RETRANSMISSION = 0.2
 
 
 class Network(Cluster):
-    """Members, by the names of their hosts.
+    """The links between hosts, and the state machines of their members.
 
     Args:
         seed: Decides delays and losses.
-        on_output: Hears what a member's machine puts out, beside gossip.
-        on_message: Called with the name of a server, and a message of Raft that reaches it: the id
-            and the cluster of its sender, and itself.
+        on_output: Called with each output of a member that is not gossip.
+        on_message: Called with a server's name and a tuple of the sender's ID, the sender's
+            cluster and a Raft message.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class Network(Cluster):
         self._usual_latency = self.latency
 
     def step(self, end: float) -> bool:
-        """Let the next thing happen if that is before `end`; else it is `end`, and return False."""
+        """Run the next action before `end`; if there is none, advance to `end` and return False."""
         queue = self._queue
         if queue and queue[0][0] < end:
             self.now, _, action, name, what, args = heappop(queue)
@@ -83,7 +83,7 @@ class Network(Cluster):
         return self._maker(birth.address, birth.now)
 
     def route(self, name: str, output: Any) -> None:
-        """Carry out an effect, or have an event heard."""
+        """Carry out an effect, or report an event."""
         if type(output) is SendMessage:
             self.send_raft(name, output)
         else:
@@ -98,7 +98,7 @@ class Network(Cluster):
     # --- connections between the stores
 
     def send_raft(self, source: str, output: SendMessage) -> None:
-        """Bring a message of Raft to its server."""
+        """Send a Raft message to its server."""
         machine = self.machines[source]
         known = machine.servers.get(output.to)
         to = None if known is None else self.owner(known.name)
@@ -129,7 +129,7 @@ class Network(Cluster):
                 self.tell(name, "stepped")
 
     def carry(self, source: str, to: str, arrive: Callable[[], object]) -> None:
-        """Bring something over a connection: late if packets are lost, but whole."""
+        """Deliver over a connection; a lost packet delays the delivery."""
         if self.reaches(source, to) and not self.loses():
             self.at(self.now + self.lag(source, to), self._arrive, to, arrive)
         else:

@@ -1,6 +1,6 @@
-"""Members and nodes as they ship, on simulated networks and disks.
+"""The production members and nodes, on the simulated network and disks.
 
-The classes replace what touches the system: sockets, files, threads. All else is the code of
+These classes replace only the sockets, files and threads. Everything else is the code of
 `shoal.member` and `shoal.node`.
 """
 
@@ -44,12 +44,12 @@ _T = TypeVar("_T")
 #: but most of a simulation's time would pass with them.
 HEARTBEATS = 3
 
-#: Seconds between two looks at the servers; longer than in production for the same reason.
+#: Seconds between two runs of the reconciler; longer than in production for the same reason.
 CARE_INTERVAL = 1.0
 
 
-#: The most seconds that a program's call waits for an answer. With the usual 30 no fault would last
-#: long enough for an `OutcomeUnknown`, which a longer failure brings in production.
+#: The maximum timeout of a program's call. With the default of 30 seconds no fault would last long
+#: enough to cause an `OutcomeUnknown`, as a longer outage does in production.
 PATIENCE = 3.0
 
 

@@ -1,4 +1,4 @@
-"""Everything that one simulation has: hosts, the network between them, and one event loop."""
+"""One simulation: the hosts, the network between them, and their event loop."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Request:
         self.is_over = self.is_broken = False
 
     def is_open(self) -> bool:
-        """Return whether both ends live, and reach each other, and no answer was lost."""
+        """Return whether both ends are alive and connected, and no response was lost."""
         network = self._world.network
         return (
             self.is_alive()
@@ -50,12 +50,12 @@ class Request:
         )
 
     def is_alive(self) -> bool:
-        """Return whether both ends are still those that it began with."""
+        """Return whether neither end has been restarted since the request was sent."""
         members = self._world.members
         return self._ends == (members.get(self.source), members.get(self.to))
 
     def forget(self) -> None:
-        """Drop it, answered or not."""
+        """Drop the request, whether or not it has a response."""
         self.is_over = True
         if self.number is not None and self.is_alive():
             server = self._ends[1]
@@ -86,7 +86,7 @@ class World:
         duration: The time at which the test returned.
         conditions: Whether each condition of `sometimes` has been true.
         shared_files: The files outside the hosts' directories that programs have written.
-        on_write: Called with a server's name when it is about to answer a write; the answer is
+        on_write: Called with a server's name before it responds to a write; the response is
             lost if it returns True.
     """
 

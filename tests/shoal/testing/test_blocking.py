@@ -96,11 +96,11 @@ def cut_off_leader(is_held: Callable[..., bool]) -> None:
     play(test, 1, NAMES, planned=[Fault(12.0, "cut", "n1", 10.0)])
 
 
-def test_who_looks_at_the_lock_leads_alone() -> None:
+def test_a_program_that_checks_its_lock_is_the_only_leader() -> None:
     cut_off_leader(lambda lock: lock.is_held)
 
 
-def test_who_works_on_after_the_lock_was_lost_is_found() -> None:
+def test_work_after_a_lost_lock_is_found() -> None:
     with pytest.raises(Failed) as failed:
         cut_off_leader(lambda _: True)
     assert "both hold 'leads'" in str(failed.value.__cause__)
@@ -161,7 +161,7 @@ def test_a_killed_process_does_nothing_more() -> None:
     assert not done
 
 
-def test_who_catches_everything_ends_too() -> None:
+def test_a_program_that_catches_every_exception_still_ends() -> None:
     def program() -> None:
         while True:
             try:
@@ -328,7 +328,7 @@ def test_a_killed_process_leaves_no_transaction(tmp_path: Path) -> None:
     play(test, 1, ("n1",), planned=[Fault(5.0, "process", "n1", 1.0)])
 
 
-def test_who_waits_for_something_real_is_told_where(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_real_wait_is_reported_with_its_source_line(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(strand, "STUCK", 0.05)
     monkeypatch.setattr(strand, "JOIN_TIMEOUT", 0.01)
     before = threading.enumerate()
@@ -445,7 +445,7 @@ def test_timeouts_are_virtual() -> None:
     assert run(program).printed == ["3.0"]
 
 
-def test_who_only_looks_at_the_clock_sees_it_go_on() -> None:
+def test_time_passes_in_a_busy_wait() -> None:
     def program() -> None:
         while time.time() % 60 < 0.1:
             pass

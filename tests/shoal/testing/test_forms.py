@@ -139,9 +139,9 @@ def test_a_test_has_to_take_the_cluster_and_be_async() -> None:
     def blocking(cluster: Cluster) -> None:
         """Await nothing."""
 
-    with pytest.raises(TypeError, match="alone has to take the cluster"):
+    with pytest.raises(TypeError, match="alone must take the cluster"):
         faults(alone)
-    with pytest.raises(TypeError, match="blocking has to be `async def`"):
+    with pytest.raises(TypeError, match="blocking must be an `async def`"):
         faults(blocking)()  # type: ignore[arg-type]
     with pytest.raises(TypeError, match="write `@given` above"):
         faults(given(st.none())(skip))  # type: ignore[arg-type]

@@ -117,7 +117,7 @@ def test_each_fault_is_felt(kind: str, calm: Cluster) -> None:
     assert not SEEN[kind](calm)
 
 
-def test_who_hears_no_answer_learns_that_the_connection_broke() -> None:
+def test_a_lost_response_breaks_the_connection() -> None:
     """Even if all is well again at once; else the call would wait until its patience ends."""
     cluster = run(Fault(AT, "answer", "n1", 0.2))
 
@@ -125,7 +125,7 @@ def test_who_hears_no_answer_learns_that_the_connection_broke() -> None:
     assert lives(cluster) == [1, 1, 1]
 
 
-def test_who_was_cut_off_hears_that_no_answer_came_though_it_is_patient() -> None:
+def test_a_partitioned_node_gets_outcome_unknown_despite_a_long_timeout() -> None:
     async def ask(name: str, address: str, *others: str) -> None:
         async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
             while True:
@@ -193,7 +193,7 @@ def test_work_goes_on_after_a_sleep_where_it_was(kind: str, ended: float) -> Non
     assert [at for at, _, what in story if what == "prints done"] == [pytest.approx(ended)]
 
 
-def test_who_is_killed_as_it_hears_an_event_keeps_none_from_others() -> None:
+def test_a_process_killed_during_an_event_does_not_block_other_processes() -> None:
     async def listen(name: str, address: str, *others: str) -> None:
         async with shoal.Member(name, bind=address, join=others) as member:
 

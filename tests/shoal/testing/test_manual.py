@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import re
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 from hypothesis import settings
 
-import shoal.testing
+from shoal.testing.sim.fault_plan import KINDS
 
-PAGE = (Path(shoal.testing.__file__).parent / "README.md").read_text()
+DOCS = Path(__file__).parents[3] / "docs"
+PAGE = (DOCS / "how-to" / "testing.md").read_text()
 BLOCKS = re.findall(r"^```python\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block", BLOCKS, ids=lambda block: block.split("def test_")[-1][:20])
 def test_an_example_passes(block: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SHOAL_SEED", "1")
@@ -28,3 +32,40 @@ def test_an_example_passes(block: str, monkeypatch: pytest.MonkeyPatch) -> None:
         test()
     finally:
         settings.load_profile(before)
+
+
+@pytest.mark.slow
+def test_the_example_with_a_file_fails_without_its_fsync(monkeypatch):
+    monkeypatch.setattr("shoal.testing.runner.decorator.TRIES", 0)  # no shrinking
+    (block,) = (block for block in BLOCKS if "os.fsync" in block)
+    names = {"__name__": __name__}
+    exec(block.replace("os.fsync(", "("), names)
+
+    with pytest.raises(AssertionError, match="loses unsynced data: issued"):
+        names["test_no_id_is_issued_twice"]()
+
+
+def test_the_reference_lists_every_kind_of_fault():
+    page = (DOCS / "reference" / "simulation.md").read_text()
+    section = page.partition("## Faults")[2].partition("\n## ")[0]
+
+    assert set(re.findall(r"^\| `([a-z ]+)`", section, re.MULTILINE)) == set(KINDS)
+
+
+USERS_TEST = """
+import shoal.testing
+
+@shoal.testing.faults
+async def test_it(cluster):
+    await cluster.run(lambda: None, virtual_minutes=2)
+"""
+
+
+@pytest.mark.slow
+def test_the_plugin_sets_the_seeds_and_prints_the_summary(tmp_path):
+    (tmp_path / "test_it.py").write_text(USERS_TEST)
+    command = [sys.executable, "-m", "pytest", "-p", "shoal.testing.plugin", "--shoal-seeds", "3"]
+
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True)
+
+    assert "test_it.py::test_it: 3 seeds, 6.0 virtual minutes" in done.stdout

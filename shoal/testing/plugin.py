@@ -1,0 +1,42 @@
+"""An optional pytest plugin: `pytest -p shoal.testing.plugin --shoal-seeds 200`.
+
+It adds command-line options, and prints the summary of each simulated test after the session.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from shoal.testing.runner.decorator import DETERMINISM, SEEDS
+from shoal.testing.runner.summary import PREFIX
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the options."""
+    group = parser.getgroup("shoal", "simulation with shoal.testing")
+    group.addoption("--shoal-seeds", metavar="N|FIRST-LAST", help="the seeds of each test")
+    group.addoption(
+        "--shoal-check-determinism",
+        action="store_const",
+        const="1",
+        help="run each seed twice, and report the first event that differs",
+    )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Pass the options on as environment variables."""
+    patch = pytest.MonkeyPatch()
+    config.add_cleanup(patch.undo)
+    for option, variable in (("shoal_seeds", SEEDS), ("shoal_check_determinism", DETERMINISM)):
+        if (value := config.getoption(option)) is not None:
+            patch.setenv(variable, value)
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Print the summary lines of the tests that passed."""
+    for report in terminalreporter.stats.get("passed", ()):
+        for line in report.capstdout.splitlines():
+            if line.startswith(PREFIX):
+                terminalreporter.write_line(f"{report.nodeid}: {line.removeprefix(PREFIX)}")
