@@ -1,11 +1,11 @@
-"""Pages of HTML that play the run of a cluster.
+"""HTML pages that replay the run of a cluster.
 
     shoal visualise election --seed 7       a scenario
     shoal visualise n1.jsonl n2.jsonl       records of simulators or nodes
 
-`filmed` makes the page of a simulation that fails, `recorded` the records of a node. The format
-of records is described in `raft.testing.tracer`; `shoal.visualise.records` reads and writes them
-as lines of JSON.
+`filmed` writes the replay of a failed simulation, and `recorded` traces a real node. The format of
+a trace's records is described in `raft.testing.tracer`; `shoal.visualise.records` reads and writes
+them as JSON Lines.
 """
 
 from __future__ import annotations

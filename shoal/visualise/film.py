@@ -1,4 +1,4 @@
-"""A film: the records of a run, for a page to play. It may have several clusters side by side."""
+"""A replay: the trace of a run, possibly of several clusters side by side."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ Record = dict[str, Any]
 
 @frozen
 class Stage:
-    """One cluster of a film.
+    """One cluster of a replay.
 
     Attributes:
-        title: What distinguishes it from the others; "" if it is the only one.
+        title: The caption of this cluster; "" if the replay has only one.
         records: Its records, in order.
     """
 
@@ -24,7 +24,7 @@ class Stage:
 
 @define
 class Film:
-    """One run.
+    """The replay of one run.
 
     Attributes:
         name: The scenario's name on the command line.
@@ -34,7 +34,7 @@ class Film:
         source: The paper or document that describes the protocol.
         stages: The clusters, which share a clock.
         speed: Seconds of the run that are played in one second.
-        nodes: How many nodes were asked for; None for the default.
+        nodes: The requested number of nodes; None for the default.
     """
 
     name: str

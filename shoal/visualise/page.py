@@ -1,4 +1,4 @@
-"""One self-contained page of HTML that plays films. It is ASCII, so it is right in any encoding."""
+"""Builds a self-contained HTML page of replays. The page is ASCII, so any encoding works."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ _OF_OTHERS = _OF_MESSAGES | {
 
 
 def page(films: Sequence[Film]) -> str:
-    """Return the page.
+    """Return an HTML page that plays the given replays.
 
     Args:
-        films: The films; if there are several, the page has a menu.
+        films: The replays; if there are several, the page has a menu.
 
     Raises:
-        ValueError: The films have no records.
+        ValueError: The replays have no records.
     """
     if not any(stage.records for film in films for stage in film.stages):
         raise ValueError("there are no records, so there is nothing to play")

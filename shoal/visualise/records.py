@@ -51,12 +51,12 @@ def _checked(record: Any) -> Record:
         ValueError: It is not a record.
     """
     if not isinstance(record, dict):
-        raise ValueError("a record is a JSON object")  # noqa: TRY004 - the file's error
+        raise ValueError("a record must be a JSON object")  # noqa: TRY004 - the file's error
     time = record.get("time")
     if isinstance(time, bool) or not isinstance(time, (int, float)) or not abs(time) < 1e15:
-        raise ValueError(f"`time` is a number of seconds, not {time!r}")
+        raise ValueError(f"`time` must be a number of seconds, not {time!r}")
     texts = ("node", "kind", "to") if record.get("kind") == "message" else ("node", "kind")
     wrong = [key for key in texts if not isinstance(record.get(key), str)]
     if wrong:
-        raise ValueError(f"`{wrong[0]}` is a text, not {record.get(wrong[0])!r}")
+        raise ValueError(f"`{wrong[0]}` must be a string, not {record.get(wrong[0])!r}")
     return record

@@ -85,7 +85,7 @@ def _append(record: Record) -> str:
     if not record.get("entries"):
         return "{node} asks {to} whether their logs agree at entry {prev_index} (AppendEntries)."
     count = "one entry" if record["entries"] == 1 else "{entries} entries"
-    behind = ", behind entry {prev_index} of term {prev_term}" if record.get("prev_index") else ""
+    behind = ", after entry {prev_index} of term {prev_term}" if record.get("prev_index") else ""
     return f"{{node}} replicates {count} to {{to}}{behind} (AppendEntries)."
 
 
@@ -106,13 +106,13 @@ def _vote(record: Record) -> str:
 
 def _pre_vote(record: Record) -> str:
     if record.get("granted"):
-        return "{node} would vote for {to}; nobody's term has changed yet (pre-vote)."
+        return "{node} would vote for {to}; no term has changed yet (pre-vote)."
     return "{node} would not vote for {to}: {refusal} (pre-vote)."
 
 
 def _role(record: Record) -> str:
     said = {
-        "leader": "{node} leads term {term}",
+        "leader": "{node} is the leader in term {term}",
         "candidate": "{node} is a candidate in term {term}",
         "pre-candidate": "{node} asks first whether it could win, and keeps its term (pre-vote)",
         "follower": "{node} is a follower in term {term}",
@@ -155,7 +155,7 @@ def _suspected(record: Record) -> str:
 def _dead(record: Record) -> str:
     if record.get("declared_by") == record["node"]:
         return "{node}'s suspicion timer ran out: it declares {member} dead (confirm)."
-    return "{node} hears from {declared_by} that {member} is dead."
+    return "{node} learns from {declared_by} that {member} is dead."
 
 
 def _ended(record: Record) -> str:
@@ -183,43 +183,43 @@ _TYPES: Final[dict[str, str | Callable[[Record], str]]] = {
     "RequestVoteResponse": _vote,
     "AppendEntries": _append,
     "AppendEntriesResponse": _appended,
-    "Heartbeat": "{node} tells {to} that it still leads term {term} (heartbeat).",
+    "Heartbeat": "{node} tells {to} that it is still the leader in term {term} (heartbeat).",
     "HeartbeatResponse": "{node} tells {to} that it still follows: that counts for leases and reads"
     " (heartbeat).",
-    "InstallSnapshot": "{node} has dropped what {to} lacks, and sends its snapshot in chunks"
+    "InstallSnapshot": "{node} has compacted what {to} lacks, and sends its snapshot in chunks"
     " (InstallSnapshot).",
     "InstallSnapshotResponse": "{node} has stored the snapshot so far.",
-    "TimeoutNow": "{node} has {to} begin an election at once (leadership transfer, TimeoutNow).",
-    "TransferLeadership": "{node} asks {to}, which leads, to hand over.",
-    "ReadIndex": "{node} asks {to}, which leads, up to where a read must see the log (ReadIndex).",
-    "ReadIndexResponse": "{node} tells {to} up to where its read must see the log (ReadIndex).",
-    "Propose": "{node} forwards proposals to {to}, which leads.",
+    "TimeoutNow": "{node} tells {to} to start an election (leadership transfer, TimeoutNow).",
+    "TransferLeadership": "{node} asks the leader {to} to transfer its leadership.",
+    "ReadIndex": "{node} asks the leader {to} which index a read must wait for (ReadIndex).",
+    "ReadIndexResponse": "{node} tells {to} which index its read must wait for (ReadIndex).",
+    "Propose": "{node} forwards proposals to the leader {to}.",
     "ProposeResponse": "{node} tells {to} whether its proposals were appended.",
     # Their events.
     "RoleChanged": _role,
     "LeaderChanged": _leader,
     "ElectionFailed": "{node} did not win term {term}, and will try again.",
-    "EntriesCommitted": "{node} applies committed entries: a quorum has them for good.",
+    "EntriesCommitted": "{node} applies committed entries: a quorum has stored them.",
     "ConfigurationChanged": _configuration,
     "ProposalsLost": "{node}'s proposals were replaced by those of a later leader; they were never"
     " committed.",
     "ProposalsExpired": "{node} can't learn any more whether its proposals were committed.",
-    "ForwardFinished": "{node} has the answer to the proposals that it forwarded.",
+    "ForwardFinished": "{node} has the response to the proposals that it forwarded.",
     "ReadReady": "{node} may answer a read: a quorum has confirmed the leader (ReadIndex).",
     "ReadFailed": "{node} can't answer a read, which might be stale: {reason}.",
     "SnapshotInstalled": "{node} replaces its state with a snapshot.",
-    "TransferFinished": "{node}'s leadership transfer is over: {outcome}.",
-    "LogRegression": "{node} lost entries that it had acknowledged: it votes no more.",
+    "TransferFinished": "{node}'s leadership transfer has ended: {outcome}.",
+    "LogRegression": "{node} lost entries that it had acknowledged: it no longer votes.",
     "FollowerRegressed": "{node} learns that a follower lost entries and no longer votes.",
     "SnapshotChunkRequested": "{node} reads a chunk of its snapshot for a follower.",
     "BacklogDrained": "{node} accepts proposals again.",
-    "QuiescenceChanged": "{node} falls silent as there is nothing to do, or wakes.",
+    "QuiescenceChanged": "{node} becomes quiescent because it is idle, or wakes up.",
     "MessageRejected": "{node} ignores {source}'s {kind_}: {reason}.",
     # Messages of members, by SWIM and Lifeguard.
     "Ping": "{node} probes {to} (ping).",
     "IndirectPing": "{node} had no ack from {about} in time: it asks {to} to ping it (ping-req).",
     "Ack": "{node} answers {to}: alive (ack).",
-    "Nack": "{node} tells {to} that it had no answer either (nack): so {to} itself is well.",
+    "Nack": "{node} tells {to} that it had no ack either (nack), so {to} itself is healthy.",
     "Alive": "{node} passes on to {to} that {about} is alive (gossip).",
     "Suspect": _accusation,
     "Dead": _accusation,
@@ -227,9 +227,9 @@ _TYPES: Final[dict[str, str | Callable[[Record], str]]] = {
     "Packet": "{node} sends {to} an encrypted packet.",
     # Their events.
     "MemberSuspected": _suspected,
-    "SuspicionConfirmed": "{node} hears of one more that suspects {member}: the time to refute"
+    "SuspicionConfirmed": "{node} learns that one more suspects {member}: the time to refute"
     " shrinks to {timeout:.2g} s in all (LHA-Suspicion).",
-    "MemberRefuted": "{node} hears that {member} is alive: it refuted by a newer incarnation.",
+    "MemberRefuted": "{node} learns that {member} has refuted with a newer incarnation.",
     "AccusationRefuted": "{node} is said to be {claim}: it refutes with incarnation {incarnation}.",
     "MemberFailed": _dead,
     "MemberUpdated": "{node} learns the new metadata or address of {member}.",
@@ -239,19 +239,19 @@ _TYPES: Final[dict[str, str | Callable[[Record], str]]] = {
     "NodeRefused": "{node} refuses {member} as a member: {reason}.",
     "NameConflict": "{node} learns of two members with one name, and keeps the first.",
     "HealthChanged": "{node}'s health score is {score} (LHM): the higher, the longer it waits"
-    " before it accuses.",
+    " before it suspects a member.",
     "Told": "{node} {text}",  # of programs in `shoal.testing`
-    "PingCompleted": "{node} has {node_}'s answer: the round trip took {rtt:.2g} s.",
+    "PingCompleted": "{node} has {node_}'s ack: the round trip took {rtt:.2g} s.",
     "PingFailed": "{node} got no answer from {node_}.",
     "ProbeFailed": "{node} got no answer from {node_}, neither directly nor through others.",
     "DatagramsBlocked": "{node} reaches {node_} by TCP only: UDP is blocked between them.",
     "AddressUnreachable": "{node} gets no packets at the address that it announces.",
-    "JoinFinished": "{node} has tried all addresses to join by: {contacted} answered.",
+    "JoinFinished": "{node} has tried all join addresses: {contacted} responded.",
     "MemberlistLeft": "{node} has told the others that it leaves.",
     "MessageReceived": "{node} gets an application's message.",
     "MessageDelivered": "{node}'s message reached {to}.",
     "MessageFailed": "{node}'s message did not reach {to}: {reason}.",
-    "BroadcastFinished": "{node} has passed on a broadcast {transmits} times: that is enough.",
+    "BroadcastFinished": "{node} has finished a broadcast after {transmits} transmissions.",
     "UserStateReceived": "{node} gets another member's whole state (push/pull).",
     "PacketRejected": "{node} drops a packet: {reason}.",
     "StreamRejected": "{node}'s exchange of whole states failed (push/pull): {reason}.",
@@ -266,12 +266,12 @@ _TYPES: Final[dict[str, str | Callable[[Record], str]]] = {
     "QueryReceived": "{node} gets the query {name}, Lamport time {ltime}.",
     "QueryAcknowledged": "{node} knows that {source} has its query (ack).",
     "QueryAnswered": "{node} has {source}'s answer.",
-    "QueryFinished": "{node}'s query is over: {responses} of {expected} have answered.",
+    "QueryFinished": "{node}'s query has ended: {responses} of {expected} responded.",
     "NameConflictSeen": "{node} learns of another member with the name {name}.",
     "NameConflictDecided": "The members have voted on who keeps {node}'s name.",
     "KeysAnswered": "{node} has the cluster's answers to {name}.",
-    "RotationAdvanced": "{node}'s change of the key goes on: every member has done its part.",
-    "RotationStopped": "{node}'s change of the key stops: {reason}.",
+    "RotationAdvanced": "{node}'s key rotation continues: all members completed this step.",
+    "RotationStopped": "{node}'s key rotation stops: {reason}.",
     "Reconnect": "{node} tries to reach a member that failed.",
     "LeaveMembership": "{node} is ready to leave.",
     "Left": "{node} has left.",

@@ -1,4 +1,4 @@
-"""The page about a failed test: its last seconds, and the broken invariant.
+"""The replay of a failed test: its last seconds, and the violated invariant.
 
 Owns the recording of simulated clusters. Knows nothing of the scenarios.
 """
@@ -21,11 +21,11 @@ import serfevents.testing.tracing
 from shoal.visualise.film import Film, Record, Stage
 from shoal.visualise.page import page
 
-#: The seconds before a failure that its page shows, and the most records on it.
+#: The seconds before a failure that its page shows, and the maximum number of records.
 LAST = 30.0
 RECORDS_MAX = 60_000
 
-_ABOUT = "These are its last seconds, up to the failure. Step back to see how it came about."
+_ABOUT = "These are the last seconds before the failure. Step back to see how it began."
 
 
 def record_cluster(cluster: Any, write: Any) -> Any:

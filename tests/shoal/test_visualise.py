@@ -180,11 +180,11 @@ def test_records_survive_a_file() -> None:
     ("line", "why"),
     [
         ("{", "line 2: Expecting"),
-        ("[]", "line 2: a record is a JSON object"),
-        ('{"node": "n1", "kind": "started"}', "line 2: `time` is a number of seconds, not None"),
-        ('{"time": NaN, "node": "n1", "kind": "started"}', "line 2: `time` is a number"),
-        ('{"time": 1, "kind": "started"}', "line 2: `node` is a text, not None"),
-        ('{"time": 1, "node": "n1", "kind": "message"}', "line 2: `to` is a text, not None"),
+        ("[]", "line 2: a record must be a JSON object"),
+        ('{"node": "n1", "kind": "started"}', "line 2: `time` must be a number of seconds, not None"),
+        ('{"time": NaN, "node": "n1", "kind": "started"}', "line 2: `time` must be a number"),
+        ('{"time": 1, "kind": "started"}', "line 2: `node` must be a string, not None"),
+        ('{"time": 1, "node": "n1", "kind": "message"}', "line 2: `to` must be a string, not None"),
     ],
 )
 def test_a_line_that_is_no_record_is_named(line: str, why: str) -> None:

@@ -118,14 +118,14 @@ class SimulatedSocket(socket.socket):
         kind = {socket.SOCK_STREAM: Stream, socket.SOCK_DGRAM: Datagrams}.get(self._kind)
         if kind is None or self._family not in (socket.AF_INET, socket.AF_INET6):
             _refuse("this type of socket")
-        endpoint = _new_endpoint(kind)
+        endpoint: Endpoint = _new_endpoint(kind)
         endpoint.is_shared = self._family == socket.AF_INET6
         return endpoint
 
-    family = property(lambda self: self._family)  # type: ignore[assignment]
-    type = property(lambda self: self._kind)  # type: ignore[assignment]
-    proto = property(lambda self: self._proto)  # type: ignore[assignment]
-    timeout = property(lambda self: self._timeout)  # type: ignore[assignment]
+    family = property(lambda self: self._family)
+    type = property(lambda self: self._kind)
+    proto = property(lambda self: self._proto)
+    timeout = property(lambda self: self._timeout)
 
     @property
     def _open(self) -> Any:
@@ -162,7 +162,8 @@ class SimulatedSocket(socket.socket):
 
     def fileno(self) -> int:
         """Return the simulated descriptor, or -1 after `close`."""
-        return -1 if self._endpoint is None else int(self._endpoint.descriptor)
+        endpoint = self._endpoint
+        return -1 if endpoint is None or endpoint.is_closed else int(endpoint.descriptor)
 
     def settimeout(self, value: float | None, /) -> None:
         """Set the timeout of blocking operations, in virtual seconds."""
@@ -294,7 +295,7 @@ class SimulatedSocket(socket.socket):
         while left := left[self.send(left, flags) :]:
             pass
 
-    def sendto(self, data: Any, *rest: Any) -> int:  # type: ignore[override]
+    def sendto(self, data: Any, *rest: Any) -> int:
         """Send a datagram; the arguments are the data, optional flags and the address."""
         return self._send(data, rest[0] if len(rest) > 1 else 0, self._parse(rest[-1]))
 

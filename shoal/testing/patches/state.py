@@ -50,5 +50,5 @@ def replacing(
 
 
 class _Function(partial[Any]):
-    def __get__(self, *_: object) -> _Function:  # type: ignore[override]
+    def __get__(self, *_: object) -> _Function:
         return self

@@ -217,7 +217,7 @@ CHANGES: Final[tuple[Change, ...]] = tuple(
         ),
         replacing(random, "_urandom", _random_bytes),  # used by `SystemRandom` and `secrets`
         (Random, "seed", _seed),
-        (random, "seed", _seed.__get__(random._inst)),  # type: ignore[attr-defined]  # noqa: SLF001
+        (random, "seed", _seed.__get__(random._inst)),  # noqa: SLF001
         *clocks.CHANGES,
         *event_loops.CHANGES,
         *exits.CHANGES,

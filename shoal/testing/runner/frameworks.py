@@ -23,7 +23,7 @@ from shoal.testing.runner.fixtures import FixtureSnapshot
 
 Test = Callable[..., Coroutine[Any, Any, object]]
 
-#: The variable in which pytest names the running test: `tests/test_jobs.py::TestJobs::test_each_once[3] (call)`.
+#: Names the running test: `tests/test_jobs.py::TestJobs::test_each_once[3] (call)`.
 _CURRENT: Final = "PYTEST_CURRENT_TEST"
 
 #: The kinds of parameters that collect several arguments.

@@ -7,12 +7,17 @@ from __future__ import annotations
 
 import os
 import pickle
+import shutil
 import signal
 import sys
 import threading
 from collections.abc import Callable, Sequence
 from multiprocessing.connection import wait
+from pathlib import Path
+from tempfile import gettempdir
 from typing import TypeVar, cast
+
+from shoal.testing.sim.world import directory_prefix
 
 #: A fork is only worthwhile for at least this many seeds.
 SHARE_MIN = 5
@@ -52,6 +57,8 @@ def check_all(
             os.close(pipe)
             os.kill(process, signal.SIGKILL)  # not yet reaped, so the ID is still the fork's
             os.waitpid(process, 0)
+            for left in Path(gettempdir()).glob(f"{directory_prefix(process)}*"):
+                shutil.rmtree(left, ignore_errors=True)
     for seed in failed:
         check(seed)
         raise AssertionError(

@@ -116,7 +116,15 @@ def _select(trace: Trace) -> set[Event]:
     hits = [event for event in background if event.kind is Kind.HIT]
     for event in (*marked, *hits[:2]):
         shown.update(_calls_before(trace, event))
+    for event in (each for each in background if each.kind in (Kind.KILL, Kind.PAUSE)):
+        calls = _calls_before(trace, event)  # the call that the fault interrupted
+        shown.update([each for each in calls if _call(each).ended > event.at][:1])
     return shown | set(_calls_about(trace, marked))
+
+
+def _call(event: Event) -> Call:
+    assert isinstance(event.detail, Call)
+    return event.detail
 
 
 def _calls_before(trace: Trace, event: Event) -> list[Event]:
@@ -136,8 +144,7 @@ def _calls_about(trace: Trace, marked: list[Event]) -> list[Event]:
     words = {word for event in marked if event.kind in _OUTPUT for word in _words(event.detail)}
     found: dict[str, list[Event]] = {word: [] for word in sorted(words)}
     for event in trace.of(Kind.CALL) if words else ():
-        assert isinstance(event.detail, Call)
-        for word in words.intersection(_words(event.detail.arguments)):
+        for word in words.intersection(_words(_call(event).arguments)):
             found[word].append(event)
     return [event for events in found.values() if len(events) <= RARE for event in events][:RARE]
 

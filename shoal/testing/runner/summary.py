@@ -48,17 +48,25 @@ class Coverage:
         injected: How many faults of each kind took effect.
         conditions: Whether each condition of `sometimes` was ever true.
         shared_files: The files outside the hosts' directories that programs have written.
+        dead_tasks: The number of unawaited tasks that ended with a tolerated error.
     """
 
     seconds: float
     injected: Counter[str]
     conditions: dict[str, bool]
     shared_files: list[str]
+    dead_tasks: int
 
     @classmethod
     def of(cls, world: World) -> Coverage:
         """Return the coverage of a finished simulation."""
-        return cls(world.duration, world.injected, world.conditions, list(world.shared_files))
+        return cls(
+            world.duration,
+            world.injected,
+            world.conditions,
+            list(world.shared_files),
+            world.dead_tasks,
+        )
 
 
 def _held(seeds: Sequence[Coverage]) -> dict[str, int]:
@@ -80,6 +88,8 @@ def summarise(seeds: Sequence[Coverage]) -> str:
         f"{_plural(injected.total(), 'fault')}" + (f" ({kinds})" if kinds else ""),
         *(f"{name!r} in {_plural(number, 'seed')}" for name, number in _held(seeds).items()),
     ]
+    if dead := sum(seed.dead_tasks for seed in seeds):
+        parts.append(f"{_plural(dead, 'unawaited task')} ended with a network or store error")
     if shared := next((seed.shared_files for seed in seeds if seed.shared_files), None):
         parts.append(f"power cuts did not affect {shared[0]}, which is outside a host's directory")
     return "; ".join(parts)

@@ -8,6 +8,7 @@ import sys
 import sysconfig
 from collections.abc import Coroutine
 from functools import cache
+from math import inf
 from pathlib import Path
 from types import CodeType, FrameType
 from typing import Any, Final
@@ -40,6 +41,7 @@ class Call:
         options: The keyword arguments that differ from their defaults.
         source: The program's file and line.
         outcome: The result or the exception; None while the call is in flight.
+        ended: The time at which the call returned or raised.
     """
 
     name: str
@@ -47,6 +49,7 @@ class Call:
     options: dict[str, object]
     source: str
     outcome: object = None
+    ended: float = inf
 
     @property
     def signature(self) -> str:
@@ -56,7 +59,7 @@ class Call:
         return f"{self.name}({', '.join(given)}){self.source}"
 
     def __str__(self) -> str:
-        outcome = _describe(self.outcome)
+        outcome = "no result" if self.ended == inf else _describe(self.outcome)
         return f"{self.signature} -> {outcome}" if outcome else self.signature
 
 
@@ -68,9 +71,9 @@ def _describe(outcome: object) -> str:
             outcome = decode_result(outcome)
         except Exception:  # noqa: BLE001 - not every response is a result of the store
             return ""
-    entry = outcome if hasattr(outcome, "mod_revision") else getattr(outcome, "entry", None)
+    entry: Any = outcome if hasattr(outcome, "mod_revision") else getattr(outcome, "entry", None)
     if entry is not None and not hasattr(outcome, "expected"):
-        return f"{_SHORT.repr(entry.value)}, revision {entry.mod_revision}"  # type: ignore[attr-defined]
+        return f"{_SHORT.repr(entry.value)}, revision {entry.mod_revision}"
     return _describe_result(outcome)
 
 

@@ -56,7 +56,7 @@ class Directory:
         return self.disk.stored()
 
     def write(self, what: Any) -> Any:
-        """Make `Persist`s or the bootstrap state durable; return the number of the last `Persist`."""
+        """Make `Persist`s or the bootstrap state durable; return the last `Persist`'s number."""
         if isinstance(what, BootstrapState):
             self.memory = what
             return None
@@ -242,9 +242,12 @@ class Host:
             HERE.reset(token)
         try:
             result = call.outcome = await task
-        except Exception as error:
+        except (Exception, asyncio.CancelledError) as error:
             call.outcome = error
             raise
+        finally:
+            if not self.world.loop.is_ending:
+                call.ended = self.world.network.now
         if self.is_ambushed(AFTER):
             self.strike(AFTER, f"before it gets the result of {call.signature}")
             await asyncio.sleep(0)

@@ -69,6 +69,10 @@ class _Interest:
             self._is_scheduled = True
             self._loop.call_soon(self._dispatch, context=self._handle._context)  # noqa: SLF001
 
+    def cancel(self) -> None:
+        """Mark the handle as cancelled; asyncio's `sock_*` methods check that."""
+        self._handle.cancel()
+
     def _dispatch(self) -> None:
         self._is_scheduled = False
         endpoint = self._endpoint
@@ -347,13 +351,17 @@ class Loop(BaseSelectorEventLoop):
         if endpoint is None:
             refuse("a real file descriptor", self)
         handle = asyncio.Handle(callback, args, self, self.adopt(None))
+        self._unwatch(event, file)
         interest = endpoint.watchers[event] = _Interest(self, endpoint, event, handle)
         interest()
         return handle
 
     def _unwatch(self, event: int, file: Any) -> bool:
         endpoint = self._sockets.find(file)
-        return endpoint is not None and endpoint.watchers.pop(event, None) is not None
+        interest = None if endpoint is None else endpoint.watchers.pop(event, None)
+        if isinstance(interest, _Interest):
+            interest.cancel()
+        return interest is not None
 
     def _add_reader(self, file: Any, callback: Callable[..., object], *args: Any) -> Any:
         return self._watch(READ, file, callback, *args)

@@ -72,7 +72,7 @@ class Process:
         self.modules: dict[str, ModuleType] = {}
         self.names: dict[str, object] = {}
         self.watches_lost_until = 0.0
-        self.leave: Callable[[int], None] = lambda _: None
+        self.leave: Callable[[int], object] = bool
         self.application = Part(self)
         #: Shoal's I/O thread, which keeps running while the application blocks its event loop.
         self.engine = Part(self)

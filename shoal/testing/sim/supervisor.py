@@ -181,7 +181,9 @@ class Supervisor:
                 name = getattr(task.get_coro(), "__qualname__", "a task")
                 text = f"never awaits the task {name}(), which raises {describe(error)}"
                 event = world.trace.add(Event(at, process.host, Kind.NOTE, text))
-                if not is_operational(error):
+                if is_operational(error) and not process.is_test:
+                    world.dead_tasks += 1
+                else:
                     error.add_note(f"Raised on {process.host} by {name}(), which nothing awaits.")
                     world.trace.marked.append(event)
                     self._fail(error)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -25,6 +26,11 @@ from shoal.testing.sim.nodes import Member, SimulatedMember, SimulatedNode
 from shoal.testing.sim.process import HERE, Part, detached
 from shoal.testing.sim.sockets import Sockets
 from shoal.testing.sim.trace import Event, Kind, Trace
+
+
+def directory_prefix(process: int) -> str:
+    """Return the start of the names of the temporary directories that a real process creates."""
+    return f"shoal-hosts-{process}-"
 
 
 class Request:
@@ -84,6 +90,7 @@ class World:
         injected: How many faults of each kind have taken effect.
         healed: The time at which the last injected fault ends.
         duration: The time at which the test returned.
+        dead_tasks: The number of unawaited tasks that ended with a tolerated error.
         conditions: Whether each condition of `sometimes` has been true.
         shared_files: The files outside the hosts' directories that programs have written.
         on_write: Called with a server's name before it responds to a write; the response is
@@ -109,6 +116,7 @@ class World:
         self.calm = inf
         self.injected: Counter[str] = Counter()
         self.healed = self.duration = 0.0
+        self.dead_tasks = 0
         self.conditions: dict[str, bool] = {}
         self.shared_files: dict[str, None] = {}
         self.on_write: Callable[[str], bool] = lambda _: False
@@ -117,7 +125,7 @@ class World:
     def mounted(self) -> Iterator[None]:
         """Give each host a directory, and delete the directories afterwards."""
         with ExitStack() as stack:
-            root = stack.enter_context(TemporaryDirectory(prefix="shoal-hosts-"))
+            root = stack.enter_context(TemporaryDirectory(prefix=directory_prefix(os.getpid())))
             for name, host in self.hosts.items():
                 host.disk = Disk(Path(root).resolve() / name, Path.cwd())
                 stack.callback(host.disk.close)
@@ -167,6 +175,9 @@ class World:
             if host.runs:
                 self.kill(host)
         self.loop.end()
+        for endpoint in list(self.sockets.open.values()):  # the test's own
+            endpoint.watchers.clear()
+            endpoint.is_closed = True
 
     def programs(self) -> list[Host]:
         """Return the hosts that run the program."""

@@ -47,10 +47,12 @@ def append():
         time.sleep(100)
 
 
+@pytest.mark.slow
 def test_a_killed_process_loses_only_its_buffers():
     assert after("process", append) == {"synced+written"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["power", "all"])
 def test_a_power_cut_keeps_the_synced_data_and_a_prefix_of_the_rest(kind):
     found = after(kind, append)
@@ -60,10 +62,12 @@ def test_a_power_cut_keeps_the_synced_data_and_a_prefix_of_the_rest(kind):
     assert all(text.startswith("synced") and "synced+written".startswith(text) for text in found)
 
 
+@pytest.mark.slow
 def test_a_lost_disk_loses_everything():
     assert after("disk", append) == {"(missing)"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("syncs_file", "syncs_directory", "possible"),
     [
@@ -89,6 +93,7 @@ def test_an_atomic_replace_needs_both_syncs(syncs_file, syncs_directory, possibl
     assert (found == {"new"}) == (possible == {"new"})
 
 
+@pytest.mark.slow
 def test_a_power_cut_during_fsync_exposes_a_rewrite_in_place():
     async def program():
         if time.monotonic() > 1.0:

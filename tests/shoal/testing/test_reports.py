@@ -72,6 +72,16 @@ def test_a_report_shows_store_calls_with_their_results_and_error_logs():
     assert "job/5" not in text
 
 
+def test_a_report_shows_the_call_that_a_crash_interrupted():
+    def check(_):
+        raise AssertionError
+
+    planned = Fault(2, "slow disk", "n1", 5), Fault(3.4, "process", "n1", 1)
+    assert re.search(
+        r"calls put\('orders'.* -> no result", report(count_async, *planned, then=check)
+    )
+
+
 def test_a_report_advises_on_a_lost_disk_if_the_program_has_no_node():
     def check(_):
         raise AssertionError

@@ -74,6 +74,14 @@ def test_a_network_error_of_a_task_is_only_recorded():
     assert "which raises ConnectionRefusedError" in story(simulate(program))[-1]
 
 
+def test_a_network_error_of_the_tests_own_client_fails_the_test():
+    async def start_client(_):
+        start_client.task = asyncio.create_task(asyncio.open_connection("n1", 9))
+        await asyncio.sleep(2.0)
+
+    assert isinstance(failure(idle, then=start_client), ConnectionRefusedError)
+
+
 def test_an_error_of_a_thread_or_of_a_connection_handler_fails_the_test():
     async def serve():
         await asyncio.start_server(lambda *_: audit(), port=80)
@@ -183,6 +191,7 @@ def test_progress_is_measured_from_the_end_of_the_last_fault(recovery, every_hos
     assert passes or "from n1 matches 'works' within 5 s after the last fault" in str(outcome)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [2, 10])  # ten seeds are shared with a fork
 def test_sometimes_needs_one_seed_in_which_the_condition_holds(seeds, capsys):
     runs = count()
