@@ -181,7 +181,10 @@ def test_records_survive_a_file() -> None:
     [
         ("{", "line 2: Expecting"),
         ("[]", "line 2: a record must be a JSON object"),
-        ('{"node": "n1", "kind": "started"}', "line 2: `time` must be a number of seconds, not None"),
+        (
+            '{"node": "n1", "kind": "started"}',
+            "line 2: `time` must be a number of seconds, not None",
+        ),
         ('{"time": NaN, "node": "n1", "kind": "started"}', "line 2: `time` must be a number"),
         ('{"time": 1, "kind": "started"}', "line 2: `node` must be a string, not None"),
         ('{"time": 1, "node": "n1", "kind": "message"}', "line 2: `to` must be a string, not None"),
