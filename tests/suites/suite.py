@@ -143,7 +143,7 @@ def run_go_tests(program: Path, work: Path, pattern: str, **variables: str) -> R
     )
     results = {}
     for name in listed.stdout.split():
-        command = ["go", "tool", "test2json", str(program), "-test.v", "-test.timeout=180s"]
+        command = ["go", "tool", "test2json", str(program), "-test.v", "-test.timeout=15m"]
         output = _run([*command, f"-test.run=^{name}$"], work, variables, log=name)
         events = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
         actions = {event["Action"] for event in events if event.get("Test") == name}

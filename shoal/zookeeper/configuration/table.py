@@ -110,7 +110,7 @@ _NO_EFFECT: Final = {
         "leaderConnectDelayDuringRetryMs maxTimeToWaitForEpoch maxConcurrentSnapSyncs "
         "maxConcurrentDiffSyncs learner.* follower.* observer.* observerMaster* "
         "forward_learner_requests_to_commit_processor_disabled forceSnapshotSync "
-        "snapshotSizeFactor commitLogCount quorum.cnxn.threads.size messageTracker.*"
+        "snapshotSizeFactor commitLog* quorum.cnxn.threads.size messageTracker.*"
     ): "These tune ZooKeeper's replication protocol; this server uses Raft.",
     (
         "preAllocSize snapSizeLimitInKb txnLogSizeLimitInKb autopurge.* snapshot.* digest.enabled "
@@ -158,8 +158,10 @@ _NO_EFFECT: Final = {
     ),
     (
         "admin.idleTimeout admin.httpVersion admin.snapshot.enabled admin.restore.enabled "
-        "admin.rateLimiterIntervalInMS"
+        "admin.rateLimiterIntervalInMS IPAuthenticationProvider.*"
     ): "The admin server only has commands that read.",
+    "clientCnxnSocket client.secure request.timeout": "These are settings of the Java client.",
+    "ssl.*allowReverseDnsLookup": "Host names are never looked up.",
     "adminPort": "ZooKeeper ignores this name, too; use `admin.serverPort`.",
     (
         "metricsProvider.exportJvmInfo metricsProvider.numWorkerThreads "

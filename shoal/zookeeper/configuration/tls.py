@@ -95,14 +95,22 @@ def read_client_tls(values: Values) -> ClientTls:
         if client_auth != "none":
             values.warnings.append("without ssl.trustStore.location, clients need no certificate")
         client_auth = "none"
+    suites = values.words("ssl.ciphersuites")
+    mode, reloads = _CLIENT_AUTH[client_auth or "need"], values.flag("client.certReload")
+    return ClientTls(keys, trusted, mode, _versions(values, suites), suites, reloads)
+
+
+def _versions(values: Values, suites: tuple[str, ...]) -> frozenset[ssl.TLSVersion]:
+    """Return the TLS versions that both the protocols and the cipher suites allow."""
     key = "ssl.enabledProtocols" if values.text("ssl.enabledProtocols") else "ssl.protocol"
     names = values.words(key) or ("TLS",)
     versions = frozenset(version for name in names for version in _PROTOCOLS.get(name, ()))
     if not versions or not _PROTOCOLS.keys() >= set(names):
         raise ConfigurationError(f"{key} must name TLSv1.2 or TLSv1.3, not {values.text(key)!r}")
-    suites = values.words("ssl.ciphersuites")
     if suites and not TLS13_SUITES.issubset(suites):
         versions -= {_TLS13}  # the only way to exclude one of its suites
+        if not TLS13_SUITES.isdisjoint(suites):
+            values.warnings.append("TLS 1.3 is off: ssl.ciphersuites lacks one of its suites")
     if suites and TLS13_SUITES.issuperset(suites):
         versions -= {_TLS12}
     if not versions:
@@ -110,8 +118,7 @@ def read_client_tls(values: Values) -> ClientTls:
             f"ssl.ciphersuites leaves no version that {key} allows; TLS 1.3 needs all of "
             + ", ".join(sorted(TLS13_SUITES))
         )
-    mode, reloads = _CLIENT_AUTH[client_auth or "need"], values.flag("client.certReload")
-    return ClientTls(keys, trusted, mode, versions, suites, reloads)
+    return versions
 
 
 def read_quorum_tls(values: Values) -> QuorumTls | None:

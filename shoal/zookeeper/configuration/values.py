@@ -21,6 +21,11 @@ _PREFIX: Final = "zookeeper."
 _EXTENSIBLE: Final = (_PREFIX, "admin.", "metricsProvider.", "ssl.quorum.")
 
 
+#: ZooKeeper ignores a key with the prefix in `zoo.cfg`. This server honours such a key, except
+#: for these, which would grant access that the same file does not grant in ZooKeeper.
+_GRANTING: Final = re.compile(r"zookeeper\.(skipACL|admin\..*|.*\.super(Digest|User))")
+
+
 class ConfigurationError(CannotStart):
     """The configuration is invalid; the message names the setting."""
 
@@ -111,7 +116,10 @@ class Values:
                     raise ConfigurationError(f"{key}: there is no such key")
                 self.warnings.append(f"{key} is unknown and has no effect")
             elif setting.treatment is Treatment.SUPPORTED:
-                self._supported[name] = value
+                if _GRANTING.fullmatch(key):
+                    self.warnings.append(f"{key} has no effect; in zoo.cfg it is called {name}")
+                elif key == name or name not in given:
+                    self._supported[name] = value
             elif setting.treatment is Treatment.REJECTED and value.lower() not in OFF:
                 raise ConfigurationError(f"{key} is not supported: {setting.note}")
             else:

@@ -211,3 +211,9 @@ def test_a_relative_data_directory_starts_at_the_working_directory_unless_data_i
     (tmp_path / "data/shoal").mkdir(parents=True)
     with pytest.raises(ConfigurationError, match="ambiguous"):
         read()
+
+
+def test_a_prefixed_key_may_restrict_but_not_grant_access() -> None:
+    found = settings(zookeeper_maxCnxns="5", zookeeper_clientPort="1", zookeeper_skipACL="yes")
+    assert (found.per_port, found.client[1], found.security.skips_acls) == (5, 2181, False)
+    assert found.warnings == ("zookeeper.skipACL has no effect; in zoo.cfg it is called skipACL",)
