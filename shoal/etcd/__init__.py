@@ -1,9 +1,9 @@
-"""An etcd made of Shoal's machines: `shoal etcd` in operation, `server` in tests.
+"""An etcd-compatible server: the command `shoal etcd` in production, and `server` in tests.
 
     with shoal.etcd.server() as etcd:
         client = etcd3.client(etcd.host, etcd.port)
 
-Its manual is the `README.md` of this folder.
+`shoal etcd --help` lists the supported settings.
 """
 
 from __future__ import annotations

@@ -7,6 +7,7 @@ import asyncio
 import logging
 import os
 import sys
+import textwrap
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -14,6 +15,7 @@ from typing import Final
 from shoal import __version__
 from shoal.errors import CannotStart
 from shoal.etcd.configuration.flags import ConfigurationError, read_settings, unknown_variables
+from shoal.etcd.configuration.table import rows
 from shoal.etcd.services.backend import VERSION
 from shoal.etcd.serving import Server
 from shoal.etcd.settings import Settings, make_settings
@@ -25,23 +27,20 @@ from shoal.process.systemd import notify
 
 LOGGER = logging.getLogger("shoal.etcd")
 
-#: Levels of etcd's log that have other names here.
-_LEVELS: Final = {"WARN": "WARNING", "DPANIC": "ERROR", "PANIC": "ERROR", "FATAL": "ERROR"}
-
 _HELP: Final = """usage: {program} [FLAGS]
 
-Run a server in the place of etcd's, with the flags, ETCD_... variables and file of etcd 3.5:
+Run a drop-in replacement for etcd, with the flags, ETCD_... variables and file of etcd 3.5 or 3.6:
 
   {program} --name n1 --data-dir /var/lib/etcd --listen-client-urls http://10.0.0.1:2379 \\
       --advertise-client-urls http://10.0.0.1:2379 --listen-peer-urls http://10.0.0.1:2380 \\
       --initial-advertise-peer-urls http://10.0.0.1:2380 \\
       --initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380
 
-Begin with the keys of another etcd, from what `etcdctl snapshot save` wrote:
+Prepare a data directory from a file that `etcdctl snapshot save` wrote:
 
   {program} restore SNAPSHOT --data-dir /var/lib/etcd [--bump-revision N --mark-compacted]
 
-Its manual, shoal/etcd/README.md, lists what differs."""
+Flags (the prefix experimental- is optional):"""
 
 
 def run_command(arguments: Sequence[str], program: str) -> int:
@@ -50,6 +49,9 @@ def run_command(arguments: Sequence[str], program: str) -> int:
     match arguments:
         case ["--help" | "-h" | "-help" | "help", *_]:
             print(_HELP.format(program=program))
+            for names, support, note in rows():
+                flags = " ".join(f"--{name}" for name in names)
+                print(f"\n{_wrapped(flags, 2)}\n{_wrapped(f'{support.value}: {note}', 6)}")
             return 0
         case ["--version" | "-version" | "version", *_]:
             print(f"etcd Version: {VERSION}\nShoal Version: {__version__}")
@@ -60,16 +62,18 @@ def run_command(arguments: Sequence[str], program: str) -> int:
             print(f"{program} restore: which snapshot?", file=sys.stderr)
             return 2
     try:
-        given, without = read_settings(arguments, os.environ)
-        settings = make_settings(given)
+        settings = make_settings(read_settings(arguments, os.environ))
     except ConfigurationError as error:
         print(f"{program}: {error}", file=sys.stderr)
         return 2
     if snapshot:
         return _restore(Path(snapshot), settings.data_dir, bump_revision)
-    level = settings.log_level.upper()
-    with printed_log(_LEVELS.get(level, level)):
-        return run(_serve(settings, without))
+    with printed_log(settings.log_level):
+        return run(_serve(settings))
+
+
+def _wrapped(text: str, indent: int) -> str:
+    return textwrap.indent(textwrap.fill(text, 92, break_on_hyphens=False), " " * indent)
 
 
 def _restore_flags(arguments: Sequence[str], program: str) -> tuple[int, list[str]]:
@@ -100,15 +104,16 @@ def _restore(snapshot: Path, directory: Path, bump_revision: int) -> int:
     return 0
 
 
-async def _serve(settings: Settings, without: Sequence[str]) -> int:
-    if without:
-        LOGGER.info("without effect here: %s", ", ".join(f"--{name}" for name in without))
+async def _serve(settings: Settings) -> int:
     if unknown := unknown_variables(os.environ):
-        LOGGER.warning("variables that etcd doesn't know, and so have no effect: %s", unknown)
+        LOGGER.warning("these variables are not settings of etcd and have no effect: %s", unknown)
 
     def on_started(server: Server) -> None:
         for host, port in server.addresses:
             LOGGER.info("%s: serves clients at %s:%d", settings.name, host, port)
+        for url in settings.listen_client_urls:
+            if url.path:
+                LOGGER.info("%s: serves clients at %s", settings.name, url.text)
         notify("READY=1")
 
     try:

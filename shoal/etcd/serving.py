@@ -5,20 +5,24 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from ipaddress import ip_address
-from typing import Any, Final
+from pathlib import Path
+from typing import Final, TypeAlias
 
 from aiohttp import web
 
 import raft
+from kvstore.dialects.etcd.requests import GRPC_OVERHEAD
 from shoal.errors import CannotStart
 from shoal.etcd.gossip import agree_on_key, known_key
 from shoal.etcd.services.backend import Backend, EtcdNode
-from shoal.etcd.services.cluster import CLIENT_TAG, PEER_TAG, Cluster
+from shoal.etcd.services.cluster import CLIENT_TAG, LEVEL, LEVEL_TAG, PEER_TAG, Cluster
 from shoal.etcd.services.compaction import compact_always
-from shoal.etcd.services.keys import key_methods
+from shoal.etcd.services.corruption import publish_checksums, verify_checksums
+from shoal.etcd.services.keys import Keys
+from shoal.etcd.services.leadership import LeaderGuard
 from shoal.etcd.services.maintenance import Maintenance
 from shoal.etcd.services.recipes import Recipes
 from shoal.etcd.services.reflection import Reflection
@@ -29,26 +33,27 @@ from shoal.etcd.snapshots.restoring import refuse_foreign, restore
 from shoal.etcd.web.calls import Method, Telemetry
 from shoal.etcd.web.gateway import Gateway
 from shoal.etcd.web.metrics import metrics
+from shoal.etcd.web.origins import cors_headers, refusal
 from shoal.etcd.web.pages import answer_page
 from shoal.etcd.web.port import Port
 from shoal.etcd.web.tls import tls_context
 from shoal.frontend.faults import Faults
-from shoal.frontend.server import FrontendServer, bind
+from shoal.frontend.server import FrontendServer, bind, listening
 from shoal.net.addresses import format_address
 from shoal.net.local_address import has
+from shoal.net.sockets import unix_listener
 
 LOGGER = logging.getLogger("shoal.etcd")
 
 #: Seconds after which a request fails that gets no answer from the cluster; as etcd's.
 PATIENCE: Final = 7.0
 
-#: Bytes of a request in JSON: base64 takes a third more than the largest message.
-BODY_MAX: Final = 4 << 20
-
 #: How far the port for the log is above that of gossip, if that is below the second number: the
 #: ports above are the system's to give, and those of tests.
 PORT_DISTANCE: Final = 1000
 PORTS_FIXED: Final = 10_000
+
+_Sockets: TypeAlias = list[tuple[Url, socket.socket]]
 
 _NO_PAGE: Final = "404 page not found\n"
 _NO_VERSION_2: Final = (
@@ -76,51 +81,69 @@ class Server(FrontendServer):
         self._leaving: asyncio.Task[None] | None = None
 
     async def _start(self) -> None:
-        refuse_foreign(self.settings.data_dir)
-        # First, so that the node can announce where we serve clients.
-        clients = self.settings.listen_client_urls
-        urls = (*clients, *self.settings.listen_metrics_urls)
-        sockets = [self._stack.enter_context(closing(_bound(url))) for url in urls]
-        self.addresses = [each.getsockname()[:2] for each in sockets[: len(clients)]]
-        is_encrypted = any(url.is_encrypted for url in urls)
-        tls = tls_context(self.settings) if is_encrypted else None
+        settings = self.settings
+        refuse_foreign(settings.data_dir)
+        for warning in settings.warnings:
+            LOGGER.warning("%s: %s", settings.name, warning)
+        # Bind first, so that the node can announce the ports that were chosen.
+        clients = self._bind_all(settings.listen_client_urls, "listen-client-urls")
+        http_only = self._bind_all(settings.listen_client_http_urls, "listen-client-http-urls")
+        pages_only = self._bind_all(settings.listen_metrics_urls, "listen-metrics-urls")
+        self.addresses = [bound.getsockname()[:2] for url, bound in clients if not url.path]
+        is_encrypted = any(url.is_encrypted for url, _ in (*clients, *http_only, *pages_only))
+        tls = tls_context(settings) if is_encrypted else None
         self.node = await self._stack.enter_async_context(self._make_node(await self._key()))
-        backend = Backend(
-            self.node,
-            token_life=self.settings.auth_token_ttl,
-            by_certificate=self.settings.client_cert_auth,
-            quota=self.settings.quota_backend_bytes,
-        )
-        backend.etcd.progress_interval = int(self.settings.progress_interval * 1000) or 1
-        telemetry = Telemetry()
-        pages = _port(backend, {}, telemetry)
-        self._stack.push_async_callback(pages.close)
-        for url, bound in list(zip(urls, sockets, strict=True))[len(clients) :]:
-            await self._listen(pages, bound, tls if url.is_encrypted else None)
-        # Clients are served once we have what others were told.
+        backend = Backend(self.node, settings)
+        backend.etcd.progress_interval = int(settings.progress_interval * 1000) or 1
+        watching, telemetry = Watching(backend), Telemetry()
+
+        async def serve(
+            sockets: _Sockets, grpc: Mapping[bytes, Method], json: Mapping[bytes, Method]
+        ) -> None:
+            http = _http(backend, json, lambda: metrics(backend, watching, telemetry))
+            port = Port(grpc, http, telemetry, self.node.answer_soon, settings)
+            self._stack.push_async_callback(port.close)
+            for url, bound in sockets:
+                await self._listen(port, bound, tls if url.is_encrypted else None)
+
+        await serve(pages_only, {}, {})
+        # Clients are served once this server has everything that other servers have acknowledged.
         await backend.until_ready()
-        await restore(backend, self.settings.data_dir, self._report)
-        cluster = Cluster(backend, self.settings.learners_max)
-        await cluster.enter([url.text for url in self.settings.initial_advertise_peer_urls])
-        port = _port(backend, self._begin_services(backend, cluster), telemetry)
-        self._stack.push_async_callback(port.close)
-        for url, bound in zip(clients, sockets, strict=False):
-            await self._listen(port, bound, tls if url.is_encrypted else None)
+        await restore(backend, settings.data_dir, self._report)
+        cluster = Cluster(backend)
+        await cluster.enter([url.text for url in settings.initial_advertise_peer_urls])
+        methods = self._begin_services(backend, cluster, watching)
+        gateway = methods if settings.enable_grpc_gateway else {}
+        await serve(http_only, {}, gateway)
+        await serve(clients, methods, {} if http_only else gateway)
+
+    def _bind_all(self, urls: Sequence[Url], flag: str) -> _Sockets:
+        sockets = []
+        for url in urls:
+            sockets.append((url, self._stack.enter_context(closing(_bound(url, flag)))))
+            if url.path:
+                self._stack.callback(Path(url.path).absolute().unlink, missing_ok=True)
+        return sockets
 
     @property
     def place(self) -> tuple[str, int]:
         """Where it serves clients first."""
         return self.addresses[0]
 
-    def _begin_services(self, backend: Backend, cluster: Cluster) -> dict[bytes, Method]:
+    def _begin_services(
+        self, backend: Backend, cluster: Cluster, watching: Watching
+    ) -> dict[bytes, Method]:
         """Begin what goes on by itself; return all methods by their paths."""
-        watching = Watching(backend)
+        guard = LeaderGuard(backend)
         self.node.on_change = lambda: self._changed(backend, watching)
-        self._begin(cluster.remove_dead())
+        self._begin(cluster.reconcile())
+        self._begin(guard.monitor())
+        self._begin(publish_checksums(backend))
+        self._begin(verify_checksums(backend))
         self._begin(compact_always(backend, self.settings.retention))
-        self._begin(watching.pass_time(self.settings.election_timeout / 1000))
+        self._begin(watching.pass_time(min(max(self.settings.progress_interval / 2, 0.01), 1)))
         methods = [
-            *key_methods(backend),
+            *Keys(backend).methods(),
             *watching.methods(),
             *cluster.methods(),
             *Maintenance(backend).methods(),
@@ -128,7 +151,7 @@ class Server(FrontendServer):
             *Auth(backend, self.settings.bcrypt_cost).methods(),
         ]
         methods += Reflection(methods).methods()
-        return {method.path.encode(): method for method in methods}
+        return {method.path.encode(): guard.guarded(method) for method in methods}
 
     def _report(self, words: str) -> None:
         LOGGER.info("%s: %s", self.settings.name, words)
@@ -167,6 +190,7 @@ class Server(FrontendServer):
             tags={
                 CLIENT_TAG: _announced(settings.advertise_client_urls, self.addresses),
                 PEER_TAG: _announced(settings.initial_advertise_peer_urls, []),
+                LEVEL_TAG: str(LEVEL),
             },
             key=key,
             tls=settings.peer_tls,
@@ -175,7 +199,7 @@ class Server(FrontendServer):
             consensus=raft.Config(
                 election_timeout=settings.election_timeout / 1000,
                 heartbeat_interval=settings.heartbeat_interval / 1000,
-                payload_size_max=(8 << 20) + 1024,  # --max-request-bytes may exceed a node's limit
+                payload_size_max=max(8 << 20, settings.max_request_bytes + 2 * GRPC_OVERHEAD),
             ),
         )
         node.compact_every = settings.snapshot_count
@@ -183,6 +207,9 @@ class Server(FrontendServer):
 
 
 def _bound(url: Url, flag: str = "listen-client-urls") -> socket.socket:
+    if url.path:
+        with listening(f"--{flag} {url.text}"):
+            return unix_listener(url.path, backlog=1024)
     return bind(url.address, f"--{flag} {url.text}")
 
 
@@ -224,27 +251,33 @@ def _announced(urls: Sequence[Url], addresses: Sequence[tuple[str, int]]) -> str
     """Return the text of a tag: URLs, with the port that was chosen where they leave that open."""
     chosen = iter(addresses)
     texts = [
-        url.text if url.port else f"http://{format_address(next(chosen, url.address))}"
+        url.text if url.port or url.path else f"http://{format_address(next(chosen, url.address))}"
         for url in urls
     ]
     return ",".join(texts)
 
 
-def _port(backend: Backend, methods: Mapping[bytes, Method], telemetry: Telemetry) -> Port:
-    """Return what answers at ports: pages, and methods if there are any."""
-    gateway = Gateway(methods)
+def _http(
+    backend: Backend, methods: Mapping[bytes, Method], render_metrics: Callable[[], str]
+) -> web.Server:
+    """Return the HTTP/1.1 server for the status pages and, with methods, the JSON gateway."""
+    settings = backend.settings
+    # base64 takes a third more than the bytes that it encodes.
+    gateway = Gateway(methods, 2 * (settings.max_request_bytes + GRPC_OVERHEAD))
 
-    async def answer(request: web.BaseRequest) -> web.StreamResponse:
-        page = await answer_page(backend, lambda: metrics(backend, telemetry), request)
-        found = page or await gateway.answer(request)
-        is_old = request.path.startswith("/v2/")
-        return found or web.Response(status=404, text=_NO_VERSION_2 if is_old else _NO_PAGE)
+    async def respond(request: web.BaseRequest) -> web.StreamResponse:
+        if (refused := refusal(settings, request)) is not None:
+            return refused
+        response: web.StreamResponse | None = web.Response()
+        if request.method != "OPTIONS":
+            response = await answer_page(backend, render_metrics, request)
+        if response is None:
+            response = await gateway.answer(request)
+        if response is None:
+            is_old = request.path.startswith("/v2/")
+            response = web.Response(status=404, text=_NO_VERSION_2 if is_old else _NO_PAGE)
+        if not response.prepared:
+            response.headers.update(cors_headers(request))
+        return response
 
-    def read(message: Any, body: Any, protocol: Any, writer: Any, task: Any) -> web.BaseRequest:
-        return web.BaseRequest(
-            message, body, protocol, writer, task, loop, client_max_size=BODY_MAX
-        )
-
-    loop = asyncio.get_running_loop()
-    http = web.Server(answer, request_factory=read, handler_cancellation=True)
-    return Port(methods, http, telemetry, backend.node.answer_soon)
+    return web.Server(respond, handler_cancellation=True)

@@ -9,14 +9,20 @@ from urllib.parse import urlsplit
 
 from attrs import frozen
 
-from shoal.etcd.configuration.flags import DEFAULTS, LEARNERS, PROGRESS, ConfigurationError
+from shoal.etcd.configuration.flags import ConfigurationError, effective
 from shoal.etcd.configuration.retention import Retention, read_retention
+from shoal.etcd.configuration.table import SETTINGS
 from shoal.member.options import Profile
 from shoal.net.addresses import format_address
 from shoal.parsing.durations import SECOND, parse_duration
 
 #: Names that no socket can listen on by themselves.
 _LOCALHOST: Final = "127.0.0.1"
+
+#: The largest `--max-request-bytes`: a request must fit into a frame between servers.
+REQUEST_BYTES_MAX: Final = 60 << 20
+
+_LOG_LEVELS: Final = {"WARN": "WARNING", "DPANIC": "ERROR", "PANIC": "ERROR", "FATAL": "ERROR"}
 
 
 @frozen
@@ -27,18 +33,35 @@ class Url:
         text: As it was given.
         host: The host.
         port: The port.
-        is_encrypted: Whether it begins with `https`.
+        is_encrypted: Whether the scheme is `https` or `unixs`.
+        path: The path of a Unix socket, whose URL has no host and port; otherwise empty.
     """
 
     text: str
     host: str
     port: int
     is_encrypted: bool
+    path: str = ""
 
     @property
     def address(self) -> tuple[str, int]:
         """Host and port."""
         return self.host, self.port
+
+
+@frozen
+class Keepalive:
+    """The `--grpc-keepalive-...` settings, in seconds; 0 disables the check.
+
+    Attributes:
+        min_time: The minimum time between two pings of a client.
+        interval: The silence after which the server pings a client.
+        timeout: The time in which the client must respond to that ping.
+    """
+
+    min_time: float
+    interval: float
+    timeout: float
 
 
 @frozen(kw_only=True)
@@ -50,6 +73,11 @@ class Settings:
         peer_tls: The files of the authority, the certificate and the key for connections between
             servers; None for plain ones.
         is_new: Whether the servers found a cluster, or this one joins one.
+        token_renews: Whether each use of a token restarts its `auth_token_ttl`.
+        corrupt_check_time: Seconds between two comparisons of the servers' keys; 0 for none.
+        cors: The allowed origins of web pages; empty for all.
+        host_whitelist: The allowed `Host` headers of requests without TLS; empty for all.
+        warnings: Messages about settings that have no effect, or not their full effect.
         profile: The pace of gossip.
     """
 
@@ -57,6 +85,7 @@ class Settings:
     data_dir: Path
     listen_peer_urls: tuple[Url, ...]
     listen_client_urls: tuple[Url, ...]
+    listen_client_http_urls: tuple[Url, ...]
     listen_metrics_urls: tuple[Url, ...]
     initial_advertise_peer_urls: tuple[Url, ...]
     advertise_client_urls: tuple[Url, ...]
@@ -76,7 +105,18 @@ class Settings:
     tls_max_version: str
     client_crl_file: str
     peer_tls: tuple[str, str, str] | None
-    auth_token_ttl: int
+    max_txn_ops: int
+    max_request_bytes: int
+    max_concurrent_streams: int
+    keepalive: Keepalive
+    enable_grpc_gateway: bool
+    cors: frozenset[str]
+    host_whitelist: frozenset[str]
+    strict_reconfig_check: bool
+    corrupt_check_time: float
+    warnings: tuple[str, ...]
+    auth_token_ttl: float
+    token_renews: bool
     bcrypt_cost: int
     learners_max: int
     progress_interval: float
@@ -110,7 +150,15 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
     Raises:
         ConfigurationError: One is wrong, or they contradict each other.
     """
-    texts = {**DEFAULTS, **given}
+    given, ignored = effective(given)
+    texts = {name: setting.default for name, setting in SETTINGS.items()} | given
+    warnings = [f"--{name} has no effect: {reason}" for name, reason in ignored.items()]
+    request_bytes = _number(texts, "max-request-bytes", 0)
+    if request_bytes > REQUEST_BYTES_MAX:
+        warnings.append(f"--max-request-bytes is reduced to its maximum of {REQUEST_BYTES_MAX}")
+    token_ttl = _jwt_ttl(texts["auth-token"])
+    if token_ttl:
+        warnings.append("--auth-token: only the ttl has an effect; tokens are not JSON Web Tokens")
     name = texts["name"]
     advertised = read_urls("initial-advertise-peer-urls", texts["initial-advertise-peer-urls"])
     cluster = read_cluster(texts["initial-cluster"]) or {name: advertised}
@@ -131,6 +179,9 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
         data_dir=Path(texts["data-dir"] or f"{name}.etcd"),
         listen_peer_urls=listening,
         listen_client_urls=read_urls("listen-client-urls", texts["listen-client-urls"]),
+        listen_client_http_urls=read_urls(
+            "listen-client-http-urls", texts["listen-client-http-urls"], 0
+        ),
         listen_metrics_urls=read_urls("listen-metrics-urls", texts["listen-metrics-urls"], 0),
         initial_advertise_peer_urls=advertised,
         advertise_client_urls=read_urls("advertise-client-urls", texts["advertise-client-urls"]),
@@ -150,15 +201,64 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
         tls_min_version=texts["tls-min-version"],
         tls_max_version=texts["tls-max-version"],
         peer_tls=_peer_tls(texts, listening),
-        auth_token_ttl=_number(texts, "auth-token-ttl", 1),
+        max_txn_ops=_number(texts, "max-txn-ops", 0),
+        max_request_bytes=min(request_bytes, REQUEST_BYTES_MAX),
+        max_concurrent_streams=min(_number(texts, "max-concurrent-streams", 0) or 1 << 30, 1 << 30),
+        keepalive=Keepalive(
+            *(
+                _seconds(texts, f"grpc-keepalive-{part}")
+                for part in ("min-time", "interval", "timeout")
+            )
+        ),
+        enable_grpc_gateway=_switch(texts, "enable-grpc-gateway"),
+        cors=_allowed(texts["cors"]),
+        host_whitelist=_allowed(texts["host-whitelist"]),
+        strict_reconfig_check=_switch(texts, "strict-reconfig-check"),
+        corrupt_check_time=_corrupt_check_time(texts),
+        warnings=tuple(warnings),
+        auth_token_ttl=token_ttl or _number(texts, "auth-token-ttl", 1),
+        token_renews=not token_ttl,
         bcrypt_cost=min(_number(texts, "bcrypt-cost", 4), 31),
-        learners_max=_number(texts, LEARNERS, 1),
-        progress_interval=read_seconds(texts, PROGRESS),
-        log_level=texts["log-level"],
+        learners_max=_number(texts, "max-learners", 1),
+        progress_interval=_seconds(texts, "watch-progress-notify-interval") or 600,
+        log_level=_log_level(texts["log-level"]),
         profile=profile,
     )
     _check_together(settings)
     return settings
+
+
+def _allowed(text: str) -> frozenset[str]:
+    """Return the entries of an allowlist; none if the list allows everything."""
+    entries = frozenset(text.lower().replace(",", " ").split())
+    return frozenset() if "*" in entries else entries
+
+
+def _corrupt_check_time(texts: Mapping[str, str]) -> float:
+    intervals = [_seconds(texts, "corrupt-check-time")]
+    if _switch(texts, "compact-hash-check-enabled"):
+        intervals.append(_seconds(texts, "compact-hash-check-time") or 60)
+    return min(filter(None, intervals), default=0)
+
+
+def _jwt_ttl(text: str) -> float:
+    """Return the lifetime of a token in seconds if `--auth-token` selects `jwt`; otherwise 0."""
+    kind, *pairs = text.split(",")
+    if kind in ("", "simple"):
+        return 0
+    if kind != "jwt":
+        raise ConfigurationError(f"--auth-token must be simple or jwt, not {kind!r}")
+    options = {name: value for name, _, value in (pair.partition("=") for pair in pairs)}
+    if "priv-key" not in options:
+        raise ConfigurationError("--auth-token: tokens of another issuer are not supported")
+    return _seconds({"auth-token": options.get("ttl", "5m")}, "auth-token") or 300
+
+
+def _log_level(text: str) -> str:
+    level = _LOG_LEVELS.get(text.upper(), text.upper())
+    if level not in ("DEBUG", "INFO", "WARNING", "ERROR", "CRITICAL"):
+        raise ConfigurationError(f"--log-level must be debug, info, warn or error, not {text!r}")
+    return level
 
 
 def _peer_tls(texts: Mapping[str, str], urls: Sequence[Url]) -> tuple[str, str, str] | None:
@@ -179,7 +279,8 @@ def _check_together(settings: Settings) -> None:
             f"--election-timeout[{election}ms] should be at least as 5 times as "
             f"--heartbeat-interval[{heartbeat}ms]"
         )
-    encrypted = any(url.is_encrypted for url in settings.listen_client_urls)
+    urls = *settings.listen_client_urls, *settings.listen_client_http_urls
+    encrypted = any(url.is_encrypted for url in urls)
     if encrypted and not (settings.cert_file and settings.key_file):
         raise ConfigurationError("https in --listen-client-urls needs --cert-file and --key-file")
     if settings.client_cert_auth and not settings.trusted_ca_file:
@@ -202,6 +303,9 @@ def read_urls(flag: str, text: str, least: int = 1) -> tuple[Url, ...]:
 
 
 def _url(flag: str, text: str) -> Url:
+    scheme, _, path = text.partition(":")
+    if scheme in ("unix", "unixs") and path.strip("/") and ("client" in flag or "metrics" in flag):
+        return Url(text, "", 0, scheme == "unixs", path.removeprefix("//"))
     try:
         parts = urlsplit(text)
         host, port = parts.hostname, parts.port
@@ -229,14 +333,14 @@ def read_cluster(text: str) -> dict[str, tuple[Url, ...]]:
     return cluster
 
 
-def read_seconds(texts: Mapping[str, str], flag: str) -> float:
+def _seconds(texts: Mapping[str, str], flag: str) -> float:
     """Return the seconds of a duration such as `10m`."""
     try:
         seconds = parse_duration(texts[flag]) / SECOND
     except ValueError:
         raise ConfigurationError(f"--{flag} must be a duration, not {texts[flag]!r}") from None
-    if seconds <= 0:
-        raise ConfigurationError(f"--{flag} must be above 0, not {texts[flag]}")
+    if seconds < 0:
+        raise ConfigurationError(f"--{flag} must not be negative: {texts[flag]}")
     return seconds
 
 

@@ -8,7 +8,9 @@ asyncio creates from a host and a port, but not on connections accepted from a s
 
 from __future__ import annotations
 
+import errno
 import socket
+from pathlib import Path
 from typing import Any
 
 
@@ -54,3 +56,24 @@ def tcp_connection(address: tuple[str, int], timeout: float) -> socket.socket:
         OSError: The connection failed or timed out.
     """
     return _configure(socket.create_connection(address, timeout))
+
+
+def unix_listener(path: str, *, backlog: int) -> socket.socket:
+    """Return a listening Unix socket, which replaces a socket file that a dead process left.
+
+    Raises:
+        OSError: The path is in use or cannot be created.
+    """
+    if Path(path).is_socket():
+        with socket.socket(socket.AF_UNIX) as probe:
+            probe.setblocking(False)
+            if probe.connect_ex(path) == errno.ECONNREFUSED:
+                Path(path).unlink()
+    listener = socket.socket(socket.AF_UNIX)
+    try:
+        listener.bind(path)
+        listener.listen(backlog)
+    except OSError:
+        listener.close()
+        raise
+    return listener

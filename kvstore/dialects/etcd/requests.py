@@ -26,8 +26,11 @@ OPERATIONS_MAX: Final = 128
 #: Bytes of a write as etcd logs it.
 REQUEST_SIZE_MAX: Final = 1_572_864
 
+#: Bytes by which a gRPC message may exceed the limit for writes.
+GRPC_OVERHEAD: Final = 512 * 1024
+
 #: Bytes of a request of any kind that gRPC lets through.
-MESSAGE_SIZE_MAX: Final = REQUEST_SIZE_MAX + 512 * 1024
+MESSAGE_SIZE_MAX: Final = REQUEST_SIZE_MAX + GRPC_OVERHEAD
 
 _Range = tuple[str, str | None]
 
@@ -49,21 +52,23 @@ def sorts_first_keys_only(request: RangeRequest) -> bool:
     )
 
 
-def check(request: RequestOp) -> None:
+def check(
+    request: RequestOp, operations_max: int = OPERATIONS_MAX, size_max: int = REQUEST_SIZE_MAX
+) -> None:
     """Refuse a malformed request, as etcd does.
 
     Raises:
         EtcdError: A key is missing, fields contradict each other, or it is too large.
     """
-    size = request_size(request)
-    if size > MESSAGE_SIZE_MAX:
-        words = f"grpc: received message larger than max ({size} vs. {MESSAGE_SIZE_MAX})"
+    size, message_max = request_size(request), size_max + GRPC_OVERHEAD
+    if size > message_max:
+        words = f"grpc: received message larger than max ({size} vs. {message_max})"
         raise EtcdError(Code.RESOURCE_EXHAUSTED, words)
-    _check(request, OPERATIONS_MAX)
+    _check(request, operations_max)
     if isinstance(request, TxnRequest):
         _check_intervals(request.success)
         _check_intervals(request.failure)
-    if size + LOG_OVERHEAD > REQUEST_SIZE_MAX and not only_reads(request):
+    if size + LOG_OVERHEAD > size_max and not only_reads(request):
         raise _invalid("request is too large")
 
 

@@ -95,9 +95,11 @@ class Etcd:
         lease_ttl_min: Seconds to which shorter leases are raised; 1 or more.
         progress_interval: Milliseconds after which a quiet watch reports progress, if that was
             asked for; 1 or more.
+        max_txn_ops: Maximum number of operations in a transaction, as etcd's `--max-txn-ops`.
+        max_request_bytes: Maximum size of a write, as etcd's `--max-request-bytes`; at most 2**30.
 
     Raises:
-        ValueError: `lease_ttl_min` or `progress_interval` is below 1.
+        ValueError: A number is out of range.
 
     >>> etcd = Etcd()
     >>> etcd.put(PutRequest(b"name", b"shoal")).revision
@@ -112,7 +114,13 @@ class Etcd:
         *,
         lease_ttl_min: int = LEASE_TTL_MIN,
         progress_interval: int = PROGRESS_INTERVAL,
+        max_txn_ops: int = requests.OPERATIONS_MAX,
+        max_request_bytes: int = requests.REQUEST_SIZE_MAX,
     ) -> None:
+        if max_txn_ops < 1:
+            raise ValueError(f"max_txn_ops must be 1 or more, not {max_txn_ops}")
+        if not 1 <= max_request_bytes <= 2**30:
+            raise ValueError(f"max_request_bytes must be 1 to 2**30, not {max_request_bytes}")
         if lease_ttl_min < 1:
             raise ValueError(f"lease_ttl_min must be 1 or more, not {lease_ttl_min}")
         if progress_interval < 1:
@@ -120,6 +128,8 @@ class Etcd:
         self.store = Store(CONFIG) if store is None else store
         self.lease_ttl_min = lease_ttl_min
         self.progress_interval = progress_interval
+        self.max_txn_ops = max_txn_ops
+        self.max_request_bytes = max_request_bytes
         self._hub = WatchHub(self.store)
 
     @property
@@ -151,7 +161,7 @@ class Etcd:
         Raises:
             EtcdError: As `range` does.
         """
-        requests.check(request)
+        requests.check(request, self.max_txn_ops, self.max_request_bytes)
         command = command_of(request, self.compacted_revision)
         return _expect(RangeOk, self.store.query(command))
 
@@ -162,7 +172,7 @@ class Etcd:
             EtcdError: The key is missing or not found, the lease is unknown, the request is too
                 large, or contradicts itself.
         """
-        requests.check(request)
+        requests.check(request, self.max_txn_ops, self.max_request_bytes)
         if request.lease and self.store.session(session_of(request.lease)) is None:
             # A single write checks the lease first; in a transaction the key is checked first.
             raise error_of(NoSession)
@@ -176,7 +186,7 @@ class Etcd:
         Raises:
             EtcdError: The key is missing.
         """
-        requests.check(request)
+        requests.check(request, self.max_txn_ops, self.max_request_bytes)
         result = _expect(DeleteOk, self._apply(command_of(request), now))
         return delete_range_response(result, self.revision)
 
@@ -187,7 +197,7 @@ class Etcd:
             EtcdError: It is too large, writes a key twice, or one of its operations would be
                 refused; then none of them was done.
         """
-        requests.check(request)
+        requests.check(request, self.max_txn_ops, self.max_request_bytes)
         self._count_revisions()
         before = self.revision
         command = command_of(request, self.compacted_revision)
@@ -277,7 +287,7 @@ class Etcd:
     # --- watches
 
     def watch(self) -> WatchStream:
-        """Open a stream of watches. Close it, or drop it."""
+        """Open a stream of watches. Close the stream, or drop it."""
         interval = self.progress_interval / 1000
         return WatchStream(self.store, progress_interval=interval, hub=self._hub)
 
@@ -287,6 +297,11 @@ class Etcd:
         A server with many streams polls only these after each change.
         """
         return self._hub.distribute()
+
+    @property
+    def watch_count(self) -> int:
+        """The number of running watches in all streams."""
+        return len(self._hub)
 
     def pass_time(self, now: float) -> None:
         """Have quiet watches report their progress, by a clock of this server's own.
@@ -313,6 +328,10 @@ class Etcd:
 
     def _apply(self, command: Command, now: int | None) -> Result:
         self._count_revisions()
+        config = self.store.config
+        if self.max_request_bytes > max(requests.REQUEST_SIZE_MAX, config.value_size_max):
+            raised = attrs.evolve(config, value_size_max=self.max_request_bytes)
+            accepted(self.store.apply(Configure(raised)).result)
         return self.store.apply(command, now=now).result
 
     def _count_revisions(self) -> None:

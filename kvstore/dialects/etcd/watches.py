@@ -72,6 +72,10 @@ class WatchHub:
         self._seen: tuple[int, float] | None = None
         self._time: float | None = None
 
+    def __len__(self) -> int:
+        """Return the number of running watches."""
+        return len(self._streams)
+
     @property
     def now(self) -> float:
         """The time in seconds: what `pass_time` said, or the store's."""
@@ -92,6 +96,11 @@ class WatchHub:
         """End watches."""
         for number in tuple(numbers):
             self.watches.cancel(number)
+            self.forget(number)
+
+    def forget(self, number: int) -> None:
+        """Release a watch that has ended."""
+        del self._streams[number]
 
     def distribute(self) -> tuple[WatchStream, ...]:
         """Hand new changes to the streams that watch them; return the streams that got any."""
@@ -148,13 +157,14 @@ class WatchStream:
         hub: WatchHub | None = None,
     ) -> None:
         self._progress_interval = progress_interval
-        self._hub = hub or WatchHub(store)
+        self._hub = WatchHub(store) if hub is None else hub
         self.ready: dict[int, None] = {}
         # The watches by the ids of `_hub`, and these ids by those of the stream.
         self._watches: dict[int, _Watch] = {}
         self._numbers: dict[int, int] = {}
         self._waiting: deque[WatchResponse] = deque()
         self._next_id = 0
+        self._is_closed = False
 
     @property
     def numbers(self) -> tuple[int, ...]:
@@ -162,13 +172,28 @@ class WatchStream:
         return tuple(self._watches)
 
     def close(self) -> None:
-        """End all watches, without responses."""
+        """End all watches, without responses. Responses that are already queued can be polled."""
+        self._is_closed = True
         self._hub.end(self._watches)
         self._watches.clear()
         self._numbers.clear()
+        self.ready.clear()
+
+    def requests(self) -> dict[int, WatchCreateRequest]:
+        """Return the request of each running watch, by the watch's id."""
+        return {watch.id: watch.request for watch in self._watches.values()}
+
+    def __contains__(self, watch: int) -> bool:
+        """Return whether the watch with this id is running."""
+        return watch in self._numbers
 
     def create(self, request: WatchCreateRequest) -> int:
-        """Begin a watch; return its id, or -1 if it was refused; a response says why."""
+        """Start a watch; return its id, or -1 if it was refused. A response gives the reason.
+
+        Raises:
+            ValueError: The stream is closed.
+        """
+        self._check_open()
         if not request.key:
             request = attrs.evolve(request, key=NO_END)
         revision = self._revision
@@ -187,7 +212,12 @@ class WatchStream:
         return id_
 
     def refuse(self, reason: str) -> int:
-        """Respond to a request for a watch that it is refused; return -1."""
+        """Queue the response that refuses a watch; return -1.
+
+        Raises:
+            ValueError: The stream is closed.
+        """
+        self._check_open()
         self._waiting.append(WatchResponse(self._revision, NO_WATCH, True, True, 0, reason))
         return NO_WATCH
 
@@ -208,9 +238,18 @@ class WatchStream:
             self._waiting.append(WatchResponse(self._revision, watch, canceled=True))
 
     def progress(self) -> None:
-        """Ask for the revision that was reached: it is returned after all changes until now."""
+        """Request the current revision; the response follows all changes up to that revision.
+
+        There is no response while a watch waits for a later start revision, because a client would
+        resume that watch from the reported revision.
+
+        Raises:
+            ValueError: The stream is closed.
+        """
+        self._check_open()
         self.take_all()
-        self._waiting.append(WatchResponse(self._revision, NO_WATCH))
+        if all(map(self._has_started, self._watches.values())):
+            self._waiting.append(WatchResponse(self._revision, NO_WATCH))
 
     def poll(self) -> WatchResponse | None:
         """Return the next response, or None."""
@@ -256,6 +295,13 @@ class WatchStream:
         """The first revision that a watch may begin with, 0 before the first compaction."""
         floor = self._hub.store.floor
         return floor + 1 if floor else 0
+
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise ValueError("the watch stream is closed")
+
+    def _has_started(self, watch: _Watch) -> bool:
+        return watch.request.start_revision <= self._revision + 1
 
     def _forget(self, number: int) -> None:
         del self._watches[number]
@@ -318,10 +364,11 @@ class WatchStream:
         for revision, together in groupby(events[len(past) :], key=lambda event: event.revision):
             yield revision, WatchResponse(revision, watch.id, events=tuple(map(event_of, together)))
         if end == "lost":
+            self._hub.forget(number)
             self._forget(number)
             del self._numbers[watch.id]
             yield current, _lost(watch.id, compacted)
-        elif end == "progress":
+        elif end == "progress" and self._has_started(watch):
             yield current, WatchResponse(current, watch.id)
 
     def _next_events(self, number: int) -> tuple[list[Event], str]:

@@ -3,7 +3,7 @@
 It has no socket: it is given the bytes that were received, and hands those to send to `write`. The
 owner is told of requests, and answers them by `sender`.
 
-A client can make us hold at most `STREAM_WINDOW` bytes for each stream, and `STREAMS_MAX` streams.
+A client can make us hold at most `stream_window` bytes for each of `streams_max` streams.
 
 Source: RFC 9113.
 """
@@ -22,6 +22,7 @@ from shoal.etcd.http2.frames import (
     GOAWAY,
     HAS_PRIORITY,
     HEAD_SIZE,
+    HEADER_TABLE_SIZE,
     HEADERS,
     INITIAL_WINDOW_SIZE,
     MAX_CONCURRENT_STREAMS,
@@ -41,10 +42,10 @@ from shoal.etcd.http2.frames import (
 from shoal.etcd.http2.headers import HEADERS_SIZE_MAX, Header, HeaderReader, HeadersMalformed
 from shoal.etcd.http2.sending import FIRST_WINDOW, WINDOW_MAX, Sender, Stream
 
-#: Streams of one client at a time.
+#: The default number of concurrent streams of one client.
 STREAMS_MAX: Final = 10_000
 
-#: Bytes that a client may send on a stream before its messages are taken.
+#: The default number of bytes that a client may send on a stream before its messages are read.
 STREAM_WINDOW: Final = 4 << 20
 
 #: Bytes that it may send on the connection before we confirm them, which happens at half of it.
@@ -82,15 +83,27 @@ class Connection:
         owner: Is told of requests.
         write: Sends bytes.
         wake: Has `sender.flush` called soon: there is something to send.
+        streams_max: Maximum number of concurrent streams.
+        stream_window: The window of each stream; at least twice the largest message.
 
     Attributes:
         sender: Sends answers, and has the requests under way.
         is_over: Whether the connection has to be closed.
+        pings: The number of pings that the client has sent.
     """
 
     def __init__(
-        self, owner: Owner, write: Callable[[bytes], None], wake: Callable[[], None]
+        self,
+        owner: Owner,
+        write: Callable[[bytes], None],
+        wake: Callable[[], None],
+        *,
+        streams_max: int = STREAMS_MAX,
+        stream_window: int = STREAM_WINDOW,
     ) -> None:
+        self._streams_max = streams_max
+        self._stream_window = stream_window
+        self.pings = 0
         self._owner = owner
         self.sender = Sender(write, wake)
         self._reader = HeaderReader()
@@ -113,8 +126,8 @@ class Connection:
             WINDOW_UPDATE: self._widen,
             CONTINUATION: self._take_continuation,
         }
-        settings = SETTING.pack(MAX_CONCURRENT_STREAMS, STREAMS_MAX)
-        settings += SETTING.pack(INITIAL_WINDOW_SIZE, STREAM_WINDOW)
+        settings = SETTING.pack(MAX_CONCURRENT_STREAMS, streams_max)
+        settings += SETTING.pack(INITIAL_WINDOW_SIZE, stream_window)
         self.sender.put(frame(SETTINGS, 0, 0, settings))
         self.sender.put(number_frame(WINDOW_UPDATE, 0, CONNECTION_WINDOW - FIRST_WINDOW))
 
@@ -144,9 +157,13 @@ class Connection:
 
     def taken(self, stream: Stream) -> None:
         """Let the client send more on a stream, as its messages until now were taken."""
-        if stream.unconfirmed > STREAM_WINDOW // 2 and not stream.has_ended:
+        if stream.unconfirmed > self._stream_window // 2 and not stream.has_ended:
             self.sender.put(number_frame(WINDOW_UPDATE, stream.id, stream.unconfirmed))
             stream.unconfirmed = 0
+
+    def ping(self) -> None:
+        """Send a ping, which a live client acknowledges."""
+        self.sender.put(frame(PING, 0, 0, bytes(8)))
 
     def reset(self, stream: Stream, code: Error) -> None:
         """End a stream at once."""
@@ -205,6 +222,7 @@ class Connection:
         if len(payload) != 8:
             raise ConnectionFailed(Error.FRAME_SIZE_ERROR, "a ping has 8 bytes")
         if not flags & ACK:
+            self.pings += 1
             self._answer(frame(PING, ACK, 0, payload))
 
     def _take_reset(self, flags: int, number: int, payload: bytes) -> None:  # noqa: ARG002
@@ -230,7 +248,7 @@ class Connection:
         if stream.has_ended:
             raise ConnectionFailed(Error.PROTOCOL_ERROR, "data after the end of a request")
         stream.unconfirmed += size
-        if stream.unconfirmed > STREAM_WINDOW:
+        if stream.unconfirmed > self._stream_window:
             raise ConnectionFailed(Error.FLOW_CONTROL_ERROR, "more data than was allowed")
         stream.has_ended = bool(flags & END_STREAM)
         self._owner.received(stream, _unpadded(payload) if flags & PADDED else payload)
@@ -255,7 +273,7 @@ class Connection:
         if number <= self._last or not number % 2:
             raise ConnectionFailed(Error.PROTOCOL_ERROR, "a stream's number was used")
         self._last = number
-        if len(self.sender.streams) >= STREAMS_MAX:
+        if len(self.sender.streams) >= self._streams_max:
             self._answer(number_frame(RST_STREAM, number, Error.REFUSED_STREAM))
             return
         stream = self.sender.streams[number] = Stream(number, self._first_window)
@@ -266,7 +284,9 @@ class Connection:
         if len(payload) % SETTING.size:
             raise ConnectionFailed(Error.FRAME_SIZE_ERROR, "malformed settings")
         for name, value in SETTING.iter_unpack(payload):
-            if name == INITIAL_WINDOW_SIZE:
+            if name == HEADER_TABLE_SIZE:
+                self.sender.shrink_header_table()
+            elif name == INITIAL_WINDOW_SIZE:
                 if value > WINDOW_MAX:
                     raise ConnectionFailed(Error.FLOW_CONTROL_ERROR, "a window is too large")
                 change, self._first_window = value - self._first_window, value

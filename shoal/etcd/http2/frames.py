@@ -28,7 +28,7 @@ PADDED: Final = 0x8
 HAS_PRIORITY: Final = 0x20
 
 #: The parameters of SETTINGS that we send or obey.
-MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE = 3, 4
+HEADER_TABLE_SIZE, MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE = 1, 3, 4
 
 NUMBER: Final = Struct(">I")
 SETTING: Final = Struct(">HI")

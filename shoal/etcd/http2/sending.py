@@ -69,7 +69,8 @@ class Sender:
     Attributes:
         window: Bytes that the client takes on the connection.
         has_room: Whether the socket takes more.
-        streams: The requests under way.
+        streams: The requests in flight.
+        has_responded: Set whenever a part of a response is sent; the owner resets the flag.
     """
 
     def __init__(self, write: Callable[[bytes], None], wake: Callable[[], None]) -> None:
@@ -77,6 +78,8 @@ class Sender:
         self._wake = wake
         self.window = FIRST_WINDOW
         self.has_room = True
+        self.has_responded = False
+        self._table_update = b""
         self.streams: dict[int, Stream] = {}
         self._out: list[bytes] = []
         # Streams that have something to send, and a window for it.
@@ -87,6 +90,10 @@ class Sender:
         if not self._out:
             self._wake()
         self._out.append(data)
+
+    def shrink_header_table(self) -> None:
+        """Announce in the next header block that the server uses no table (RFC 7541, 4.2)."""
+        self._table_update = b"\x20"
 
     def flush(self) -> None:
         """Send what there is room for."""
@@ -120,11 +127,12 @@ class Sender:
         if self.streams.get(stream.id) is not stream:
             return
         number, size = stream.id, len(data)
+        self.has_responded = True
         if not self._out:
             self._wake()
         out = self._out
         if head:
-            out.append(frame(HEADERS, END_HEADERS, number, head))
+            out.append(self._headers(0, number, head))
         room = min(PAYLOAD_MAX, stream.window, self.window) if self.has_room else 0
         if stream.waiting or size > max(room, 0):
             stream.waiting.append((memoryview(data), trailer))
@@ -151,6 +159,11 @@ class Sender:
 
     # --- internals
 
+    def _headers(self, flags: int, number: int, block: bytes) -> bytes:
+        if self._table_update:
+            block, self._table_update = self._table_update + block, b""
+        return frame(HEADERS, END_HEADERS | flags, number, block)
+
     def _can_go_on(self) -> bool:
         return bool(self._turns) and self.has_room and self.window > 0
 
@@ -161,6 +174,7 @@ class Sender:
         if size:
             stream.window -= size
             self.window -= size
+            self.has_responded = True
             self.put(frame(DATA, 0, stream.id, bytes(data[:size])))
         if size < len(data):
             stream.waiting[0] = (data[size:], trailer)
@@ -177,7 +191,7 @@ class Sender:
 
     def _finish(self, stream: Stream, trailer: bytes) -> None:
         """End a stream from our side; if the client still sends, it is asked to stop."""
-        self.put(frame(HEADERS, END_HEADERS | END_STREAM, stream.id, trailer))
+        self.put(self._headers(END_STREAM, stream.id, trailer))
         if not stream.has_ended:
             self.put(number_frame(RST_STREAM, stream.id, Error.NO_ERROR))
         self.forget(stream)

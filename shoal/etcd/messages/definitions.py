@@ -151,13 +151,16 @@ AuthUserGrantRoleResponse AuthUserRevokeRoleResponse AuthRoleAddResponse AuthRol
 AuthRoleGrantPermissionResponse AuthRoleRevokePermissionResponse
 """
 
-# Our own, between servers: a part of the state in a snapshot, a server that an operator adds, and
-# one that has come.
+# Log entries that servers propose: a part of an imported snapshot, a server that an operator adds,
+# a server that has joined, a server's attributes, and a checksum of all keys.
 _OWN: Final = """
 message ImportRequest { int64 start=1; int64 size=2; bytes part=3; }
 message AwaitRequest { uint64 ID=1; repeated string peerURLs=2; bool isLearner=3;
   int64 learnersMax=4; }
 message EnterRequest { string raftID=1; repeated string peerURLs=2; }
+message PublishRequest { uint64 ID=1; string name=2; string clientURLs=3; string peerURLs=4;
+  uint32 level=5; }
+message ChecksumRequest { int64 revision=1; uint32 hash=2; }
 """
 
 _LOCK: Final = """

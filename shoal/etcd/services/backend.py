@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable
 from contextlib import suppress
 from hashlib import blake2b
@@ -18,6 +19,8 @@ from shoal.etcd.messages import pb
 from shoal.etcd.messages.classes import MessageClass
 from shoal.etcd.messages.methods import classes_of
 from shoal.etcd.services.tokens import Tokens, user_of
+from shoal.etcd.settings import Settings
+from shoal.etcd.state.operations import LARGE
 from shoal.etcd.state.records import field, varint
 from shoal.etcd.state.replica import EtcdReplica
 from shoal.etcd.state.requests import decode_answer, encode_request
@@ -27,13 +30,13 @@ from shoal.etcd.web.calls import Caller, Respond
 from shoal.node.client.pending import Outcome
 
 #: The version of etcd whose interface this is.
-VERSION: Final = "3.5.21"
+VERSION: Final = "3.5.24"
 
 #: Bytes that the state may have by default: etcd's 2 GiB.
 QUOTA: Final = 2 << 30
 
 #: Requests that are refused when there is no space.
-_GROWING: Final = ("Put", "Txn", "LeaseGrant")
+_GROWING: Final = ("Put", "Txn", "LeaseGrant", f"{LARGE}Put", f"{LARGE}Txn")
 
 _HEADER_TAG: Final = b"\x0a"
 
@@ -50,9 +53,7 @@ class Backend:
 
     Args:
         node: The server's node, which runs.
-        token_life: Seconds after which a token that is not used ends.
-        by_certificate: Whether the name in a client's certificate is that of its user.
-        quota: Bytes that the state may have; 0 for etcd's default.
+        settings: The server's settings.
 
     Attributes:
         node: The same.
@@ -62,13 +63,15 @@ class Backend:
         cluster_id: The number of the cluster.
     """
 
-    def __init__(
-        self, node: EtcdNode, *, token_life: float, by_certificate: bool, quota: int
-    ) -> None:
+    def __init__(self, node: EtcdNode, settings: Settings) -> None:
         self.node = node
-        self.quota = quota or QUOTA
-        self.tokens = Tokens(lambda: self.users, token_life)
-        self._by_certificate = by_certificate
+        self.settings = settings
+        self.quota = settings.quota_backend_bytes or QUOTA
+        self._acknowledged = 0  # the highest revision in a response to a client
+        self.tokens = Tokens(
+            lambda: self.users, settings.auth_token_ttl, renews=settings.token_renews
+        )
+        self._by_certificate = settings.client_cert_auth
         # The first part of all headers, and the number of this server that stands in it.
         self._identity = 0, b""
         self.member_id = self.number(node.raft.id)
@@ -91,6 +94,11 @@ class Backend:
     def etcd(self) -> Etcd:
         """The façade over our own copy, for reads and watches."""
         return self.node.copy.state.etcd
+
+    @property
+    def size(self) -> int:
+        """The size of the database in bytes."""
+        return self.copy.state.usage.size
 
     @property
     def users(self) -> Users:
@@ -120,6 +128,18 @@ class Backend:
         """Return a method that has all servers run its requests."""
         return lambda message, caller: self.change(name, message, caller)
 
+    def administering(self, name: str) -> Respond:
+        """Return a method like `changing` that responds after this server has applied the entry."""
+
+        async def respond(message: bytes, caller: Caller) -> bytes:
+            response = await self.change(name, message, caller)
+            if not self.node.leads:
+                with suppress(EtcdError):  # the request has succeeded in any case
+                    await self.catch_up()
+            return response
+
+        return respond
+
     def reading(self, name: str) -> Respond:
         """Return a method that changes nothing."""
         return lambda message, caller: self.read(name, message, caller)
@@ -136,7 +156,7 @@ class Backend:
     def change(self, method: str, message: bytes, caller: Caller) -> Awaitable[bytes]:
         """Have all servers run a request; return the answer."""
         request = encode_request(method, self.user(caller), message)
-        if method in _GROWING and 0 < self.quota < self.copy.size + len(message):
+        if method in _GROWING and 0 < self.quota < self.size + len(message):
             return self._change_beyond(request)
         return self.node.begin_change(request, self._answer)
 
@@ -169,7 +189,25 @@ class Backend:
         return self.node.begin_read(request, self._answer)
 
     async def _read_copy(self, request: bytes) -> bytes:
+        await self.until_acknowledged()
         return self._answer(self.copy.read(request[1:]))
+
+    def read_now(self, method: str, message: bytes, caller: Caller) -> bytes:
+        """Respond to a read from the current state of this server's copy."""
+        return self._answer(self.copy.read(encode_request(method, self.user(caller), message)[1:]))
+
+    async def until_acknowledged(self) -> None:
+        """Wait until this server's copy has every revision that this server has acknowledged.
+
+        A follower relays the leader's response before applying the entry. A follower that is cut
+        off at that moment gives up after an election timeout, and serves its stale copy.
+        """
+        if (wanted := self._acknowledged) > self.etcd.revision:
+            try:
+                async with asyncio.timeout(self.settings.election_timeout / 1000):
+                    await self.node.until(lambda: self.etcd.revision >= wanted)
+            except TimeoutError:
+                self._acknowledged = 0
 
     async def do(self, method: str, caller: Caller, **fields: Any) -> Any:
         """Make a request for a client that changes something; return the answer."""
@@ -202,6 +240,7 @@ class Backend:
         if isinstance(outcome, ShoalError):
             raise EtcdError(Code.UNAVAILABLE, "etcdserver: request timed out") from outcome
         revision, body = decode_answer(outcome)
+        self._acknowledged = max(self._acknowledged, revision)
         member, identity = self._identity
         if member != self.member_id:
             message = pb.ResponseHeader(cluster_id=self.cluster_id, member_id=self.member_id)

@@ -17,6 +17,7 @@ from shoal.etcd.messages import pb
 from shoal.etcd.services.backend import Backend, encoded, number_of, parsed
 from shoal.etcd.settings import read_urls
 from shoal.etcd.state.members import announced
+from shoal.etcd.state.state import Attributes
 from shoal.etcd.state.users import refused
 from shoal.etcd.web.calls import Caller, Method
 
@@ -35,6 +36,10 @@ _NOT_IN_SYNC = "can only promote a learner member which is in sync with leader"
 #: The tags in which servers announce their URLs, separated by commas.
 CLIENT_TAG, PEER_TAG = "client", "peer"
 
+#: The tag with the version of the log entries that a server can apply, and this release's version.
+#: Servers without the tag cannot apply requests that exceed etcd's default limits.
+LEVEL_TAG, LEVEL = "entries", 1
+
 
 @frozen
 class Server:
@@ -47,6 +52,7 @@ class Server:
         client_urls: Where it serves clients.
         peer_urls: Where other servers reach it.
         is_learner: Whether it gets no vote before an operator promotes it.
+        level: See `LEVEL`.
     """
 
     id: int
@@ -55,6 +61,7 @@ class Server:
     client_urls: Sequence[str]
     peer_urls: Sequence[str]
     is_learner: bool
+    level: int = LEVEL
 
     @property
     def message(self) -> Any:
@@ -68,29 +75,45 @@ class Server:
         )
 
 
+def _gossiped(backend: Backend) -> dict[str, Attributes]:
+    """Return the attributes of the servers that gossip knows, by their Raft IDs."""
+    machine = backend.node.machine
+    tags = {member.name: member.tags for member in machine.events.members}
+    found = {}
+    for raft_id, known in machine.servers.items():
+        if PEER_TAG in (own := tags.get(known.name, {})):
+            level = LEVEL if LEVEL_TAG in own else 0
+            found[raft_id] = Attributes(known.name, own.get(CLIENT_TAG, ""), own[PEER_TAG], level)
+    return found
+
+
+def is_upgraded(backend: Backend) -> bool:
+    """Return whether all servers can apply this release's log entries."""
+    return all(server.level >= LEVEL for server in servers(backend))
+
+
 def servers(backend: Backend) -> list[Server]:
     """Return the servers of the cluster, in the order of their names.
 
     Those that an operator has added and that have not come yet are among them, without a name;
     those that were removed are not.
     """
-    machine, configuration = backend.node.machine, backend.node.raft.configuration
-    state = backend.copy.state
-    tags = {member.name: member.tags for member in machine.events.members}
+    configuration, state = backend.node.raft.configuration, backend.copy.state
+    gossiped = _gossiped(backend)
     here = dict.fromkeys((*configuration.voters, *configuration.learners))
     # Raft forgets a learner that is down.
     here |= dict.fromkeys(id_ for id_, given in state.numbers.items() if given in state.learners)
     found = []
     for raft_id in here:
-        known = machine.servers.get(raft_id)
-        name = "" if known is None else known.name
-        own = tags.get(name, {})
+        own = gossiped.get(raft_id) or state.attributes.get(backend.number(raft_id), Attributes())
         client, peer = (
-            tuple(filter(None, own.get(tag, "").split(","))) for tag in (CLIENT_TAG, PEER_TAG)
+            tuple(filter(None, urls.split(","))) for urls in (own.client_urls, own.peer_urls)
         )
         number = announced(state, raft_id, peer) or backend.number(raft_id)
         peer = state.peer_urls.get(number, peer)
-        found.append(Server(number, raft_id, name, client, peer, number in state.learners))
+        found.append(
+            Server(number, raft_id, own.name, client, peer, number in state.learners, own.level)
+        )
     found += [
         Server(number, "", "", (), state.peer_urls[number], number in state.learners)
         for number in state.awaited - {each.id for each in found}
@@ -104,12 +127,10 @@ class Cluster:
 
     Args:
         backend: The state.
-        learners_max: How many learners there may be.
     """
 
-    def __init__(self, backend: Backend, learners_max: int) -> None:
+    def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._learners_max = learners_max
 
     def methods(self) -> Iterable[Method]:
         """Return the service's methods."""
@@ -138,6 +159,7 @@ class Cluster:
                 await backend.change("Enter", request, Caller({}, is_server=True))
                 await backend.catch_up()
         backend.member_id = backend.number(raft_id)
+        await self._publish(only_own=True)
         if backend.member_id in state.learners:
             LOGGER.info("%s: has no vote before it is promoted", backend.node.name)
         elif state.learners and raft_id not in backend.node.raft.configuration.voters:
@@ -159,7 +181,7 @@ class Cluster:
             raise refused("Peer URLs already exists")
         id_ = number_of(f"{sorted(urls)} {time.time_ns()}")
         added = {"ID": id_, "peerURLs": urls, "isLearner": request.isLearner}
-        awaited = pb.AwaitRequest(**added, learnersMax=self._learners_max)
+        awaited = pb.AwaitRequest(**added, learnersMax=self._backend.settings.learners_max)
         await self._backend.change("Await", encoded(awaited), caller)
         await self._backend.catch_up()
         return self._answer(pb.MemberAddResponse, member=pb.Member(**added))
@@ -170,16 +192,19 @@ class Cluster:
         server = await self._find(parsed(pb.MemberRemoveRequest, message).ID)
         if tuple(node.raft.configuration.voters) == (server.raft_id,):
             raise refused("re-configuration failed due to not enough started members")
-        if not await node.can_remove(server.raft_id):
+        if self._backend.settings.strict_reconfig_check and not await node.can_remove(
+            server.raft_id
+        ):
             raise refused("unhealthy cluster", Code.UNAVAILABLE)
         await self._backend.change("MemberRemove", message, caller)
         await self._backend.catch_up()
         return self._answer(pb.MemberRemoveResponse)
 
-    async def remove_dead(self) -> None:
-        """Take their votes from dead servers that were removed, until cancelled."""
+    async def reconcile(self) -> None:
+        """Record attributes, and take the votes of dead removed servers, until cancelled."""
         while True:
             await asyncio.sleep(REMOVAL)
+            await self._publish()
             removed = self._backend.copy.state.removed
             if removed and self._backend.node.leads:
                 for raft_id, known in self._backend.node.machine.servers.items():
@@ -211,6 +236,24 @@ class Cluster:
         return self._answer(pb.MemberPromoteResponse)
 
     # --- internals
+
+    async def _publish(self, *, only_own: bool = False) -> None:
+        """Record this server's attributes in the log, and those that the state lacks."""
+        backend, gossiped = self._backend, _gossiped(self._backend)
+        for server in servers(backend):
+            stored, own = backend.copy.state.attributes.get(server.id), gossiped.get(server.raft_id)
+            is_due = (stored is None and not only_own) or server.id == backend.member_id
+            if own is not None and own != stored and is_due and backend.node.raft.leader:
+                request = pb.PublishRequest(
+                    ID=server.id,
+                    name=own.name,
+                    clientURLs=own.client_urls,
+                    peerURLs=own.peer_urls,
+                    level=own.level,
+                )
+                # A leader of an earlier release responds with an error, but replicates the entry.
+                with suppress(EtcdError):
+                    await backend.change("Publish", encoded(request), Caller({}, is_server=True))
 
     def _is_in_sync(self, raft_id: str) -> bool:
         """Return whether a learner may have caught up; only the leader knows more."""

@@ -2,37 +2,143 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Iterable
+from typing import Any, Final
 
+from kvstore.dialects.etcd.messages import Code, EtcdError
+from kvstore.dialects.etcd.requests import OPERATIONS_MAX, REQUEST_SIZE_MAX
+from kvstore.dialects.etcd.sizes import LOG_OVERHEAD
+from shoal.errors import ShoalError
 from shoal.etcd.messages import pb
-from shoal.etcd.services.backend import Backend, parsed
-from shoal.etcd.web.calls import Caller, Exchange, Method
+from shoal.etcd.services import large_reads
+from shoal.etcd.services.backend import Backend, encoded, parsed
+from shoal.etcd.services.cluster import is_upgraded
+from shoal.etcd.state.operations import LARGE
+from shoal.etcd.state.state import CORRUPT
+from shoal.etcd.state.users import refused
+from shoal.etcd.web.calls import Caller, Exchange, Method, Respond
+
+#: Renewals of one stream that may be in flight. They share the log's fsyncs.
+RENEWALS_MAX: Final = 4096
 
 
-def key_methods(backend: Backend) -> Iterable[Method]:
-    """Return the methods of KV and Lease."""
+class Keys:
+    """Both services of one server.
 
-    def range_(message: bytes, caller: Caller) -> Awaitable[bytes]:
+    Args:
+        backend: The state.
+    """
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._limits = backend.settings.max_txn_ops, backend.settings.max_request_bytes
+        self._has_default_limits = self._limits == (OPERATIONS_MAX, REQUEST_SIZE_MAX)
+
+    def methods(self) -> Iterable[Method]:
+        """Return the methods of both services."""
+        backend = self._backend
+        for name, respond in (
+            ("KV/Range", self._range),
+            ("KV/Txn", self._txn),
+            ("KV/Put", self._writing("Put")),
+            ("KV/DeleteRange", self._writing("DeleteRange")),
+            ("KV/Compact", backend.administering("Compact")),
+            ("Lease/LeaseGrant", backend.changing("LeaseGrant")),
+            ("Lease/LeaseRevoke", backend.changing("LeaseRevoke")),
+        ):
+            yield Method(f"/etcdserverpb.{name}", self._unless_corrupt(respond))
+        yield Method("/etcdserverpb.Lease/LeaseTimeToLive", self._time_to_live)
+        yield Method("/etcdserverpb.Lease/LeaseLeases", backend.reading("LeaseLeases"))
+        yield Method("/etcdserverpb.Lease/LeaseKeepAlive", stream=self._keep_alive)
+
+    def _unless_corrupt(self, respond: Respond) -> Respond:
+        state = self._backend.copy.state
+
+        def checked(message: bytes, caller: Caller) -> Awaitable[bytes]:
+            if state.alarms and any(kind == CORRUPT for _, kind in state.alarms):
+                raise refused("corrupt cluster", Code.DATA_LOSS)
+            return respond(message, caller)
+
+        return checked
+
+    def _writing(self, name: str) -> Respond:
+        if self._has_default_limits:
+            return self._backend.changing(name)
+        return lambda message, caller: self._backend.change(
+            self._admit(name, len(message), 0), message, caller
+        )
+
+    def _range(self, message: bytes, caller: Caller) -> Awaitable[bytes]:
         request = parsed(pb.RangeRequest, message)
-        return backend.read("Range", message, caller, is_local=request.serializable)
+        if request.range_end and large_reads.is_large(self._backend, request):
+            return large_reads.read_range(self._backend, request, caller)
+        return self._backend.read("Range", message, caller, is_local=request.serializable)
 
-    def txn(message: bytes, caller: Caller) -> Awaitable[bytes]:
-        request = parsed(pb.TxnRequest, message)
+    def _txn(self, message: bytes, caller: Caller) -> Awaitable[bytes]:
+        backend, request = self._backend, parsed(pb.TxnRequest, message)
         operations = [*request.success, *request.failure]
-        if any(each.WhichOneof("request") != "request_range" for each in operations):
-            return backend.change("Txn", message, caller)
+        writes = any(each.WhichOneof("request") != "request_range" for each in operations)
+        name = "Txn" if writes else "ReadTxn"
+        if not self._has_default_limits:
+            name = self._admit(name, len(message) if writes else 0, _operations(request))
+        if writes:
+            return backend.change(name, message, caller)
         is_local = bool(operations) and all(op.request_range.serializable for op in operations)
-        return backend.read("ReadTxn", message, caller, is_local=is_local)
+        if any(large_reads.is_large(backend, each.request_range) for each in operations):
+            return large_reads.read_txn(backend, name, request, caller, is_local=is_local)
+        return backend.read(name, message, caller, is_local=is_local)
 
-    async def keep_alive(call: Exchange) -> None:
-        async for message in call.messages():
-            await call.send(await backend.change("LeaseKeepAlive", message, call.caller))
+    def _admit(self, name: str, size: int, operations: int) -> str:
+        """Check this server's limits; return the name under which the request runs."""
+        size = size and size + LOG_OVERHEAD
+        if operations > self._limits[0]:
+            raise refused("too many operations in txn request", Code.INVALID_ARGUMENT)
+        if size > self._limits[1]:
+            raise refused("request is too large", Code.INVALID_ARGUMENT)
+        is_large = operations > OPERATIONS_MAX or size > REQUEST_SIZE_MAX
+        # A server of an earlier release would refuse the entry that the others apply.
+        return LARGE + name if is_large and is_upgraded(self._backend) else name
 
-    yield Method("/etcdserverpb.KV/Range", range_)
-    yield Method("/etcdserverpb.KV/Txn", txn)
-    for name in ("Put", "DeleteRange", "Compact"):
-        yield Method(f"/etcdserverpb.KV/{name}", backend.changing(name))
-    for name in ("LeaseGrant", "LeaseRevoke", "LeaseTimeToLive"):
-        yield Method(f"/etcdserverpb.Lease/{name}", backend.changing(name))
-    yield Method("/etcdserverpb.Lease/LeaseLeases", backend.reading("LeaseLeases"))
-    yield Method("/etcdserverpb.Lease/LeaseKeepAlive", stream=keep_alive)
+    async def _time_to_live(self, message: bytes, caller: Caller) -> bytes:
+        """Describe a lease. That a lease does not exist is reported even without a user."""
+        backend = self._backend
+        if backend.users.is_enabled and not backend.user(caller):
+            await backend.catch_up()
+            lease = backend.etcd.lease_time_to_live(parsed(pb.LeaseTimeToLiveRequest, message).ID)
+            if lease.ttl < 0:
+                return encoded(
+                    pb.LeaseTimeToLiveResponse(header=backend.header(), ID=lease.id, TTL=-1)
+                )
+        return await backend.change("LeaseTimeToLive", message, caller)
+
+    async def _keep_alive(self, call: Exchange) -> None:
+        """Renew leases concurrently, and respond in order: clients use one stream for all."""
+        renewals: asyncio.Queue[Any] = asyncio.Queue(RENEWALS_MAX)
+
+        async def begin_renewals() -> None:
+            try:
+                async for message in call.messages():
+                    await renewals.put(self._backend.change("LeaseKeepAlive", message, call.caller))
+            except (EtcdError, ShoalError) as error:
+                await renewals.put(error)
+            await renewals.put(None)
+
+        reading = asyncio.create_task(begin_renewals())
+        try:
+            while (renewal := await renewals.get()) is not None:
+                if isinstance(renewal, Exception):
+                    raise renewal
+                await call.send(await renewal)
+        finally:
+            reading.cancel()
+            while not renewals.empty():
+                if not isinstance(renewal := renewals.get_nowait(), Exception | None):
+                    renewal.cancel()
+
+
+def _operations(txn: Any) -> int:
+    """Return the size of a transaction as `--max-txn-ops` counts it."""
+    nested = [op.request_txn for op in (*txn.success, *txn.failure) if op.HasField("request_txn")]
+    own = max(len(txn.compare), len(txn.success), len(txn.failure))
+    return own + max(map(_operations, nested), default=0)

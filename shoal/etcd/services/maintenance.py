@@ -7,12 +7,12 @@ from collections.abc import Iterable
 from hashlib import sha256
 from tempfile import TemporaryFile
 from typing import Final
-from zlib import crc32
 
-from kvstore.dialects.etcd.messages import Code, EtcdError, RangeRequest
+from kvstore.dialects.etcd.messages import Code, EtcdError
 from shoal.etcd.messages import pb
 from shoal.etcd.services.backend import VERSION, Backend, encoded, parsed
 from shoal.etcd.services.cluster import servers
+from shoal.etcd.services.corruption import checksum
 from shoal.etcd.snapshots.saving import write_database
 from shoal.etcd.web.calls import Caller, Exchange, Method
 
@@ -21,9 +21,6 @@ SNAPSHOT_PART: Final = 64 << 10
 
 #: Seconds between two looks whether the state is written.
 PAUSE: Final = 0.05
-
-# Keys that are read at a time for a checksum of all.
-_PAGE: Final = 1000
 
 
 class Maintenance:
@@ -42,7 +39,7 @@ class Maintenance:
         yield Method("/grpc.health.v1.Health/Check", self.health)
         yield Method("/etcdserverpb.Maintenance/Snapshot", stream=self.snapshot)
         for name in ("Alarm", "Downgrade"):
-            yield Method(f"/etcdserverpb.Maintenance/{name}", self._backend.changing(name))
+            yield Method(f"/etcdserverpb.Maintenance/{name}", self._backend.administering(name))
         for name, respond in (
             ("Defragment", self.defragment),
             ("Hash", self.hash),
@@ -64,8 +61,8 @@ class Maintenance:
         response = pb.StatusResponse(
             header=self._backend.header(),
             version=VERSION,
-            dbSize=copy.size,
-            dbSizeInUse=copy.size,
+            dbSize=self._backend.size,
+            dbSizeInUse=self._backend.size,
             leader=self._backend.number(raft.leader) if raft.leader else 0,
             raftIndex=raft.commit_index,
             raftTerm=raft.term,
@@ -91,15 +88,18 @@ class Maintenance:
     async def hash(self, message: bytes, caller: Caller) -> bytes:  # noqa: ARG002
         """Return a checksum of all keys."""
         header = self._backend.header()
-        return encoded(pb.HashResponse(header=header, hash=await self._checksum(header.revision)))
+        return encoded(
+            pb.HashResponse(header=header, hash=await checksum(self._backend, header.revision))
+        )
 
     async def hash_kv(self, message: bytes, caller: Caller) -> bytes:  # noqa: ARG002
         """Return a checksum of all keys as they were at a revision."""
+        await self._backend.until_acknowledged()
         header, etcd = self._backend.header(), self._backend.etcd
         revision = parsed(pb.HashKVRequest, message).revision or header.revision
         response = pb.HashKVResponse(
             header=header,
-            hash=await self._checksum(revision),
+            hash=await checksum(self._backend, revision),
             compact_revision=etcd.compacted_revision or -1,
         )
         return encoded(response)
@@ -131,17 +131,3 @@ class Maintenance:
                     answer = pb.SnapshotResponse(remaining_bytes=left, blob=part)
                     await call.send(encoded(answer))
                 await call.send(encoded(pb.SnapshotResponse(blob=digest.digest())))
-
-    async def _checksum(self, revision: int) -> int:
-        """Return a checksum of all keys at a revision, the same on all servers."""
-        checksum, after = 0, b"\0"
-        while True:
-            request = RangeRequest(after, b"\0", limit=_PAGE, revision=revision)
-            page = self._backend.etcd.range(request)
-            for kv in page.kvs:
-                stamps = kv.create_revision, kv.mod_revision, kv.version, kv.lease
-                checksum = crc32(b"%b\0%b\0%d %d %d %d" % (kv.key, kv.value, *stamps), checksum)
-            if not page.more:
-                return checksum
-            after = page.kvs[-1].key + b"\0"
-            await asyncio.sleep(0)  # others are served meanwhile

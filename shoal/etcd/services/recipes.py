@@ -12,10 +12,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final
 
-from kvstore.dialects.etcd.messages import Code, EtcdError
+from kvstore.dialects.etcd.messages import Code, EtcdError, WatchCreateRequest
 from shoal.etcd.messages import pb
+from shoal.etcd.messages.translation import key_value
 from shoal.etcd.services.backend import Backend, encoded, parsed
 from shoal.etcd.services.watches import Watching
+from shoal.etcd.state.permissions import READ
 from shoal.etcd.web.calls import Caller, Exchange, Method
 
 #: Seconds that a lease lasts if the client brings none.
@@ -87,15 +89,32 @@ class Recipes:
         """Send the leader's key, and again whenever it or its value changes."""
         async for message in call.messages():
             name = parsed(pb.LeaderRequest, message).name
-            seen = 0
             while True:
-                revision = self._backend.etcd.revision
-                found = await self._first(name, call.caller)
-                if found is not None and found.mod_revision != seen:
-                    seen = found.mod_revision
-                    answer = pb.LeaderResponse(header=self._backend.header(), kv=found)
-                    await call.send(encoded(answer))
-                await self._watching.next_change(_below(name), revision + 1)
+                await self._observe_term(name, call)
+
+    async def _observe_term(self, name: bytes, call: Exchange) -> None:
+        """Send each value of one leader, and wait for a leader first if there is none."""
+        backend, (start, end) = self._backend, _below(name)
+        request = pb.RangeRequest(
+            key=start, range_end=end, limit=1, sort_order="ASCEND", **_CREATED
+        )
+        found = await backend.ask("Range", request, call.caller)
+        key = found.kvs[0].key if found.kvs else None
+        if key is not None:
+            await call.send(encoded(pb.LeaderResponse(header=found.header, kv=found.kvs[0])))
+        user = backend.user(call.caller)
+        watched = WatchCreateRequest(start, end, start_revision=found.header.revision + 1)
+        async with self._watching.following(watched) as next_response:
+            while not (response := await next_response()).canceled:
+                backend.users.check_keys(user, READ, start, end)
+                for change in response.events:
+                    key = key or change.kv.key
+                    if change.kv.key != key:
+                        continue
+                    if change.type == "DELETE":
+                        return
+                    header, kv = backend.header(change.kv.mod_revision), key_value(change.kv)
+                    await call.send(encoded(pb.LeaderResponse(header=header, kv=kv)))
 
     async def resign(self, message: bytes, caller: Caller) -> bytes:
         """Stop leading."""
@@ -115,6 +134,8 @@ class Recipes:
         put = pb.PutRequest(key=key, value=value, lease=lease)
         await self._if_created(key, 0, caller, request_put=put)
         own = await self._first(key, caller, is_exact=True)
+        if own is not None and own.value != value:  # a repeated campaign proclaims its value
+            await self._if_created(key, own.create_revision, caller, request_put=put)
         try:
             while own is not None:
                 older = await self._backend.ask(
@@ -131,10 +152,11 @@ class Recipes:
                 )
                 if not older.kvs:
                     return own
-                before = older.kvs[0]
-                await self._watching.next_change(
-                    (before.key, b""), older.header.revision + 1, is_deletion=True
+                deletion = WatchCreateRequest(
+                    older.kvs[0].key, start_revision=older.header.revision + 1, filters=("NOPUT",)
                 )
+                async with self._watching.following(deletion) as next_response:
+                    await next_response()
                 own = await self._first(key, caller, is_exact=True)
         except BaseException:  # the client waits no longer
             await self._backend.do("DeleteRange", caller, key=key)

@@ -12,7 +12,9 @@ import hmac
 import time
 from collections.abc import Callable
 from hashlib import sha256
+from math import ceil
 from typing import Final
+from urllib.parse import quote, unquote
 
 from kvstore.dialects.etcd.messages import Code
 from shoal.etcd.state.users import ROOT, Users, refused
@@ -29,19 +31,27 @@ class Tokens:
         users: Returns the users, as they are now.
         life: Seconds after which a token that is not used ends.
         clock: Returns the time in seconds, about the same on all servers.
+        renews: Whether each use restarts a token's lifetime.
     """
 
     def __init__(
-        self, users: Callable[[], Users], life: float, clock: Callable[[], float] = time.time
+        self,
+        users: Callable[[], Users],
+        life: float,
+        clock: Callable[[], float] = time.time,
+        *,
+        renews: bool = True,
     ) -> None:
+        self._renews = renews
         self._users = users
         self._life = life
         self._clock = clock
         self._used: dict[str, float] = {}
 
     def make(self, name: str) -> str:
-        """Return a token for a user."""
-        text = f"{name}.{int(self._clock())}"
+        """Return a token for a user. gRPC metadata allows only printable ASCII."""
+        is_plain = name.isascii() and name.isprintable() and name == name.strip()
+        text = f"{name if is_plain else quote(name)}.{ceil(self._clock())}"
         return f"{text}.{self._sign(name, text)}"
 
     def user(self, token: str) -> str:
@@ -51,21 +61,27 @@ class Tokens:
             EtcdError: It is nobody's, or too old.
         """
         text, _, signature = token.rpartition(".")
-        name, _, made = text.rpartition(".")
+        written, _, made = text.rpartition(".")
         now = self._clock()
-        user = self._users().users.get(name)
-        # One without a password has no secret to sign with.
-        is_right = bool(user and user.password) and hmac.compare_digest(
-            self._sign(name, text).encode(), signature.encode()
+        names = (
+            name for name in (written, unquote(written)) if self._signed(name, text, signature)
         )
-        if not is_right or now - max(int(made), self._used.get(token, 0)) > self._life:
+        name = next(names, None)
+        if name is None or now - max(int(made), self._used.get(token, 0)) > self._life:
             self._used.pop(token, None)
             raise refused("invalid auth token", Code.UNAUTHENTICATED)
         self._used.pop(token, None)  # so that the one used longest ago is the first
-        self._used[token] = now
+        self._used[token] = now if self._renews else 0
         if len(self._used) > _TOKENS_MAX:
             del self._used[next(iter(self._used))]
         return name
+
+    def _signed(self, name: str, text: str, signature: str) -> bool:
+        user = self._users().users.get(name)
+        # A user without a password has no secret to sign with.
+        return bool(user and user.password) and hmac.compare_digest(
+            self._sign(name, text).encode(), signature.encode()
+        )
 
     def _sign(self, name: str, text: str) -> str:
         return hmac.new(self._users().users[name].password, text.encode(), sha256).hexdigest()

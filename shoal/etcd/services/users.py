@@ -68,7 +68,7 @@ class Auth:
         if name in READS:
             return self._backend.reading(name)
         if name not in ("UserAdd", "UserChangePassword"):
-            return self._backend.changing(name)
+            return self._backend.administering(name)
 
         async def with_password(message: bytes, caller: Caller) -> bytes:
             """Put the hash of a password into the log, and not the password."""
@@ -79,7 +79,7 @@ class Auth:
                 hashed = await self._hash(request.password)
                 request.hashedPassword = base64.b64encode(hashed).decode()
             request.ClearField("password")
-            return await self._backend.change(name, encoded(request), caller)
+            return await self._backend.administering(name)(encoded(request), caller)
 
         return with_password
 

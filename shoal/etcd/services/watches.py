@@ -3,26 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator
-from typing import Any, Final
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from contextlib import asynccontextmanager
+from typing import Any
 
 from kvstore.dialects.etcd.messages import (
-    Code,
     EtcdError,
-    FilterType,
     WatchCreateRequest,
     WatchResponse,
 )
-from kvstore.dialects.etcd.requests import MESSAGE_SIZE_MAX
+from kvstore.dialects.etcd.requests import GRPC_OVERHEAD
 from kvstore.dialects.etcd.watches import WatchStream
 from shoal.etcd.messages import pb
 from shoal.etcd.messages.translation import event, watch_create_request
 from shoal.etcd.services.backend import Backend, parsed
 from shoal.etcd.state.permissions import READ
 from shoal.etcd.web.calls import Exchange, Method
-
-#: Election timeouts without a leader after which watches end whose clients ask for one.
-LEADERLESS: Final = 3
 
 
 class Watching:
@@ -35,7 +31,6 @@ class Watching:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._wakeups: dict[WatchStream, asyncio.Event] = {}
-        self._has_leader = True
 
     def changed(self) -> None:
         """Wake the streams that have something to report; cheap for all others."""
@@ -43,42 +38,36 @@ class Watching:
             if (wakeup := self._wakeups.get(stream)) is not None:
                 wakeup.set()
 
-    async def pass_time(self, election_timeout: float) -> None:
-        """Have quiet watches report their progress, and look for a leader, until cancelled.
+    @property
+    def stream_count(self) -> int:
+        """The number of open streams."""
+        return len(self._wakeups)
 
-        Clients ask for it with a watch, so that they go to another server if ours is cut off.
-        """
-        missing = 0
+    async def pass_time(self, interval: float) -> None:
+        """Let idle watches report their progress, until cancelled."""
         while True:
-            await asyncio.sleep(election_timeout)
+            await asyncio.sleep(interval)
             self._backend.etcd.pass_time(asyncio.get_running_loop().time())
             self.changed()
-            missing = 0 if self._backend.node.raft.leader else missing + 1
-            self._has_leader = missing < LEADERLESS
-            if missing == LEADERLESS:
-                for wakeup in self._wakeups.values():
-                    wakeup.set()
 
-    async def next_change(
-        self, keys: tuple[bytes, bytes], revision: int, *, is_deletion: bool = False
-    ) -> None:
-        """Wait for a change of a range from a revision on; it may be past.
-
-        Args:
-            keys: The first key, and the end of the range; empty for one key.
-            revision: The first revision that counts.
-            is_deletion: Whether only deletions count.
-        """
+    @asynccontextmanager
+    async def following(
+        self, request: WatchCreateRequest
+    ) -> AsyncIterator[Callable[[], Awaitable[WatchResponse]]]:
+        """Watch keys for the server itself; the block gets a function for the next response."""
         stream, wakeup = self._backend.etcd.watch(), asyncio.Event()
-        self._wakeups[stream] = wakeup
-        filters: tuple[FilterType, ...] = ("NOPUT",) if is_deletion else ()
-        request = WatchCreateRequest(*keys, start_revision=revision, filters=filters)
-        try:
-            stream.create(request)
-            stream.poll()  # that it was created
-            while stream.poll() is None:
+
+        async def next_response() -> WatchResponse:
+            while (response := stream.poll()) is None:
                 wakeup.clear()
                 await wakeup.wait()
+            return response
+
+        self._wakeups[stream] = wakeup
+        try:
+            stream.create(request)
+            stream.poll()  # the confirmation
+            yield next_response
         finally:
             del self._wakeups[stream]
             stream.close()
@@ -89,7 +78,6 @@ class Watching:
 
     async def watch(self, call: Exchange) -> None:
         """Serve a stream of watches until the client cancels it: it may have sent all before."""
-        needs_leader = call.caller.metadata.get(b"hasleader") == b"true"
         stream, wakeup = self._backend.etcd.watch(), asyncio.Event()
         rights = _Rights(self._backend, call)
         self._wakeups[stream] = wakeup
@@ -100,13 +88,13 @@ class Watching:
                 wakeup.clear()
                 if reading.done():
                     reading.result()
-                for lost in rights.lost():
+                for lost in rights.lost(stream):
                     stream.cancel(lost, is_denied=True)
                 while (response := stream.poll()) is not None:
                     for message in self._messages(response, response.watch_id in fragmented):
                         await call.send(message.SerializeToString())
-                if needs_leader and not self._has_leader:
-                    raise EtcdError(Code.UNAVAILABLE, "etcdserver: no leader")
+                    if response.canceled and response.watch_id not in stream:
+                        fragmented.discard(response.watch_id)
                 await wakeup.wait()
         finally:
             reading.cancel()
@@ -126,15 +114,18 @@ class Watching:
             async for data in call.messages():
                 message: Any = parsed(pb.WatchRequest, data)
                 kind = message.WhichOneof("request_union")
+                if kind != "cancel_request":
+                    await self._backend.until_acknowledged()
                 if kind == "create_request":
                     request = message.create_request
                     if reason := rights.refusal(request):
                         id_ = stream.refuse(reason)
                     else:
                         id_ = stream.create(watch_create_request(request))
-                        rights.watched[id_] = request.key, request.range_end
                     if request.fragment:
                         fragmented.add(id_)
+                    else:
+                        fragmented.discard(id_)
                 elif kind == "cancel_request":
                     stream.cancel(message.cancel_request.watch_id)
                 elif kind == "progress_request":
@@ -158,7 +149,10 @@ class Watching:
             size = 0
             for change in events:
                 size += change.ByteSize()
-                if size > MESSAGE_SIZE_MAX and message.events:
+                if (
+                    size > self._backend.settings.max_request_bytes + GRPC_OVERHEAD
+                    and message.events
+                ):
                     message.fragment = True
                     yield message
                     del message.events[:]
@@ -177,8 +171,6 @@ class _Rights:
         self._caller = call.caller
         self._user = backend.user(call.caller)
         self._seen = backend.users.revision
-        # The keys of each watch, by its id.
-        self.watched: dict[int, tuple[bytes, bytes]] = {}
 
     def refusal(self, request: Any) -> str:
         """Return why the user may not have a watch; "" if it may."""
@@ -189,7 +181,7 @@ class _Rights:
             return f"rpc error: code = {name} desc = {error.message}"
         return ""
 
-    def lost(self) -> list[int]:
+    def lost(self, stream: WatchStream) -> list[int]:
         """Return the watches that the user may not have any more."""
         users = self._backend.users
         if users.revision == self._seen:
@@ -197,9 +189,9 @@ class _Rights:
         self._seen = users.revision
         self._user = self._user or self._backend.user(self._caller)
         lost = []
-        for id_, (key, range_end) in self.watched.items():
+        for id_, request in stream.requests().items():
             try:
-                users.check_keys(self._user, READ, key, range_end)
+                users.check_keys(self._user, READ, request.key, request.range_end)
             except EtcdError:
                 lost.append(id_)
         return lost

@@ -12,7 +12,7 @@ from typing import Any, Final
 from kvstore.dialects.etcd.messages import Code
 from shoal.etcd.messages import pb
 from shoal.etcd.state import rules
-from shoal.etcd.state.state import Operations, Outcome, State
+from shoal.etcd.state.state import Attributes, Operations, Outcome, State
 from shoal.etcd.state.users import refused
 
 _ACTIVATE, _DEACTIVATE = 1, 2
@@ -58,6 +58,18 @@ def _enter(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
     return state.etcd.revision, None
 
 
+def _publish(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
+    """Record a server's attributes, so that they are known while the server is down."""
+    attributes = Attributes(message.name, message.clientURLs, message.peerURLs, message.level)
+    state.attributes[message.ID] = attributes
+    return state.etcd.revision, None
+
+
+def _checksum(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
+    state.checksum = message.revision, message.hash
+    return state.etcd.revision, None
+
+
 def _update(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
     state.peer_urls[message.ID] = tuple(message.peerURLs)
     return state.etcd.revision, None
@@ -80,6 +92,7 @@ def _hold(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 def _remove(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
     state.peer_urls.pop(message.ID, None)
+    state.attributes.pop(message.ID, None)
     state.awaited.discard(message.ID)
     state.learners.discard(message.ID)
     state.removed.add(message.ID)
@@ -125,10 +138,12 @@ def _downgrade(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 CHANGES: Final[Operations] = {
     "Await": (pb.AwaitRequest, rules.root, _await),
     "Enter": (pb.EnterRequest, rules.root, _enter),
+    "Publish": (pb.PublishRequest, rules.root, _publish),
+    "Checksum": (pb.ChecksumRequest, rules.root, _checksum),
     "MemberUpdate": (pb.MemberUpdateRequest, rules.root, _update),
     "MemberPromote": (pb.MemberPromoteRequest, rules.root, _promote),
     "Hold": (pb.MemberPromoteRequest, rules.root, _hold),
     "MemberRemove": (pb.MemberRemoveRequest, rules.root, _remove),
-    "Alarm": (pb.AlarmRequest, rules.root, _alarm),
+    "Alarm": (pb.AlarmRequest, rules.alarm, _alarm),
     "Downgrade": (pb.DowngradeRequest, rules.root, _downgrade),
 }

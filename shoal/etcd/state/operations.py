@@ -9,10 +9,20 @@ from typing import Any, Final
 
 from kvstore.commands import Noop
 from kvstore.dialects.etcd.messages import Code, EtcdError
-from kvstore.dialects.etcd.requests import only_reads, sorts_first_keys_only
+from kvstore.dialects.etcd.requests import (
+    GRPC_OVERHEAD,
+    OPERATIONS_MAX,
+    REQUEST_SIZE_MAX,
+    only_reads,
+    sorts_first_keys_only,
+)
 from shoal.etcd.messages import pb, translation
 from shoal.etcd.state import rules, shortcuts
-from shoal.etcd.state.state import NOSPACE, Operations, Outcome, State
+from shoal.etcd.state.state import NOSPACE, Operation, Operations, Outcome, State
+
+#: Precedes the method of a request that exceeds etcd's default limits. The server that receives a
+#: request checks its own limits, because all servers must apply an entry identically.
+LARGE: Final = "Large"
 
 
 def _range(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
@@ -72,6 +82,7 @@ def _read_txn(state: State, message: Any, now: int) -> Outcome:
 
 
 def _compact(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
+    state.usage.update()
     return state.etcd.compact(message.revision).revision, None
 
 
@@ -105,11 +116,29 @@ def _lease_leases(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG
     return response.revision, pb.LeaseLeasesResponse(leases=leases)
 
 
+def _unlimited(operate: Operation) -> Operation:
+    """Return an operation that runs without the default limits."""
+
+    def unlimited(state: State, message: Any, now: int) -> Outcome:
+        etcd = state.etcd
+        etcd.max_txn_ops = etcd.store.config.operations_max
+        etcd.max_request_bytes = max(REQUEST_SIZE_MAX, message.ByteSize() + GRPC_OVERHEAD)
+        try:
+            return operate(state, message, now)
+        finally:
+            etcd.max_txn_ops, etcd.max_request_bytes = OPERATIONS_MAX, REQUEST_SIZE_MAX
+
+    return unlimited
+
+
 #: The requests that change something, or may.
 CHANGES: Final[Operations] = {
     "Put": (pb.PutRequest, rules.put, _put),
     "DeleteRange": (pb.DeleteRangeRequest, rules.delete_range, _delete_range),
     "Txn": (pb.TxnRequest, rules.txn, _txn),
+    f"{LARGE}Put": (pb.PutRequest, rules.put, _unlimited(_put)),
+    f"{LARGE}DeleteRange": (pb.DeleteRangeRequest, rules.delete_range, _unlimited(_delete_range)),
+    f"{LARGE}Txn": (pb.TxnRequest, rules.txn, _unlimited(_txn)),
     "Compact": (pb.CompactionRequest, rules.known, _compact),
     "LeaseGrant": (pb.LeaseGrantRequest, rules.known, _lease_grant),
     "LeaseRevoke": (pb.LeaseRevokeRequest, rules.lease_revoke, _lease_revoke),
@@ -121,5 +150,6 @@ CHANGES: Final[Operations] = {
 READS: Final[Operations] = {
     "Range": (pb.RangeRequest, rules.range_, _range),
     "ReadTxn": (pb.TxnRequest, rules.txn, _read_txn),
+    f"{LARGE}ReadTxn": (pb.TxnRequest, rules.txn, _unlimited(_read_txn)),
     "LeaseLeases": (pb.LeaseLeasesRequest, rules.known, _lease_leases),
 }

@@ -46,6 +46,29 @@ def field(tag: bytes, data: bytes) -> bytes:
     return tag + varint(len(data)) + data
 
 
+def _encode(key: str, value: bytes, created: int, modified: int, version: int, owner: str) -> bytes:
+    message = pb.KeyValue(
+        key=to_bytes(key),
+        create_revision=created,
+        mod_revision=modified,
+        version=version,
+        value=value,
+        lease=lease_of(owner) if owner else 0,
+    )
+    return field(_KVS, message.SerializeToString())
+
+
+def encode_records(records: Iterable[Record], *, keys_only: bool) -> bytes:
+    """Return records as fields of `RangeResponse`, without using the cache."""
+    parts = []
+    for record in records:
+        lock_and_ttl = record[LOCK_AND_TTL]
+        owner = "" if lock_and_ttl is None else lock_and_ttl[OWNER]
+        value = b"" if keys_only else record[VALUE]
+        parts.append(_encode(record[KEY], value, *record[3:6], owner))
+    return b"".join(parts)
+
+
 class Records:
     """The encoded records of one store, as many as `SIZE_MAX` allows.
 
@@ -85,15 +108,7 @@ class Records:
     def _add(
         self, key: str, value: bytes, created: int, modified: int, version: int, owner: str
     ) -> bytes:
-        message = pb.KeyValue(
-            key=to_bytes(key),
-            create_revision=created,
-            mod_revision=modified,
-            version=version,
-            value=value,
-            lease=lease_of(owner) if owner else 0,
-        )
-        data = field(_KVS, message.SerializeToString())
+        data = _encode(key, value, created, modified, version, owner)
         if self._size > SIZE_MAX:
             self.clear()
         self._size += len(data) + _OVERHEAD

@@ -59,6 +59,7 @@ class EtcdReplica(FrontendReplica):
         """Run a request; return the answer."""
         answer = self._answer(CHANGES, request, now)
         self.store = self.state.etcd.store  # which a restored snapshot replaces
+        self.state.usage.update()
         return answer
 
     def read(self, request: bytes) -> bytes:

@@ -25,6 +25,11 @@ def root(state: State, user: str, message: Any) -> None:  # noqa: ARG001
     state.users.check_root(user)
 
 
+def alarm(state: State, user: str, message: Any) -> None:
+    """Let every user list alarms, as health checks do, and only `root` change them."""
+    (root if message.action else known)(state, user, message)
+
+
 def range_(state: State, user: str, message: Any) -> None:
     """Let those read who may."""
     state.users.check_keys(user, READ, message.key, message.range_end)

@@ -3,17 +3,35 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgpack
 
 from kvstore.dialects.etcd import CONFIG, Etcd
 from kvstore.store import Store
 from shoal.etcd.state.records import Records
+from shoal.etcd.state.usage import Usage
 from shoal.etcd.state.users import Users
 
-#: The alarm that there is no space, as etcd numbers it.
+#: The kinds of alarms, as etcd numbers them.
 NOSPACE: Final = 1
+CORRUPT: Final = 2
+
+
+class Attributes(NamedTuple):
+    """What a server announces about itself.
+
+    Attributes:
+        name: Its name.
+        client_urls: Its URLs for clients, separated by commas.
+        peer_urls: Its URLs for other servers, separated by commas.
+        level: The version of the log entries that the server can apply.
+    """
+
+    name: str = ""
+    client_urls: str = ""
+    peer_urls: str = ""
+    level: int = 0
 
 
 class State:
@@ -23,6 +41,7 @@ class State:
         etcd: The keys and leases.
         users: The users and roles.
         peer_urls: Where servers are reached by others, by their numbers, as operators said it.
+        attributes: What the servers last announced, by their numbers.
         awaited: The numbers of servers that were added and have not come yet.
         numbers: Those that servers had before they came, by their ids in Raft.
         learners: The numbers of servers that get no vote before an operator says so.
@@ -30,13 +49,17 @@ class State:
         alarms: The alarms that are on: the server's number and the kind.
         downgrade: The version that operators want to go back to; "" for none.
         incoming: The first parts of a snapshot that is being restored.
-        records: What was read lately, as clients get it.
+        records: A cache of recently read keys, encoded for clients.
+        usage: The size of the database.
+        checksum: The last revision for which a leader published a checksum, and that checksum.
+            Snapshots do not contain it.
     """
 
     def __init__(self) -> None:
         self.etcd = Etcd(Store(CONFIG))
         self.users = Users()
         self.peer_urls: dict[int, tuple[str, ...]] = {}
+        self.attributes: dict[int, Attributes] = {}
         self.awaited: set[int] = set()
         self.numbers: dict[str, int] = {}
         self.learners: set[int] = set()
@@ -45,12 +68,15 @@ class State:
         self.downgrade = ""
         self.incoming = bytearray()
         self.records = Records()
+        self.usage = Usage(self.etcd)
+        self.checksum: tuple[int, int] | None = None
 
     def export(self) -> bytes:
         """Return what does not stand in the store, the same on all servers."""
         parts = {
             "users": self.users.export(),
             "peer_urls": sorted(self.peer_urls.items()),
+            "attributes": sorted(self.attributes.items()),
             "awaited": sorted(self.awaited),
             "numbers": sorted(self.numbers.items()),
             "learners": sorted(self.learners),
@@ -66,6 +92,7 @@ class State:
         parts = msgpack.unpackb(exported)
         self.users = Users.restore(parts["users"])
         self.peer_urls = {id_: tuple(urls) for id_, urls in parts["peer_urls"]}
+        self.attributes = {id_: Attributes(*each) for id_, each in parts.get("attributes", ())}
         self.awaited = set(parts.get("awaited", ()))  # earlier versions knew no learners
         self.numbers = dict(parts.get("numbers", ()))
         self.learners = set(parts.get("learners", ()))

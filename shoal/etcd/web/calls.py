@@ -17,7 +17,6 @@ from typing import Any, Final, Protocol, TypeAlias
 from attrs import frozen
 
 from kvstore.dialects.etcd.messages import Code, EtcdError
-from kvstore.dialects.etcd.requests import MESSAGE_SIZE_MAX
 from shoal.errors import ShoalError
 from shoal.etcd.http2.connection import Connection
 from shoal.etcd.http2.headers import Header, write_headers
@@ -73,6 +72,7 @@ class Call:
         "_buffer",
         "_connection",
         "_has_head",
+        "_message_max",
         "_messages",
         "_stream",
         "_telemetry",
@@ -89,7 +89,9 @@ class Call:
         method: Method,
         caller: Caller,
         telemetry: Telemetry,
+        message_max: int,
     ) -> None:
+        self._message_max = message_max
         telemetry.started[method.path] += 1
         self._telemetry = telemetry
         self._connection = connection
@@ -97,7 +99,7 @@ class Call:
         self.method = method
         self.caller = caller
         self.task: asyncio.Future[Any] | PendingRequest[Any] | None = None
-        self._buffer = b""
+        self._buffer = bytearray()
         self._messages: deque[bytes] = deque()
         self._arrived: asyncio.Event | None = None
         self._with_room: asyncio.Event | None = None
@@ -137,27 +139,28 @@ class Call:
         if not self._buffer and 0 <= size == int.from_bytes(data[:_PREFIX], "big"):
             self._messages.append(data[_PREFIX:])  # exactly one, as nearly always
         else:
-            self._take_parts(self._buffer + data)
+            self._take_parts(data)
         if len(self._messages) > UNREAD_MAX:
             raise EtcdError(Code.RESOURCE_EXHAUSTED, "too many requests are unread")
         if self._arrived is not None:
             self._arrived.set()
 
-    def _take_parts(self, buffer: bytes) -> None:
-        at = 0
+    def _take_parts(self, data: bytes) -> None:
+        buffer, at = self._buffer, 0
+        buffer += data
         while len(buffer) - at >= _PREFIX:
             size = int.from_bytes(buffer[at + 1 : at + _PREFIX], "big")
-            if size > MESSAGE_SIZE_MAX:
-                words = f"grpc: received message larger than max ({size} vs. {MESSAGE_SIZE_MAX})"
+            if size > self._message_max:
+                words = f"grpc: received message larger than max ({size} vs. {self._message_max})"
                 raise EtcdError(Code.RESOURCE_EXHAUSTED, words)
             if buffer[at]:
                 raise EtcdError(Code.UNIMPLEMENTED, "grpc: compressed messages are not supported")
             end = at + _PREFIX + size
             if end > len(buffer):
                 break
-            self._messages.append(buffer[at + _PREFIX : end])
+            self._messages.append(bytes(buffer[at + _PREFIX : end]))
             at = end
-        self._buffer = buffer[at:]
+        del buffer[:at]
 
     @property
     def is_complete(self) -> bool:
@@ -211,7 +214,8 @@ class Call:
         return head
 
     def _fail(self, error: EtcdError) -> None:
-        self._end(_trailer(error), code=error.code)
+        # Without a message the response is one header block; only then do retry policies apply.
+        self._end(self._head() + _trailer(error), code=error.code)
 
     def _end(self, trailer: bytes, data: bytes = b"", code: int = 0) -> None:
         self._telemetry.handled[self.method.path, code] += 1
@@ -260,11 +264,17 @@ class Calls:
         methods: All methods by their paths.
         certificate_name: As in `Caller`.
         telemetry: Counts calls.
+        message_max: Maximum size of a client's message in bytes.
     """
 
     def __init__(
-        self, methods: Mapping[bytes, Method], certificate_name: str, telemetry: Telemetry
+        self,
+        methods: Mapping[bytes, Method],
+        certificate_name: str,
+        telemetry: Telemetry,
+        message_max: int,
     ) -> None:
+        self._message_max = message_max
         self._methods = methods
         self._telemetry = telemetry
         self._certificate_name = certificate_name
@@ -285,7 +295,12 @@ class Calls:
         path = self._path
         method = self._methods.get(path)
         call = stream.call = Call(
-            self.connection, stream, method or _UNKNOWN, self._caller, self._telemetry
+            self.connection,
+            stream,
+            method or _UNKNOWN,
+            self._caller,
+            self._telemetry,
+            self._message_max,
         )
         if method is None:
             words = f"unknown method {path.decode(errors='replace')}"

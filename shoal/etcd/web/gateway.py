@@ -6,7 +6,8 @@ runtime/errors.go.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 from aiohttp import web
@@ -16,6 +17,8 @@ from kvstore.dialects.etcd.messages import Code, EtcdError
 from shoal.etcd.messages.methods import classes_of
 from shoal.etcd.web.answers import compact, json_response
 from shoal.etcd.web.calls import Caller, Method
+from shoal.etcd.web.json_requests import parse, split_objects
+from shoal.etcd.web.origins import cors_headers
 
 #: The path of each method, behind that of the version.
 _PATHS: Final = """
@@ -94,9 +97,11 @@ class Gateway:
 
     Args:
         methods: The methods of gRPC by their paths.
+        size_max: Maximum size of one JSON message in bytes.
     """
 
-    def __init__(self, methods: Mapping[bytes, Method]) -> None:
+    def __init__(self, methods: Mapping[bytes, Method], size_max: int) -> None:
+        self._size_max = size_max
         self._methods: dict[str, Method] = {}
         for line in _PATHS.strip().splitlines():
             path, name = line.split()
@@ -110,64 +115,105 @@ class Gateway:
         method = self._methods.get(path) if version in VERSIONS else None
         if method is None:
             return None
+        call = _JsonCall(request, method, self._size_max)
+        if request.headers.get("Upgrade", "").lower() == "websocket":
+            return await call.serve_websocket()
         if request.method != "POST":
             return _refusal(EtcdError(Code.UNIMPLEMENTED, "Method Not Allowed"))
-        # A proxy's certificate is not the client's.
-        headers = {name.lower().encode(): text.encode() for name, text in request.headers.items()}
-        caller = Caller(headers)
-        kind, answer_kind = classes_of(method.path)
-        body = await request.read()
-        try:
-            # As etcd does, it passes over fields that it doesn't know.
-            parsed = json_format.Parse(body or b"{}", kind(), ignore_unknown_fields=True)
-            message = parsed.SerializeToString()
-            if method.respond is not None:
-                answer = answer_kind.FromString(await method.respond(message, caller))
-                return json_response(_fields(answer))
-        except (json_format.ParseError, UnicodeDecodeError) as error:
-            return _refusal(EtcdError(Code.INVALID_ARGUMENT, str(error)))
-        except EtcdError as error:
-            return _refusal(error)
-        return await _stream(request, method, _JsonCall(request, caller, message, answer_kind))
+        return await call.serve_http()
 
 
 class _JsonCall:
-    """A call with a stream of answers: each is a line. The client sends one message."""
+    """One call. Streamed responses are lines of the body, or messages of a WebSocket."""
 
-    def __init__(self, request: web.BaseRequest, caller: Caller, message: bytes, kind: Any) -> None:
-        self.caller = caller
-        self.response = web.StreamResponse(headers={"Content-Type": "application/json"})
+    def __init__(self, request: web.BaseRequest, method: Method, size_max: int) -> None:
         self._request = request
-        self._message = message
-        self._kind = kind
+        self._method = method
+        self._size_max = size_max
+        self._kind, self._response_kind = classes_of(method.path)
+        self._chunks: AsyncIterable[bytes] = request.content.iter_any()
+        self._response = web.StreamResponse(headers={"Content-Type": "application/json"})
+        self._response.headers.update(cors_headers(request))
+        # A proxy's certificate is not the client's, so only headers identify the caller.
+        self._metadata = {
+            name.lower().removeprefix("grpc-metadata-").encode(): text.encode(errors="replace")
+            for name, text in request.headers.items()
+        }
+        self.caller = Caller(self._metadata)
+
+    async def serve_http(self) -> web.StreamResponse:
+        """Respond to a POST request."""
+        try:
+            if self._method.respond is not None:
+                return json_response(await self._respond())
+            assert self._method.stream is not None
+            await self._method.stream(self)
+        except EtcdError as error:
+            if not self._response.prepared:
+                return _refusal(error)
+            await self._write({"error": _error(error)})
+        await self._response.prepare(self._request)
+        await self._response.write_eof()
+        return self._response
+
+    async def serve_websocket(self) -> web.StreamResponse:
+        """Serve the call over a WebSocket, until the call ends or the client closes the socket."""
+        # Browsers cannot set headers, so they send the token as the protocols "Bearer, TOKEN".
+        scheme, _, token = self._metadata.get(b"sec-websocket-protocol", b"").partition(b",")
+        if scheme == b"Bearer":
+            self._metadata[b"authorization"] = token.strip()
+        socket = web.WebSocketResponse(protocols=["Bearer"], max_msg_size=self._size_max)
+        self._response = socket
+        await socket.prepare(self._request)
+
+        async def chunks() -> AsyncIterator[bytes]:
+            async for message in socket:
+                if isinstance(message.data, str | bytes):
+                    yield message.data.encode() if isinstance(message.data, str) else message.data
+            await socket.close()  # the connection ends, which cancels the call
+
+        self._chunks = chunks()
+        try:
+            if self._method.stream is None:
+                await self._write(await self._respond())
+            else:
+                await self._method.stream(self)
+        except EtcdError as error:
+            await self._write({"error": _error(error)})
+        await socket.close()
+        return socket
 
     async def messages(self) -> AsyncIterator[bytes]:
-        """Return the client's message, and wait for no other."""
-        yield self._message
+        """Yield the client's messages. An empty body counts as one empty message."""
+        is_empty = True
+        async for text in split_objects(self._chunks, self._size_max):
+            is_empty = False
+            yield parse(text, self._kind)
+        if is_empty and not self._response.prepared:
+            yield b""
 
     async def send(self, message: bytes) -> None:
-        """Send an answer."""
-        await self.write({"result": _fields(self._kind.FromString(message))})
+        """Send a response."""
+        await self._write({"result": _fields(self._response_kind.FromString(message))})
 
-    async def write(self, line: Any) -> None:
-        """Send a line."""
-        if not self.response.prepared:
-            await self.response.prepare(self._request)
-        await self.response.write(compact(line) + b"\n")
+    async def _respond(self) -> Any:
+        assert self._method.respond is not None
+        requests = self.messages()
+        message = await anext(requests, None)
+        is_websocket = self._response.prepared
+        if message is None or (not is_websocket and await anext(requests, None) is not None):
+            raise EtcdError(Code.INVALID_ARGUMENT, "the request must be exactly one JSON object")
+        return _fields(
+            self._response_kind.FromString(await self._method.respond(message, self.caller))
+        )
 
-
-async def _stream(request: web.BaseRequest, method: Method, call: _JsonCall) -> web.StreamResponse:
-    assert method.stream is not None
-    try:
-        await method.stream(call)
-    except EtcdError as error:
-        if not call.response.prepared:
-            return _refusal(error)
-        await call.write({"error": _error(error)})
-    if not call.response.prepared:
-        await call.response.prepare(request)
-    await call.response.write_eof()
-    return call.response
+    async def _write(self, value: Any) -> None:
+        if isinstance(self._response, web.WebSocketResponse):
+            with suppress(ConnectionError):  # the client has closed the socket
+                await self._response.send_str(compact(value).decode())
+        else:
+            await self._response.prepare(self._request)
+            await self._response.write(compact(value) + b"\n")
 
 
 def _fields(message: Any) -> Any:

@@ -14,16 +14,30 @@ from typing import Final
 
 from kvstore.dialects.etcd.messages import Code
 from shoal.etcd.services.backend import VERSION, Backend
+from shoal.etcd.services.watches import Watching
 from shoal.etcd.web.calls import Telemetry
 from shoal.metrics import Family, Sample, counter, gauge, render
 from shoal.metrics.families import Labels
 
 _STARTED: Final = time.time()
 
+_STREAMS: Final = {
+    **dict.fromkeys(("Watch", "LeaseKeepAlive", "ServerReflectionInfo"), "bidi_stream"),
+    **dict.fromkeys(("Snapshot", "Observe"), "server_stream"),
+}
 
-def metrics(backend: Backend, telemetry: Telemetry) -> str:
+
+def metrics(backend: Backend, watching: Watching, telemetry: Telemetry) -> str:
     """Return all metrics in the format that Prometheus reads."""
-    return render([*_state(backend), *_calls(telemetry), *_process()])
+    return render(
+        [
+            *_state(backend),
+            *_peers(backend),
+            *_watches(backend, watching),
+            *_calls(telemetry),
+            *_process(),
+        ]
+    )
 
 
 def _calls(telemetry: Telemetry) -> Iterator[Family]:
@@ -45,7 +59,26 @@ def _calls(telemetry: Telemetry) -> Iterator[Family]:
 
 def _labels(path: str) -> Labels:
     _, service, method = path.split("/")
-    return (("grpc_service", service), ("grpc_method", method))
+    kind = _STREAMS.get(method, "unary")
+    return (("grpc_type", kind), ("grpc_service", service), ("grpc_method", method))
+
+
+def _peers(backend: Backend) -> Iterator[Family]:
+    timings = backend.node.timings
+    for name, label, counts in (
+        ("sent", "To", timings.sent),
+        ("received", "From", timings.received),
+    ):
+        samples = [
+            Sample(size, ((label, f"{backend.number(id_):x}"),)) for id_, size in counts.items()
+        ]
+        text = f"Bytes of Raft messages {name}, by peer."
+        yield Family(f"etcd_network_peer_{name}_bytes_total", "counter", text, samples)
+
+
+def _watches(backend: Backend, watching: Watching) -> Iterator[Family]:
+    yield gauge("etcd_debugging_mvcc_watcher_total", "Watches.", backend.etcd.watch_count)
+    yield gauge("etcd_debugging_mvcc_watch_stream_total", "Watch streams.", watching.stream_count)
 
 
 def _name(code: int) -> str:
@@ -54,7 +87,7 @@ def _name(code: int) -> str:
 
 def _state(backend: Backend) -> Iterator[Family]:
     node, raft, etcd = backend.node, backend.node.raft, backend.etcd
-    size = backend.copy.size
+    size = backend.size
     server = "etcd_server"
     yield gauge(f"{server}_has_leader", "Whether it knows a leader.", int(bool(raft.leader)))
     yield gauge(f"{server}_is_leader", "Whether it leads.", int(node.leads))
@@ -70,6 +103,11 @@ def _state(backend: Backend) -> Iterator[Family]:
     yield gauge(f"{server}_proposals_pending", "Entries that are not applied.", pending)
     yield gauge(f"{server}_quota_backend_bytes", "The quota.", backend.quota)
     yield gauge(f"{server}_version", "1 for its version.", {VERSION: 1}, "server_version")
+    yield gauge(f"{server}_id", "1 for the member ID.", {f"{backend.member_id:x}": 1}, "server_id")
+    yield gauge("etcd_cluster_version", "1 for the version.", {"3.5": 1}, "cluster_version")
+    yield gauge(
+        "etcd_debugging_mvcc_compact_revision", "The last compaction.", etcd.compacted_revision
+    )
     yield gauge("etcd_mvcc_db_total_size_in_bytes", "Bytes of the state.", size)
     yield gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same.", size)
     yield gauge("etcd_debugging_mvcc_keys_total", "Keys.", backend.copy.store.count(""))

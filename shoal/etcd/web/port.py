@@ -9,9 +9,12 @@ from typing import Any, Final, cast
 
 from aiohttp import web
 
-from shoal.etcd.http2.connection import Connection
-from shoal.etcd.http2.frames import PREFACE, Error
+from kvstore.dialects.etcd.requests import GRPC_OVERHEAD
+from shoal.etcd.http2.connection import STREAM_WINDOW, Connection
+from shoal.etcd.http2.frames import PAYLOAD_MAX, PREFACE, Error
+from shoal.etcd.settings import Settings
 from shoal.etcd.web.calls import Calls, Method, Telemetry
+from shoal.etcd.web.keepalive import KeepaliveMonitor
 
 #: Seconds that connections get to end when the server stops.
 FAREWELL: Final = 0.2
@@ -25,6 +28,7 @@ class Port:
         http: Has the connections that speak HTTP/1.1.
         telemetry: Counts calls and bytes.
         answer_soon: Has `write_frames` of a connection called at the end of this turn of the loop.
+        settings: The server's settings, for the limits of a connection.
     """
 
     def __init__(
@@ -33,7 +37,9 @@ class Port:
         http: web.Server,
         telemetry: Telemetry,
         answer_soon: Callable[[PortConnection], None],
+        settings: Settings,
     ) -> None:
+        self.settings = settings
         self.answer_soon = answer_soon
         self.telemetry = telemetry
         self.methods = methods
@@ -66,16 +72,19 @@ class PortConnection(asyncio.Protocol):
         self._first = b""
         self._http2: Connection | None = None
         self._is_receiving = self._will_flush = False
+        self._keepalive = KeepaliveMonitor(port.settings.keepalive, self._ping, self.abort)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Take the socket."""
         self._transport = cast("asyncio.Transport", transport)
         self._port.connections.add(self)
+        self._keepalive.start()
 
     def data_received(self, data: bytes) -> None:
         """Take received bytes."""
         connection = self._http2
         self._port.telemetry.received += len(data)
+        self._keepalive.received()
         if connection is None:
             self._first += data
             if self._first.startswith(PREFACE):
@@ -87,12 +96,16 @@ class PortConnection(asyncio.Protocol):
                 return
         self._is_receiving = True
         connection.receive(data)
+        if connection.pings and self._keepalive.is_flooding(connection):
+            connection.end(Error.ENHANCE_YOUR_CALM, "too_many_pings")
+            connection.sender.flush()
         self._is_receiving = False
         if connection.is_over:
             self.close()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
         """End all calls."""
+        self._keepalive.stop()
         self._port.connections.discard(self)
         if self._http2 is not None:
             for stream in tuple(self._http2.sender.streams.values()):
@@ -130,9 +143,21 @@ class PortConnection(asyncio.Protocol):
     def _begin(self) -> Connection:
         assert self._transport is not None
         name = _common_name(self._transport.get_extra_info("peercert"))
-        calls = Calls(self._port.methods, name, self._port.telemetry)
-        self._http2 = calls.connection = Connection(calls, self._write, self._wake)
+        settings = self._port.settings
+        message_max = settings.max_request_bytes + GRPC_OVERHEAD
+        calls = Calls(self._port.methods, name, self._port.telemetry, message_max)
+        self._http2 = calls.connection = Connection(
+            calls,
+            self._write,
+            self._wake,
+            streams_max=settings.max_concurrent_streams,
+            stream_window=max(STREAM_WINDOW, 2 * (message_max + PAYLOAD_MAX)),
+        )
         return self._http2
+
+    def _ping(self) -> None:
+        if self._http2 is not None:
+            self._http2.ping()
 
     def _write(self, data: bytes) -> None:
         assert self._transport is not None
@@ -143,6 +168,7 @@ class PortConnection(asyncio.Protocol):
         """Let the library for HTTP/1.1 have the connection."""
         assert self._transport is not None
         self._port.connections.discard(self)
+        self._keepalive.stop()  # aiohttp closes idle connections, and enables TCP keepalive
         protocol = self._port.http()
         self._transport.set_protocol(protocol)
         protocol.connection_made(self._transport)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 
 from raft import LeaderChanged, Role
@@ -19,6 +20,8 @@ class Timings:
             measured, as all that come together take as long.
         elections: From the loss of a leader until the next one was known.
         request: The request that is measured, or None.
+        sent: Bytes of Raft messages to other servers, by their IDs.
+        received: Bytes of Raft messages from other servers, by their IDs.
     """
 
     def __init__(self, now: float) -> None:
@@ -26,6 +29,8 @@ class Timings:
         self.commits = Distribution()
         self.elections = Distribution()
         self.request: int | None = None
+        self.sent: Counter[str] = Counter()
+        self.received: Counter[str] = Counter()
         self._requested_at = now
         # Since when there is no leader; None while there is one.
         self._leaderless_since: float | None = now

@@ -283,7 +283,9 @@ class StoreServer:
         """Handle one output, or gather it for the end of this turn."""
         match output:
             case SendMessage():
-                self._outgoing.setdefault(output.to, []).append(frame(encode(output.message)))
+                data = frame(encode(output.message))
+                self.timings.sent[output.to] += len(data)
+                self._outgoing.setdefault(output.to, []).append(data)
             case Persist():
                 self._log_writer.append(output)
             case Answered(request, answer):
@@ -342,6 +344,7 @@ class StoreServer:
             raise WireError(str(error)) from None
         if message.source != server:
             raise WireError("a server sent a message in the name of another")
+        self.timings.received[server] += len(body)
         self._store.receive(message, self._loop.time())
         self.schedule_flush()
 

@@ -28,7 +28,7 @@ KUBEADM = """--advertise-client-urls=https://10.0.0.5:2379 --cert-file=/pki/serv
 
 
 def settings(line: str = "", **environment: str) -> Settings:
-    return make_settings(read_settings(line.split(), environment)[0])
+    return make_settings(read_settings(line.split(), environment))
 
 
 def test_the_line_of_a_kubeadm_manifest_is_understood() -> None:
@@ -172,10 +172,10 @@ def test_a_wrong_setting_is_named(line: str, words: str) -> None:
     assert words in str(refused.value)
 
 
-def test_settings_without_effect_are_told() -> None:
-    _, without = read_settings(["--max-wals=5", "--name=a", "--experimental-x=1"], {})
+def test_settings_without_effect_are_logged() -> None:
+    warnings = settings("--max-wals=5 --name=a --experimental-x=1").warnings
 
-    assert without == ["max-wals", "experimental-x"]
+    assert [warning.split()[0] for warning in warnings] == ["--max-wals", "--experimental-x"]
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,174 @@
+"""Every documented setting of etcd 3.5 and 3.6, and what the setting does here.
+
+The parser, `--help` and the manual all use this table. A setting that 3.6 renamed is listed under
+its new name, and is also accepted with the prefix `experimental-`.
+
+Source: etcd's documentation "Configuration options" and "Upgrade etcd from v3.5 to v3.6", and
+server/etcdmain/help.go.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import Enum
+from typing import Final
+
+from attrs import frozen
+
+
+class Support(Enum):
+    """What the server does with a setting."""
+
+    WORKS = "works"
+    NO_EFFECT = "no effect"  # accepted, and logged with the reason
+    REFUSED = "refused"  # the server does not start, unless the value switches the feature off
+
+
+@frozen
+class Setting:
+    """One setting.
+
+    Attributes:
+        name: The flag without its dashes.
+        support: What the server does with the setting.
+        note: How a setting that works differs from etcd's; otherwise the reason.
+        default: The default of a setting that works.
+        is_switch: Whether the flag may be given without a value.
+    """
+
+    name: str
+    support: Support
+    note: str
+    default: str
+    is_switch: bool
+
+
+def _group(support: Support, note: str, entries: str) -> Iterator[Setting]:
+    """Parse entries of the forms `name`, `name=default`, and `name?` or `name?=default`."""
+    for entry in entries.split():
+        name, _, default = entry.partition("=")
+        yield Setting(name.rstrip("?"), support, note, default, name.endswith("?"))
+
+
+_WORKS: Final = {
+    "as in etcd": """
+        name=default data-dir config-file
+        listen-client-urls=http://localhost:2379 advertise-client-urls=http://localhost:2379
+        listen-client-http-urls listen-metrics-urls
+        initial-advertise-peer-urls=http://localhost:2380 initial-cluster initial-cluster-state=new
+        heartbeat-interval=100 election-timeout=1000 snapshot-count=100000 quota-backend-bytes=0
+        auto-compaction-mode=periodic auto-compaction-retention=0 max-txn-ops=128 max-learners=1
+        grpc-keepalive-interval=2h grpc-keepalive-timeout=20s enable-grpc-gateway?=true
+        watch-progress-notify-interval=10m cors=* host-whitelist=*
+        cert-file key-file trusted-ca-file client-cert-auth?=false client-crl-file
+        peer-cert-file peer-key-file peer-trusted-ca-file
+        auth-token-ttl=300 bcrypt-cost=10 log-level=info
+        """,
+    "one URL, over TCP": "listen-peer-urls=http://localhost:2380",
+    "at most 60 MiB": "max-request-bytes=1572864",
+    "the default is 10,000": "max-concurrent-streams=10000",
+    "enforced only if set": "grpc-keepalive-min-time=0s",
+    "checks `member remove`; a new member never counts toward the quorum before it has caught up": (
+        "strict-reconfig-check?=true"
+    ),
+    "for clients; servers always use TLS 1.3 with each other": (
+        "cipher-suites tls-min-version=TLS1.2 tls-max-version"
+    ),
+    "with `jwt`, tokens expire after `ttl` even if used, but are not JSON Web Tokens, and the keys "
+    "are not used; `jwt` without `priv-key` is refused": "auth-token=simple",
+    "the servers compare a checksum of all keys at this interval, and a mismatch raises the alarm "
+    "CORRUPT": "corrupt-check-time=0s compact-hash-check-enabled?=false compact-hash-check-time=1m",
+    "each gate counts as the 3.5 flag that it replaces": "feature-gates",
+}
+
+_NO_EFFECT: Final = {
+    "each cluster generates a random ID and rejects the servers of other clusters": (
+        "initial-cluster-token"
+    ),
+    "the log is in the data directory, and only the files needed for recovery are kept": (
+        "wal-dir max-snapshots max-wals snapshot-catchup-entries"
+    ),
+    "there is no bbolt database; the keys are in memory": """
+        backend-bbolt-freelist-type backend-batch-interval backend-batch-limit memory-mlock?
+        compaction-batch-limit compaction-sleep-interval bootstrap-defrag-threshold-megabytes
+        txn-mode-write-with-shared-buffer? stop-grpc-service-on-defrag?
+        """,
+    "the checksums of the log and the snapshot are always verified at startup": (
+        "initial-corrupt-check?"
+    ),
+    "lease deadlines are always replicated": (
+        "enable-lease-checkpoint? enable-lease-checkpoint-persist?"
+    ),
+    "the log is always synced": "unsafe-no-fsync?",
+    "elections always use pre-vote and fixed timers": "pre-vote? initial-election-tick-advance?",
+    "connections between servers have fixed timeouts": "raft-read-timeout raft-write-timeout",
+    "listeners always have SO_REUSEADDR, and never share a port": (
+        "socket-reuse-port? socket-reuse-address?"
+    ),
+    "with https, peers always need a certificate of the CA; its names are not checked": (
+        "peer-client-cert-auth? peer-skip-client-san-verification?"
+    ),
+    "the server never connects to its own client port": "client-cert-file client-key-file",
+    "the server generates no certificates": "self-signed-cert-validity",
+    "the version 2 API is not served": """
+        enable-v2? enable-v2v3 v2-deprecation proxy-failure-wait proxy-refresh-interval
+        proxy-dial-timeout proxy-write-timeout proxy-read-timeout
+        """,
+    "discovery is not supported": """
+        discovery-fallback discovery-proxy discovery-dial-timeout discovery-request-timeout
+        discovery-keepalive-time discovery-keepalive-timeout discovery-insecure-transport?
+        discovery-insecure-skip-tls-verify? discovery-cert discovery-key discovery-cacert
+        discovery-user discovery-password
+        """,
+    "servers are never downgraded": "downgrade-check-time",
+    "the log is printed as text, without warnings about slow requests": """
+        logger log-outputs log-format enable-log-rotation? log-rotation-config-json debug?
+        log-package-levels warning-apply-duration warning-unary-request-duration
+        """,
+    "there is one set of metrics, and no profiler or tracing": """
+        metrics enable-pprof? enable-distributed-tracing? distributed-tracing-address
+        distributed-tracing-service-name distributed-tracing-instance-id
+        distributed-tracing-sampling-rate
+        """,
+}
+
+_REFUSED: Final = {
+    "list the servers in --initial-cluster": (
+        "discovery discovery-srv discovery-srv-name discovery-token discovery-endpoints"
+    ),
+    "run `shoal store recover` on the data directory of one server": "force-new-cluster?",
+    "supply certificate files": "auto-tls? peer-auto-tls?",
+    "use a CA that signs only the certificates to be accepted": """
+        client-cert-allowed-hostname client-cert-allowed-cn peer-cert-allowed-cn
+        peer-cert-allowed-hostname peer-crl-file
+        """,
+    "use one peer certificate for both directions": "peer-client-cert-file peer-client-key-file",
+    "use etcd's own `grpc-proxy` or `gateway`": "proxy gateway",
+}
+
+#: All settings by name.
+SETTINGS: Final = {
+    setting.name: setting
+    for support, groups in zip(Support, (_WORKS, _NO_EFFECT, _REFUSED), strict=True)
+    for note, entries in groups.items()
+    for setting in _group(support, note, entries)
+}
+
+#: The settings that replace the feature gates of 3.6.
+FEATURE_GATES: Final = {
+    "CompactHashCheck": "compact-hash-check-enabled",
+    "InitialCorruptCheck": "initial-corrupt-check",
+    "LeaseCheckpoint": "enable-lease-checkpoint",
+    "LeaseCheckpointPersist": "enable-lease-checkpoint-persist",
+    "StopGRPCServiceOnDefrag": "stop-grpc-service-on-defrag",
+    "TxnModeWriteWithSharedBuffer": "txn-mode-write-with-shared-buffer",
+}
+
+
+def rows() -> Iterator[tuple[list[str], Support, str]]:
+    """Yield the table for display: the names that share a row, their support, and the note."""
+    groups: dict[tuple[Support, str], list[str]] = {}
+    for setting in SETTINGS.values():
+        groups.setdefault((setting.support, setting.note), []).append(setting.name)
+    for (support, note), names in groups.items():
+        yield names, support, note

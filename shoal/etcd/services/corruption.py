@@ -1,0 +1,69 @@
+"""Checksums of all keys, and the periodic comparison that raises the alarm CORRUPT.
+
+The leader publishes its checksum in the log. A server whose checksum differs raises the alarm.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import Final
+from zlib import crc32
+
+from kvstore.dialects.etcd.answers import key_value
+from kvstore.dialects.etcd.messages import EtcdError, RangeRequest
+from kvstore.entry import make_entry
+from shoal.etcd.messages import pb
+from shoal.etcd.services.backend import Backend, encoded
+from shoal.etcd.services.large_reads import slices
+from shoal.etcd.web.calls import Caller
+
+LOGGER = logging.getLogger("shoal.etcd")
+
+#: Seconds between two checks for a new checksum.
+POLL_INTERVAL: Final = 1.0
+
+_SERVER: Final = Caller({}, is_server=True)
+
+
+async def checksum(backend: Backend, revision: int) -> int:
+    """Return a checksum of all keys at a revision.
+
+    Raises:
+        EtcdError: The revision is compacted or in the future.
+    """
+    found, total = backend.etcd.select(RangeRequest(b"\0", b"\0", revision=revision)), 0
+    async for records in slices(found.records):
+        for kv in map(key_value, map(make_entry, records)):
+            stamps = kv.create_revision, kv.mod_revision, kv.version, kv.lease
+            total = crc32(b"%b\0%b\0%d %d %d %d" % (kv.key, kv.value, *stamps), total)
+    return total or 1  # tools take 0 for a missing checksum
+
+
+async def publish_checksums(backend: Backend) -> None:
+    """Publish a checksum at the configured interval while leading, until cancelled."""
+    while interval := backend.settings.corrupt_check_time:
+        await asyncio.sleep(interval)
+        if backend.node.leads:
+            revision = backend.etcd.revision
+            request = pb.ChecksumRequest(revision=revision, hash=await checksum(backend, revision))
+            with suppress(EtcdError):  # the next round tries again
+                await backend.change("Checksum", encoded(request), _SERVER)
+
+
+async def verify_checksums(backend: Backend) -> None:
+    """Compare each published checksum with this server's keys, until cancelled."""
+    verified = None
+    while True:
+        await asyncio.sleep(POLL_INTERVAL)
+        published = backend.copy.state.checksum
+        if published is None or published is verified:
+            continue
+        verified = published
+        with suppress(EtcdError):  # the revision is compacted, or there is no leader
+            if await checksum(backend, published[0]) != published[1]:
+                text = "%s: its keys at revision %d differ from the leader's; raising CORRUPT"
+                LOGGER.error(text, backend.node.name, published[0])
+                alarm = {"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": backend.member_id}
+                await backend.do("Alarm", _SERVER, **alarm)

@@ -1,0 +1,63 @@
+"""The size of the database, which the quota limits: keys, history since the compaction, leases."""
+
+from __future__ import annotations
+
+from array import array
+from typing import Final
+
+from kvstore.change import CHANGED_KEY, NEW, OLD
+from kvstore.dialects.etcd import Etcd
+from kvstore.entry import KEY, VALUE, Record
+from kvstore.store import Store
+
+#: Bytes that count for an empty database, and for each version of a key or lease.
+EMPTY, OVERHEAD = 4096, 64
+
+
+def _size(record: Record | None) -> int:
+    return 0 if record is None else len(record[KEY]) + len(record[VALUE]) + OVERHEAD
+
+
+class Usage:
+    """Counts the bytes of a store incrementally, from the store's history.
+
+    Args:
+        etcd: The keys and leases; its store may be replaced.
+    """
+
+    def __init__(self, etcd: Etcd) -> None:
+        self._etcd: Final = etcd
+        self._store: Store | None = None
+        self._live = 0
+        # For each sequence number from `_first` on: the bytes that earlier changes superseded.
+        self._first = 0
+        self._superseded = array("q")
+
+    @property
+    def size(self) -> int:
+        """The current size in bytes."""
+        self.update()
+        state = self._etcd.store.state
+        kept = state.tree.history.first_after(self._etcd.compacted_revision) - self._first
+        history = self._superseded[-1] - self._superseded[max(kept, 0)]
+        return EMPTY + self._live + history + OVERHEAD * len(state.sessions.table)
+
+    def update(self) -> None:
+        """Count the new changes. Call this before a compaction, to avoid recounting all keys."""
+        store, totals = self._etcd.store, self._superseded
+        history = store.state.tree.history
+        counted = self._first + len(totals) - 1
+        is_continued = store is self._store and counted >= history.freed
+        if not is_continued:
+            self._store, self._first = store, history.floor_sequence
+            counted, totals = self._first, array("q", [0])
+            self._superseded = totals
+        for change in history.since(counted):
+            old, new = _size(change[OLD]), _size(change[NEW])
+            self._live += new - old
+            totals.append(totals[-1] + old + (0 if new else len(change[CHANGED_KEY]) + OVERHEAD))
+        if not is_continued:
+            self._live = sum(map(_size, store.state.tree.records.values()))
+        if 2 * (compacted := history.floor_sequence - self._first) > len(totals):
+            del totals[:compacted]
+            self._first += compacted

@@ -1,0 +1,74 @@
+"""gRPC's keepalive: pings that detect vanished clients, and a limit on the pings of clients.
+
+Source: gRPC proposals A8 (client-side keepalive) and A9 (server-side connection management).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from math import inf
+from typing import Final
+
+from shoal.etcd.http2.connection import Connection
+from shoal.etcd.settings import Keepalive
+
+#: Early pings that are tolerated between two responses.
+STRIKES_MAX: Final = 2
+
+
+class KeepaliveMonitor:
+    """The keepalive state of one connection.
+
+    Args:
+        settings: The intervals.
+        ping: Sends a ping.
+        abort: Closes the connection.
+    """
+
+    def __init__(
+        self, settings: Keepalive, ping: Callable[[], None], abort: Callable[[], None]
+    ) -> None:
+        self._settings = settings
+        self._ping = ping
+        self._abort = abort
+        self._loop = asyncio.get_running_loop()
+        self._timer: asyncio.TimerHandle | None = None
+        self._received_at = self._loop.time()
+        self._client_ping_at = -inf
+        self._strikes = 0
+
+    def start(self) -> None:
+        """Start monitoring, unless the settings disable pings."""
+        if self._settings.interval and self._settings.timeout:
+            self._check(-inf)
+
+    def stop(self) -> None:
+        """Stop monitoring."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def received(self) -> None:
+        """Record that the client has sent bytes."""
+        self._received_at = self._loop.time()
+
+    def is_flooding(self, connection: Connection) -> bool:
+        """Account for the client's new pings; return whether the client pings too often."""
+        pings, connection.pings = connection.pings, 0
+        is_early = self._received_at - self._client_ping_at < self._settings.min_time
+        self._client_ping_at = self._received_at
+        if connection.sender.has_responded:  # clients ping after data to measure the bandwidth
+            connection.sender.has_responded, self._strikes = False, 0
+        elif is_early:
+            self._strikes += pings
+        return self._strikes > STRIKES_MAX
+
+    def _check(self, pinged_at: float) -> None:
+        now, due = self._loop.time(), self._received_at + self._settings.interval
+        if self._received_at < pinged_at:
+            self._abort()
+        elif now < due:
+            self._timer = self._loop.call_at(due, self._check, -inf)
+        else:
+            self._ping()
+            self._timer = self._loop.call_later(self._settings.timeout, self._check, now)
