@@ -612,3 +612,18 @@ def test_a_tick_ends_all_that_is_due_however_much_that_is() -> None:
         etcd.lease_grant(2, lease, now=0)
 
     assert len(etcd.tick(5_000)) == 1_501
+
+
+def test_the_limits_of_requests_can_be_changed() -> None:
+    etcd = Etcd(max_txn_ops=1, max_request_bytes=3_000_000)
+
+    etcd.put(PutRequest(b"a", b"." * 2_900_000))
+
+    with pytest.raises(EtcdError, match="request is too large"):
+        etcd.put(PutRequest(b"a", b"." * 3_000_000))
+    with pytest.raises(EtcdError, match="too many operations"):
+        etcd.txn(TxnRequest(success=(PutRequest(b"a"), PutRequest(b"b"))))
+    with pytest.raises(ValueError, match="max_txn_ops"):
+        Etcd(max_txn_ops=0)
+    with pytest.raises(ValueError, match="max_request_bytes"):
+        Etcd(max_request_bytes=0)

@@ -452,3 +452,48 @@ def test_a_stream_that_was_closed_or_dropped_leaves_no_watch_behind() -> None:
 
     assert etcd.watched() == ()
     assert polled(closed) == [WatchResponse(1, 0, created=True)]
+
+
+def test_a_closed_stream_starts_nothing() -> None:
+    etcd = Etcd()
+    stream = etcd.watch()
+    stream.create(WatchCreateRequest(b"a"))
+    polled(stream)
+    etcd.put(PutRequest(b"a"))
+    etcd.watched()
+
+    stream.close()
+
+    for use in (lambda: stream.create(WatchCreateRequest(b"a")), stream.progress):
+        with pytest.raises(ValueError, match="closed"):
+            use()
+    with pytest.raises(ValueError, match="closed"):
+        stream.refuse("a reason")
+    assert (stream.poll(), etcd.watch_count) == (None, 0)
+
+
+def test_only_running_watches_are_counted_and_listed() -> None:
+    etcd, request = Etcd(), WatchCreateRequest(b"a")
+    stream = etcd.watch()
+    kept, cancelled = stream.create(request), stream.create(request)
+
+    stream.cancel(cancelled)
+
+    assert (kept in stream, cancelled in stream) == (True, False)
+    assert (stream.requests(), etcd.watch_count) == ({kept: request}, 1)
+
+
+def test_progress_is_not_reported_below_the_start_revision() -> None:
+    etcd = Etcd(progress_interval=1000)
+    stream = etcd.watch()
+    watch = stream.create(WatchCreateRequest(b"a", start_revision=3, progress_notify=True))
+    polled(stream)
+
+    stream.progress()
+    etcd.pass_time(5)
+    assert polled(stream) == []
+
+    etcd.put(PutRequest(b"b"))
+    etcd.pass_time(10)
+    stream.progress()
+    assert polled(stream) == [WatchResponse(2, watch), WatchResponse(2, NO_WATCH)]

@@ -117,7 +117,7 @@ def test_metrics_have_the_names_of_etcd(etcd: shoal.etcd.RunningServer) -> None:
     assert status == 200
     lines = text.splitlines()
     assert "etcd_server_has_leader 1" in lines
-    labels = 'grpc_service="etcdserverpb.KV",grpc_method="Put"'
+    labels = 'grpc_type="unary",grpc_service="etcdserverpb.KV",grpc_method="Put"'
     assert f'grpc_server_handled_total{{{labels},grpc_code="OK"}} 1' in lines
     assert any(line.startswith("etcd_disk_wal_fsync_duration_seconds_bucket") for line in lines)
 

@@ -10,11 +10,9 @@ from pathlib import Path
 
 import pytest
 
-import shoal.etcd
-
 pytestmark = pytest.mark.slow
 
-MANUAL = (Path(shoal.etcd.__file__).parent / "README.md").read_text()
+MANUAL = (Path(__file__).parents[3] / "docs/servers/etcd.md").read_text()
 
 
 def test_the_fixture_works_with_clients_of_others(tmp_path: Path) -> None:

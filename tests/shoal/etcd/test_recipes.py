@@ -79,3 +79,20 @@ def test_a_leader_is_observed_until_it_resigns(client: Client) -> None:
     client("Election/Resign", leader=leader)
     with pytest.raises(grpc.RpcError, match="election: no leader"):
         client("Election/Leader", name=b"boss")
+
+
+@pytest.mark.slow
+def test_an_observer_sees_every_value_and_a_second_campaign_proclaims() -> None:
+    with shoal.etcd.server() as etcd:
+        client = Client(etcd)
+        lease = client("Lease/LeaseGrant", TTL=60).ID
+        client("Election/Campaign", name=b"e", lease=lease, value=b"first")
+        leader = client("Election/Campaign", name=b"e", lease=lease, value=b"second").leader
+        observed = client.stream("Election/Observe", [pb.LeaderRequest(name=b"e")])
+        assert next(observed).kv.value == b"second"
+        proclaim = client.channel.unary_unary(client.path("Election/Proclaim"))
+        values = {b"%d" % number for number in range(30)}
+        requests = [pb.ProclaimRequest(leader=leader, value=value) for value in values]
+        calls = [proclaim.future(request.SerializeToString()) for request in requests]
+
+        assert {next(observed).kv.value for _ in calls} == values

@@ -5,12 +5,17 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Sequence
+from random import Random
 
 import grpc
 import pytest
 
 import shoal.etcd
+from kvstore.dialects.etcd import Etcd
+from kvstore.dialects.etcd.messages import DeleteRangeRequest, PutRequest
 from raft import Persist
+from shoal.etcd.services import corruption
+from shoal.etcd.state.usage import EMPTY, Usage
 from shoal.storage.log_directory import LogDirectory
 from tests.shoal.etcd.client import Client
 
@@ -19,14 +24,11 @@ def test_beyond_the_quota_only_what_makes_room_is_allowed() -> None:
     with shoal.etcd.server(quota_backend_bytes=100_000) as etcd:
         client = Client(etcd)
         client("KV/Put", key=b"a", value=b"." * 90_000)
-        lease = client("Lease/LeaseGrant", TTL=60).ID
-        client("KV/Put", key=b"leased", lease=lease)
         with pytest.raises(grpc.RpcError, match="database space exceeded"):
             client("KV/Put", key=b"b", value=b"." * 90_000)
         assert client("Maintenance/Alarm").alarms[0].alarm == 1
 
         client("KV/DeleteRange", key=b"a")
-        client("Lease/LeaseRevoke", ID=lease)  # a change of its own, as no key can be written
         revision = client("KV/Range", key=b"a").header.revision
         client("KV/Compact", revision=revision)
         client("Maintenance/Defragment")
@@ -68,3 +70,54 @@ def test_a_snapshot_is_written_beside_the_event_loop(monkeypatch: pytest.MonkeyP
 
     assert len(threads) == 1
     assert threads != ["etcd"]  # that of the event loop
+
+
+@pytest.mark.slow
+def test_a_small_database_that_is_compacted_stays_below_its_quota() -> None:
+    with shoal.etcd.server(quota_backend_bytes=200_000) as etcd:
+        client = Client(etcd)
+        for number in range(40):
+            revision = client("KV/Put", key=b"a", value=b"." * 20_000).header.revision
+            if number % 5 == 0:
+                client("KV/Compact", revision=revision)
+
+
+def test_the_size_is_the_same_when_counted_incrementally_and_from_scratch() -> None:
+    rng, etcd = Random(1), Etcd()
+    usage = Usage(etcd)
+    for _ in range(500):
+        key = b"%d" % rng.randrange(9)
+        if rng.random() < 0.7:
+            etcd.put(PutRequest(key, b"." * rng.randrange(99)))
+        elif rng.random() < 0.7:
+            etcd.delete_range(DeleteRangeRequest(key, b"9"))
+        elif etcd.revision > etcd.compacted_revision + 1:
+            etcd.compact(rng.randint(etcd.compacted_revision + 1, etcd.revision))
+        if rng.random() < 0.3:
+            assert usage.size == Usage(etcd).size
+    etcd.put(PutRequest(b"a", b"." * 1000))
+    etcd.delete_range(DeleteRangeRequest(b"\0", b"\0"))
+    assert usage.size > EMPTY + 1000
+
+    etcd.compact(etcd.revision)
+
+    assert usage.size == EMPTY
+
+
+@pytest.mark.slow
+def test_a_checksum_that_differs_raises_the_corruption_alarm(monkeypatch) -> None:
+    monkeypatch.setattr(corruption, "POLL_INTERVAL", 0.01)
+    with shoal.etcd.server(corrupt_check_time="20ms") as etcd:
+        client = Client(etcd)
+        client("KV/Put", key=b"a")
+        first, deadline = client("Maintenance/Status").raftIndex, time.monotonic() + 20
+        while client("Maintenance/Status").raftIndex < first + 5:
+            assert time.monotonic() < deadline
+        assert not client("Maintenance/Alarm").alarms
+
+        monkeypatch.setattr(corruption, "crc32", lambda *_: time.monotonic_ns() % 2**32)
+
+        while not client("Maintenance/Alarm").alarms:
+            assert time.monotonic() < deadline
+        with pytest.raises(grpc.RpcError, match="corrupt cluster"):
+            client("KV/Range", key=b"a")

@@ -142,3 +142,20 @@ def test_other_nodes_can_not_go_past_the_rights_by_the_stores_own_commands() -> 
     assert isinstance(replica.refuse(RequestKind.WATCH, b""), Refused)
     assert replica.refuse(RequestKind.READ, request) is None
     assert replica.refuse(RequestKind.WRITE, Session(1).command(request)[1]) is None
+
+
+@pytest.mark.slow
+def test_a_user_with_any_name_may_list_alarms_but_not_change_them() -> None:
+    with shoal.etcd.server(bcrypt_cost=4) as etcd:
+        client = Client(etcd)
+        for name in ("root", "jürgen"):
+            client("Auth/UserAdd", name=name, password="secret")
+        client("Auth/UserGrantRole", user="root", role="root")
+        client("Auth/AuthEnable")
+        user = Client(
+            etcd, token=client("Auth/Authenticate", name="jürgen", password="secret").token
+        )
+
+        assert not user("Maintenance/Alarm", action="GET").alarms
+        with pytest.raises(grpc.RpcError, match="permission denied"):
+            user("Maintenance/Alarm", action="ACTIVATE", alarm="NOSPACE")

@@ -1,0 +1,135 @@
+"""Request limits, large reads, and many renewals or watches on one stream."""
+
+import itertools
+import queue
+import time
+import tracemalloc
+
+import grpc
+import pytest
+
+import shoal.etcd
+from shoal.etcd.messages import pb
+from shoal.etcd.services import cluster, large_reads
+from shoal.storage.log_directory import LogDirectory
+from tests.shoal.etcd.client import Client
+
+pytestmark = pytest.mark.slow
+
+
+def puts(count, first=0):
+    return [
+        {"request_put": {"key": b"k%05d" % n, "value": b"v"}} for n in range(first, first + count)
+    ]
+
+
+def test_raised_limits_admit_larger_requests_and_survive_a_restart():
+    with shoal.etcd.server(max_txn_ops=1000, max_request_bytes=10 << 20) as etcd:
+        client = Client(etcd, waits=True)
+        client("KV/Txn", success=puts(1000))
+        client("KV/Put", key=b"large", value=b"x" * 9_000_000)
+        reads = [{"request_range": {"key": b"k00001"}}] * 200
+        assert len(client("KV/Txn", success=reads).responses) == 200
+        with pytest.raises(grpc.RpcError, match="too many operations"):
+            client("KV/Txn", success=puts(1001))
+        with pytest.raises(grpc.RpcError, match="request is too large"):
+            client("KV/Put", key=b"large", value=b"x" * (10 << 20))
+
+        etcd.stop()
+        etcd.start()
+
+        assert len(client("KV/Range", key=b"large").kvs[0].value) == 9_000_000
+
+
+def test_lowered_limits_count_nested_operations():
+    with shoal.etcd.server(max_txn_ops=3, max_request_bytes=1000) as etcd:
+        client = Client(etcd)
+        client("KV/Txn", success=[{"request_txn": {"success": puts(2)}}])
+        with pytest.raises(grpc.RpcError, match="too many operations"):
+            client("KV/Txn", success=[{"request_txn": {"success": puts(3)}}])
+        with pytest.raises(grpc.RpcError, match="request is too large"):
+            client("KV/Put", key=b"a", value=b"x" * 1000)
+
+
+def test_default_limits_hold_while_a_server_runs_an_earlier_release(monkeypatch):
+    monkeypatch.setattr(cluster, "LEVEL_TAG", "absent")
+    with shoal.etcd.server(max_txn_ops=1000) as etcd:
+        client = Client(etcd)
+        with pytest.raises(grpc.RpcError, match="too many operations"):
+            client("KV/Txn", success=puts(200))
+
+
+def test_a_read_in_slices_responds_like_any_other(monkeypatch):
+    options = {
+        "keys_only": (False, True),
+        "limit": (0, 70),
+        "revision": (0, 2),
+        "sort_order": ("NONE", "DESCEND"),
+        "sort_target": ("KEY", "MOD"),
+    }
+    ranges = [
+        {"key": b"k", "range_end": b"l", **dict(zip(options, values, strict=True))}
+        for values in itertools.product(*options.values())
+    ]
+    operations = [{"request_range": each} for each in (*ranges, {"key": b"absent"})]
+    with shoal.etcd.server() as etcd:
+        client = Client(etcd)
+        client("KV/Txn", success=puts(100))
+        client("KV/Txn", success=puts(100, first=50))
+
+        def read_all():
+            fails = [{"key": b"k00001", "version": 7}]
+            txns = [{"success": operations}, {"compare": fails, "failure": operations[:3]}]
+            return [client("KV/Range", **each) for each in ranges] + [
+                client("KV/Txn", **each) for each in txns
+            ]
+
+        expected, pauses = read_all(), []
+
+        async def sleep(seconds):
+            pauses.append(seconds)
+
+        monkeypatch.setattr(large_reads, "KEYS_MAX", 10)
+        monkeypatch.setattr(large_reads, "PAUSE_AFTER", 0)
+        monkeypatch.setattr(large_reads, "asyncio", type("Asyncio", (), {"sleep": sleep}))
+
+        assert read_all() == expected
+        assert len(pauses) > 2 * len(ranges)
+
+
+def test_renewals_of_one_stream_share_syncs(monkeypatch):
+    writes, write = [], LogDirectory.write
+
+    def slow_write(disk, persists):
+        writes.append(time.sleep(0.02))
+        return write(disk, persists)
+
+    with shoal.etcd.server() as etcd:
+        client = Client(etcd)
+        leases = [client("Lease/LeaseGrant", TTL=60).ID for _ in range(3)] * 200
+        monkeypatch.setattr(LogDirectory, "write", slow_write)
+        requests = (pb.LeaseKeepAliveRequest(ID=lease) for lease in leases)
+        responses = list(client.stream("Lease/LeaseKeepAlive", requests))
+
+    assert [(each.ID, each.TTL) for each in responses] == [(lease, 60) for lease in leases]
+    assert len(writes) < len(leases) / 3
+
+
+def test_a_cancelled_watch_frees_its_memory_while_the_stream_stays_open():
+    with shoal.etcd.server() as etcd:
+        requests = queue.Queue()
+        responses = Client(etcd).stream("Watch/Watch", iter(requests.get, None))
+        tracemalloc.start()
+        try:
+            for number in range(1, 101):
+                create = {"key": b"%d" % number + b"w" * 50_000, "watch_id": number}
+                requests.put(pb.WatchRequest(create_request=create))
+                requests.put(pb.WatchRequest(cancel_request={"watch_id": number}))
+                assert next(responses).created
+                assert next(responses).canceled
+            kept, _ = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+            requests.put(None)
+
+    assert kept < 2_500_000  # half of the keys

@@ -1,0 +1,114 @@
+"""The table of etcd's settings drives the parser, `--help` and the reference page.
+
+`python -m tests.shoal.etcd.test_settings_table` prints the page's table.
+"""
+
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import attrs
+import pytest
+
+from shoal.etcd.command import run_command
+from shoal.etcd.configuration.flags import ConfigurationError, read_settings
+from shoal.etcd.configuration.table import SETTINGS, Support, rows
+from shoal.etcd.settings import make_settings
+
+PAGE = Path(__file__).parents[3] / "docs/reference/etcd-settings.md"
+
+#: Makes every other setting valid and effective.
+BASE = {
+    "listen-peer-urls": "https://a:1",
+    "advertise-client-urls": "http://a:1",
+    "compact-hash-check-enabled": "true",
+    "auto-compaction-retention": "1",
+    **dict.fromkeys(("peer-cert-file", "peer-key-file", "peer-trusted-ca-file"), "a"),
+    "trusted-ca-file": "a",
+}
+
+VALUES = {
+    "initial-cluster": "default=http://b:2",
+    "initial-cluster-state": "existing",
+    "auto-compaction-mode": "revision",
+    "auto-compaction-retention": "2",
+    "compact-hash-check-enabled": "false",
+    "feature-gates": "InitialCorruptCheck=true",
+    "auth-token": "jwt,priv-key=a,ttl=1m",
+    "log-level": "warn",
+}
+
+
+def other_value(setting):
+    """Return a valid value that is not the default."""
+    if setting.name in VALUES:
+        return VALUES[setting.name]
+    if setting.is_switch:
+        return str(setting.default != "true")
+    if setting.default.isdecimal():
+        return str(int(setting.default) + 1)
+    return "7s" if setting.default[:1].isdecimal() else "http://b:2"
+
+
+def markdown():
+    lines = ["| Settings | Support | Notes |", "|---|---|---|"]
+    for names, support, note in rows():
+        lines.append(f"| {', '.join(f'`{name}`' for name in names)} | {support.value} | {note} |")
+    return "\n".join(lines) + "\n"
+
+
+@pytest.mark.parametrize("name", sorted(SETTINGS.keys() - {"config-file"}))
+def test_a_setting_works_is_logged_or_is_refused_by_name(name):
+    setting = SETTINGS[name]
+    value = other_value(setting)
+    given = read_settings([f"--{name}={value}"], {})
+    variable = f"ETCD_{name.upper().replace('-', '_')}"
+    assert read_settings([], {variable: value}) == given
+    if setting.support is Support.REFUSED:
+        with pytest.raises(ConfigurationError, match=f"--{name} is not supported"):
+            make_settings(given)
+        return
+    base, changed = make_settings(BASE), make_settings(BASE | given)
+    if setting.support is Support.WORKS:
+        assert changed != base
+    else:
+        assert changed == attrs.evolve(base, warnings=(f"--{name} has no effect: {setting.note}",))
+
+
+def test_the_page_and_the_help_list_the_table(capsys):
+    assert markdown() in PAGE.read_text()
+    assert run_command(["--help"], "shoal etcd") == 0
+    printed = capsys.readouterr().out
+    assert SETTINGS.keys() <= set(re.findall(r"--([\w-]+)", printed))
+    assert ".md" not in printed
+
+
+def test_a_file_may_have_empty_values_and_durations_in_nanoseconds(tmp_path):
+    file = tmp_path / "etcd.yml"
+    file.write_text(
+        "snapshot-count:\ngrpc-keepalive-interval: 3000000000\nexperimental-max-learners: 2\n"
+        "client-transport-security:\npeer-transport-security:\n  allowed-cn:\n  allowed-hostname:\n"
+    )
+    settings = make_settings(read_settings([f"--config-file={file}"], {}))
+    assert (settings.keepalive.interval, settings.learners_max) == (3, 2)
+
+    file.write_text("peer-transport-security:\n  allowed-cn: [etcd]\n")
+    with pytest.raises(ConfigurationError, match="--peer-cert-allowed-cn is not supported"):
+        make_settings(read_settings([f"--config-file={file}"], {}))
+
+
+@pytest.mark.interop
+@pytest.mark.skipif(not shutil.which("etcd"), reason="etcd is not installed")
+def test_the_table_has_every_flag_of_the_installed_etcd():
+    printed = subprocess.run(["etcd", "--help"], capture_output=True, text=True, check=False)
+    flags = re.findall(
+        r"^  --(?:experimental-)?([\w-]+)", printed.stdout + printed.stderr, re.MULTILINE
+    )
+
+    assert len(flags) > 50
+    assert set(flags) <= SETTINGS.keys()
+
+
+if __name__ == "__main__":
+    print(markdown(), end="")
