@@ -84,6 +84,10 @@ if TYPE_CHECKING:
     from shoal.member.ring import Ring
     from shoal.member.streams import Event, EventsLost
     from shoal.node.node import Node
+    from shoal.node.objects.context import command_random, command_time
+    from shoal.node.objects.definition import reads, writes
+    from shoal.node.objects.errors import MethodFailed, NotDeployed
+    from shoal.node.objects.handle import Replicated
     from shoal.node.wire.status import ClusterStatus
     from shoal.serf.agent import SerfAgent
 
@@ -107,6 +111,13 @@ _HOMES = {
     "Refused": "shoal.errors",
     "ShoalError": "shoal.errors",
     "Node": "shoal.node.node",
+    "Replicated": "shoal.node.objects.handle",
+    "MethodFailed": "shoal.node.objects.errors",
+    "NotDeployed": "shoal.node.objects.errors",
+    "command_random": "shoal.node.objects.context",
+    "command_time": "shoal.node.objects.context",
+    "reads": "shoal.node.objects.definition",
+    "writes": "shoal.node.objects.definition",
     "Lock": "shoal.coordination.lock",
     "Barrier": "shoal.coordination.barrier",
     "Election": "shoal.coordination.election",
@@ -147,9 +158,11 @@ __all__ = [
     "LockTimeout",
     "Member",
     "MembersChanged",
+    "MethodFailed",
     "NameTaken",
     "NoAnswer",
     "Node",
+    "NotDeployed",
     "NotRunning",
     "OutcomeUnknown",
     "Peer",
@@ -158,6 +171,7 @@ __all__ = [
     "Queue",
     "Refused",
     "Registration",
+    "Replicated",
     "ResponseTooLarge",
     "Ring",
     "Semaphore",
@@ -168,8 +182,12 @@ __all__ = [
     "UserEventReceived",
     "View",
     "WatchLost",
+    "command_random",
+    "command_time",
+    "reads",
     "sync",
     "txn",
+    "writes",
 ]
 
 

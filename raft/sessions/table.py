@@ -107,6 +107,20 @@ class Sessions:
         """Bytes of answers that are kept."""
         return self._retained_bytes
 
+    def retained(self) -> list[tuple[int, int]]:
+        """Return the session and the serial of each command whose response is still kept.
+
+        >>> from raft.sessions.requests import encode_request
+        >>> sessions = Sessions()
+        >>> _ = sessions.apply(5, encode_request(Register()))
+        >>> _ = sessions.apply(6, encode_request(Command(5, 1, 1, b"add 1")))
+        >>> _ = sessions.executed(b"now 1")
+        >>> sessions.retained()
+        [(5, 1)]
+        """
+        records = self._records.items()
+        return [(session, serial) for session, record in records for serial in record.responses]
+
     # --- entries of the log
 
     def apply(self, index: int, data: bytes) -> Outcome:

@@ -8,6 +8,7 @@
 | `server` | the listener, peer connections and the log writer |
 | `cluster` | pure: bootstrap, autopilot and clone detection |
 | `state` | pure: Raft with the store, snapshots and expiry |
+| `objects` | replicated objects: an application's classes on the same log |
 | `wire` | framing, messages and TLS |
 | `recovery` | restoring a cluster that has lost its quorum |
 """

@@ -51,6 +51,9 @@ from shoal.node.cluster.outputs import (
     SaveBootstrapState,
 )
 from shoal.node.cluster.roster import Roster
+from shoal.node.objects.definition import define_all
+from shoal.node.objects.replica import ObjectReplica
+from shoal.node.objects.service import ObjectService
 from shoal.node.server.bootstrap_file import BootstrapFile
 from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.metrics import store_metrics
@@ -85,6 +88,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     Attributes:
         replica: The class of a server's state; a subclass may set its own.
+        object_service: The class that serves replicated objects.
         service: The class of what serves the store; simulations have another.
         log_writer: The class that writes to the disk.
         compact_every: The fewest entries between two snapshots; a subclass may set another number.
@@ -93,7 +97,8 @@ class NodeCore(CoordinationAPI, MemberCore):
         majority_after: See `ServerOptions`.
     """
 
-    replica: type[Replica] = Replica
+    replica: type[Replica] = ObjectReplica
+    object_service: type[ObjectService] = ObjectService
     service: type[StoreServer] = StoreServer
     log_writer: type[LogWriter] = LogWriter
     compact_every: int = COMPACT_EVERY
@@ -122,6 +127,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         limits: serfevents.Config | None = None,
         tls: ssl.SSLContext | Files | None = None,
         advertise_store_port: int = 0,
+        replicated: Mapping[str, type] | None = None,
     ) -> None:
         super().__init__(
             name,
@@ -144,6 +150,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         if consensus is not None and not isinstance(consensus, raft.Config):
             raise TypeError(f"consensus must be a raft.Config, not {type(consensus).__name__}")
         self._consensus = clamp_to_frame_size(consensus)
+        self._definitions = define_all(replicated)
         serves = directory is not None
         self._certificates = None if tls is None else read_tls(tls, serves=serves)
         self._disk: LogDirectory | None = None
@@ -163,6 +170,8 @@ class NodeCore(CoordinationAPI, MemberCore):
         return self._directory is not None
 
     async def _listen(self) -> None:
+        if self._definitions and not issubclass(self.replica, ObjectReplica):
+            raise CannotStart(f"replicated= cannot be used with {self.replica.__name__}")
         if self._directory is not None:
             await self._open_disk(self._directory / "store")
         await super()._listen()
@@ -178,6 +187,13 @@ class NodeCore(CoordinationAPI, MemberCore):
         if self._service is not None:
             self._local_client = LocalClient(self._client, self._service, self.machine)
             self._backend.server_started()
+            if issubclass(self.replica, ObjectReplica):
+                self._service.objects = self.object_service(
+                    self.machine,
+                    self._definitions,
+                    self._client.write,
+                    self._service.schedule_flush,
+                )
 
     def make_client(self, local: tuple[str, StoreServer] | None = None) -> StoreClient:
         """Return an object that asks the servers, for the event loop that uses it.
@@ -261,6 +277,7 @@ class NodeCore(CoordinationAPI, MemberCore):
                 replica=self.replica,
                 looks=self._memory.was_there and self._expects_others,
                 takes_tls=certificates is not None,
+                has_objects=bool(self._definitions),
                 roster=self.roster,
                 majority_after=self.majority_after,
             )
@@ -424,6 +441,8 @@ class NodeCore(CoordinationAPI, MemberCore):
         if self._service is None:
             return figures
         assert self.machine.store is not None
+        if self._service.objects is not None:
+            figures += render(self._service.objects.metrics())
         return figures + render(store_metrics(self.machine.store, self._service.timings))
 
     def _store_client(self) -> StoreClient:

@@ -29,6 +29,9 @@ from shoal.node.client.pending import plain
 from shoal.node.client.store import ShoalStore
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import REQUEST_TIMEOUT, NodeCore
+from shoal.node.objects.handle import Caller, Replicated
+from shoal.node.objects.messages import QUERY
+from shoal.node.objects.replica import ObjectReplica
 from shoal.node.state.replica import Replica
 from shoal.node.wire.certificates import Files
 from shoal.node.wire.messages import RequestKind
@@ -72,12 +75,13 @@ class Node(Member, CoordinationAPI):
             certificate authority, this node's certificate, and its private key.
         advertise_store_port: The port at which others reach the store, if it is not `store_port`,
             as behind NAT; 0 if it is.
+        replicated: The classes of the replicated objects that this server runs, by object name.
 
     Attributes:
         replica: The class of a server's state; a subclass of `Node` may set its own.
     """
 
-    replica: type[Replica] = Replica
+    replica: type[Replica] = ObjectReplica
     _core: NodeCore
     _backend: _NodeStore
 
@@ -100,6 +104,7 @@ class Node(Member, CoordinationAPI):
         limits: serfevents.Config | None = None,
         tls: ssl.SSLContext | Files | None = None,
         advertise_store_port: int = 0,
+        replicated: Mapping[str, type] | None = None,
     ) -> None:
         self._core = core = backend.core(NodeCore)(
             name,
@@ -117,6 +122,7 @@ class Node(Member, CoordinationAPI):
             limits=limits,
             tls=tls,
             advertise_store_port=advertise_store_port,
+            replicated=replicated,
         )
         core.replica = self.replica
         core._backend = self._backend = _NodeStore(self)
@@ -138,6 +144,14 @@ class Node(Member, CoordinationAPI):
             timeout: Seconds to wait for a quorum, and again for a server's response.
         """
         return await self._run(self._backend.status(check_request_timeout(timeout)))
+
+    def replicated(self, name: str, cls: type[_T]) -> Replicated[_T]:
+        """Return a handle for the replicated object that the servers run under a name.
+
+        Raises:
+            TypeError: The class has no marked methods, or their annotations are not supported.
+        """
+        return Replicated(Caller(self._backend, name, cls))
 
     async def start(self) -> None:
         """Listen, and search for the cluster; return after the first search, successful or not.
@@ -183,7 +197,7 @@ class _NodeStore(ShoalStore):
             return await own.read(request, kind=kind, timeout=wait + own.timeout)
         if not wait and kind in _QUICK and (engine := self._serving()) is not None:
             local = self._core.local_client
-            if local.can_read_now(kind):
+            if local.can_read_now(kind) and not request.startswith(QUERY):
                 await asyncio.sleep(0)  # a polling loop must let other tasks run
                 if engine.pause():
                     try:

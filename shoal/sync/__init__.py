@@ -18,6 +18,7 @@ from shoal.sync.blocking import timeout
 from shoal.sync.lock import Hold, Lock, Semaphore
 from shoal.sync.member import Member
 from shoal.sync.node import Node
+from shoal.sync.objects import Replicated
 from shoal.sync.recipes import Barrier, Election, Job, Queue, Registration, View
 
 __all__ = [
@@ -30,6 +31,7 @@ __all__ = [
     "Node",
     "Queue",
     "Registration",
+    "Replicated",
     "Semaphore",
     "View",
     "timeout",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ssl
 from collections.abc import Mapping
 from os import PathLike
+from typing import TypeVar
 
 import memberlist
 import raft
@@ -18,7 +19,10 @@ from shoal.node.core import REQUEST_TIMEOUT
 from shoal.node.wire.certificates import Files
 from shoal.node.wire.status import ClusterStatus
 from shoal.sync.member import MemberMethods
+from shoal.sync.objects import Replicated
 from shoal.sync.store import StoreMethods
+
+_T = TypeVar("_T")
 
 
 class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
@@ -49,6 +53,7 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
             certificate authority, this node's certificate, and its private key.
         advertise_store_port: The port at which others reach the store, if it is not `store_port`,
             as behind NAT; 0 if it is.
+        replicated: The classes of the replicated objects that this server runs, by object name.
     """
 
     @renamed_argument("patience", "timeout")
@@ -70,6 +75,7 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         limits: serfevents.Config | None = None,
         tls: ssl.SSLContext | Files | None = None,
         advertise_store_port: int = 0,
+        replicated: Mapping[str, type] | None = None,
     ) -> None:
         super().__init__(
             node.Node(
@@ -88,6 +94,7 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
                 limits=limits,
                 tls=tls,
                 advertise_store_port=advertise_store_port,
+                replicated=replicated,
             )
         )
 
@@ -99,6 +106,14 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
             NotRunning: The node was not started, or has ended.
         """
         return self._call(lambda: self._original.machine)
+
+    def replicated(self, name: str, cls: type[_T]) -> Replicated[_T]:
+        """Return a handle for the replicated object that the servers run under a name.
+
+        Raises:
+            TypeError: The class has no marked methods, or their annotations are not supported.
+        """
+        return Replicated(self._original.replicated(name, cls)._caller, self._run)
 
     def status(self, *, timeout: float = 3.0) -> ClusterStatus:
         """Return the cluster's `leader`, `voters` and `learners`, and whether it `has_quorum`.

@@ -60,6 +60,7 @@ class ServerOptions:
         replica: Creates the state; another class may execute more than the store's commands.
         looks: Whether to look first if another member runs on a copy of the disk; see `copies`.
         takes_tls: Whether the port takes encrypted connections.
+        has_objects: Whether the server runs replicated objects.
         roster: The operator's decisions about who votes; None if the autopilot decides.
         majority_after: Seconds after the start from which a majority of `expect` servers is enough
             to bootstrap a cluster; None to wait for all of them.
@@ -74,6 +75,7 @@ class ServerOptions:
     replica: Callable[[], Replica] = Replica
     looks: bool = False
     takes_tls: bool = False
+    has_objects: bool = False
     roster: Roster | None = None
     majority_after: float | None = None
 
@@ -438,7 +440,7 @@ class NodeMachine(SerfAgent):
             return dict(self._tags)
         keeping = self._server_options
         server = self._memory.describe(keeping.port, keeping.expect, is_led=self._is_led)
-        server = server._replace(takes_tls=keeping.takes_tls)
+        server = server._replace(takes_tls=keeping.takes_tls, has_objects=keeping.has_objects)
         if self._has_regressed:
             server = server._replace(stage=Stage.REGRESSED)
         if not self.takes_part:

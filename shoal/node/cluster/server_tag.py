@@ -49,6 +49,7 @@ class ServerTag(NamedTuple):
         ballot: The ballot of its last pledge; 0 if it has not pledged.
         takes_tls: Whether its port takes encrypted connections. The tag says so by a 0 before the
             port, which servers of the release before read as the same number.
+        has_objects: Whether the server runs replicated objects; encoded as a 0 before `expect`.
 
     >>> tag = ServerTag("n1.8f03", 8300, 3, Stage.PLEDGED, "c4d2", 1).encode()
     >>> tag, parse_server(tag).cluster, parse_server("nonsense")
@@ -62,12 +63,14 @@ class ServerTag(NamedTuple):
     cluster: str = ""
     ballot: int = 0
     takes_tls: bool = False
+    has_objects: bool = False
 
     def encode(self) -> str:
         """Return the tag's text."""
         stage, cluster = self.stage.value, self.cluster or "-"
         port = f"0{self.port}" if self.takes_tls else self.port
-        return f"{port} {self.expect} {stage} {cluster} {self.ballot} {self.id}"
+        expect = f"0{self.expect}" if self.has_objects else self.expect
+        return f"{port} {expect} {stage} {cluster} {self.ballot} {self.id}"
 
 
 def parse_server(text: str) -> ServerTag | None:
@@ -88,6 +91,7 @@ def parse_server(text: str) -> ServerTag | None:
             "" if cluster == "-" else cluster,
             numbers[2],
             port.startswith("0"),
+            len(expect) > 1 and expect.startswith("0"),
         )
     except ValueError:
         return None

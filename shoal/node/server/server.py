@@ -12,13 +12,14 @@ import logging
 import socket
 from collections.abc import Awaitable, Callable
 from itertools import count
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from raft import EntriesCommitted, LeaderChanged, Persist, SendMessage
 from raft.codec import DecodeError, decode, encode
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.outputs import SaveBootstrapState
 from shoal.node.cluster.server_tag import name_in
+from shoal.node.objects.messages import PREFIX as OBJECT_PREFIX
 from shoal.node.server.bootstrap_file import BootstrapFile
 from shoal.node.server.inbound import InboundConnection
 from shoal.node.server.increments import IncrementPredictor
@@ -31,11 +32,14 @@ from shoal.node.server.tls_policy import TlsPolicy
 from shoal.node.server.watches import PendingWatches, Reply
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.connection import BACKLOG
-from shoal.node.wire.framing import WireError, frame
+from shoal.node.wire.framing import ENTRY_HEAD_MAX, WireError, frame
 from shoal.node.wire.messages import Hello, RequestKind
 from shoal.node.wire.responses import Answer, Answered, Done, Refused, Retry
 from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, encode_status
 from shoal.storage.log_directory import LogDirectory
+
+if TYPE_CHECKING:
+    from shoal.node.objects.service import ObjectService
 
 #: Where the numbers of relayed requests begin: no other request gets there.
 _RELAYED: Final = 1 << 62
@@ -68,6 +72,7 @@ class StoreServer:
         is_over: Whether it has been halted.
         limiter: Limits what inbound connections cost.
         warnings: Logs why a connection was closed, each reason once a minute.
+        objects: Serves the replicated objects; None if the replica has no support for them.
     """
 
     def __init__(
@@ -113,6 +118,7 @@ class StoreServer:
             self._store.watches, self.schedule_flush, lambda: self._store.raft.applied_index
         )
         self._server: asyncio.Server | None = None
+        self.objects: ObjectService | None = None
 
     async def listen(self, listener: socket.socket) -> None:
         """Accept connections from now on."""
@@ -132,6 +138,8 @@ class StoreServer:
         """Close all connections, and send and receive nothing from now on."""
         self.is_over = True
         self._watches.close()
+        if self.objects is not None:
+            self.objects.close()
         for task in self._relayed.values():
             task.cancel()
         self._peers.end()
@@ -157,6 +165,8 @@ class StoreServer:
             self._loop.call_soon(reply, self._absence())
             return 0
         self.schedule_flush()
+        if self.objects is not None and OBJECT_PREFIX in data[:ENTRY_HEAD_MAX]:
+            data, reply = self.objects.intercept(kind, data, reply)
         if kind == RequestKind.WRITE:
             number = store.execute(self._increments.rebase(data), now)
             self.timings.requested(number, now)
@@ -263,6 +273,8 @@ class StoreServer:
                 self._is_member_due = False
                 self._pump()
             self._watches.answer()
+            if self.objects is not None:
+                self.objects.flush()
         finally:
             self._is_scheduled = False
         self._write_answers()

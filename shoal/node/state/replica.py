@@ -49,6 +49,10 @@ class CannotRestore(ShoalError, ValueError):
     """The data is not a snapshot of the store, or only a later release can read it."""
 
 
+class CannotSnapshot(ShoalError):
+    """The state cannot be encoded at the moment, so the log must be kept."""
+
+
 _NotExecuted: TypeAlias = (
     Duplicate
     | SessionRegistered
@@ -130,6 +134,11 @@ class Replica(SessionState):
     def has_grown(self) -> bool:
         """Whether a snapshot is due before as many entries were applied as usual."""
         return False
+
+    @property
+    def snapshot_cost(self) -> int:
+        """The cost of a snapshot, in keys."""
+        return self.store.stats.keys
 
     @property
     def digest(self) -> int:

@@ -10,7 +10,7 @@ from io import BytesIO
 from typing import Final
 
 from raft.statemachine import ReplicatedStateMachine, TakeSnapshot
-from shoal.node.state.replica import Replica
+from shoal.node.state.replica import CannotSnapshot, Replica
 
 #: Default minimum number of entries between two snapshots.
 COMPACT_EVERY: Final = 10_000
@@ -37,6 +37,7 @@ class Snapshots:
         self._replica = replica
         self._compact_every = compact_every
         self._writing: _Writing | None = None
+        self._retry_at = 0  # the log index from which a failed snapshot is attempted again
         self.is_writing = False
 
     @property
@@ -49,9 +50,11 @@ class Snapshots:
 
         They do if they are as many as the keys, or as large as that snapshot.
         """
+        if self._replica.index < self._retry_at:
+            return False
         return self._replica.has_grown or (
             entries >= self._compact_every
-            and (size >= snapshot_size or entries >= self._replica.store.stats.keys)
+            and (size >= snapshot_size or entries >= self._replica.snapshot_cost)
         )
 
     def begin(self, task: TakeSnapshot) -> None:
@@ -60,7 +63,7 @@ class Snapshots:
         self.is_writing = True
 
     def cancel(self, machine: ReplicatedStateMachine) -> None:
-        """Abandon the snapshot in progress, because a leader's snapshot replaces the state."""
+        """Abandon the snapshot in progress."""
         if self._writing is not None:
             machine.finished(self._writing.task, None, machine.now)
             self._writing, self.is_writing = None, False
@@ -70,7 +73,12 @@ class Snapshots:
         writing = self._writing
         if writing is None or not writing.is_due(machine.now):
             return
-        piece = next(writing.source, None)
+        try:
+            piece = next(writing.source, None)
+        except CannotSnapshot:
+            self._retry_at = self._replica.index + self._compact_every
+            self.cancel(machine)
+            return
         if piece is not None:
             writing.data.write(piece)
             return

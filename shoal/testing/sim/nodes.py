@@ -26,6 +26,8 @@ from shoal.node.client.connection import SILENCE, Unsent, resolve
 from shoal.node.client.watch_failover import NO_HISTORY
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import NodeCore
+from shoal.node.objects.replica import Task
+from shoal.node.objects.service import ObjectService
 from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.server import StoreServer
 from shoal.node.wire.messages import RequestKind
@@ -216,6 +218,19 @@ class SimulatedService(StoreServer):
         self.halt()
 
 
+class SimulatedObjects(ObjectService):
+    """Runs replicated objects without threads, and fails the test if their copies diverge."""
+
+    check_interval = 0.0
+
+    def _submit(self, name: str, run: Callable[[list[Task]], None], tasks: list[Task]) -> None:  # noqa: ARG002
+        self._loop.call_soon(run, tasks)
+
+    def on_defect(self, message: str) -> None:
+        """Fail the test."""
+        current().world.loop.fail(AssertionError(message))
+
+
 def _create(directory: Path) -> None:
     """Create a node's directory for the program's own files, unless it is a permanent one."""
     if Path(directory).resolve().is_relative_to(Path(gettempdir()).resolve()):
@@ -227,6 +242,7 @@ class SimulatedNode(NodeCore, Simulated):
 
     service = SimulatedService
     log_writer = SimulatedLogWriter
+    object_service = SimulatedObjects
     #: Seldom, as in production, a server that starts would spend its time on its old log.
     compact_every = 100
 

@@ -1,0 +1,19 @@
+"""Replicated objects: an application's own classes as replicated state machines.
+
+Commands share the log and the client sessions of the store. The I/O thread only decides that a
+command is new; one thread per object executes it, so that slow code delays neither Raft nor the
+store.
+
+| module | purpose |
+|---|---|
+| `definition` | `writes`, `reads`, and the codecs that follow from a class's annotations |
+| `context` | the time and the random numbers of the current command |
+| `handle` | `Replicated`, through which applications call methods |
+| `messages` | the formats of requests, log entries and responses |
+| `exceptions` | how a method's exception reaches its caller |
+| `state_codec` | snapshots and checksums of a state, in small steps |
+| `instance` | one server's copy of one object |
+| `replica` | the store's replica with the objects, and their common snapshot |
+| `manifests` | which server has which methods |
+| `service` | threads, admission of commands, and divergence checks |
+"""

@@ -1,0 +1,45 @@
+"""The time and the random numbers of the current command, which are equal on all servers."""
+
+from __future__ import annotations
+
+import time
+from contextvars import ContextVar
+from random import Random, SystemRandom
+from typing import Final
+
+from attrs import define
+
+
+@define
+class CommandContext:
+    """What the leader has written into a command's log entry."""
+
+    time: float
+    seed: int
+    random: Random | None = None
+
+
+CURRENT: Final[ContextVar[CommandContext | None]] = ContextVar("shoal_command", default=None)
+
+
+def command_time() -> float:
+    """Return the time at which the leader accepted the current command, as `time.time()` does.
+
+    The time never decreases between the commands of one object. Outside a command, as in a read or
+    a unit test, this function returns the local time.
+    """
+    context = CURRENT.get()
+    return time.time() if context is None else context.time
+
+
+def command_random() -> Random:
+    """Return a generator that yields the same numbers for the current command on every server.
+
+    The numbers are not suitable for secrets. Outside a command, the generator is unseeded.
+    """
+    context = CURRENT.get()
+    if context is None:
+        return SystemRandom()
+    if context.random is None:
+        context.random = Random(context.seed)
+    return context.random

@@ -1,0 +1,208 @@
+"""`writes` and `reads`, and everything that follows from the annotations of a replicated class."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final, NamedTuple, TypeVar, get_type_hints, overload
+
+import msgspec
+from msgspec.msgpack import Decoder, encode
+
+from shoal.node.objects.state_codec import StateCodec, check_annotation
+
+_F = TypeVar("_F", bound=Callable[..., Any])
+
+_MARK: Final = "__shoal_method__"
+_NAME_MAX: Final = 200
+_NAMED: Final = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
+
+Raises = type[Exception] | Iterable[type[Exception]]
+
+
+class _Mark(NamedTuple):
+    writes: bool
+    raises: tuple[type[Exception], ...]
+
+
+@overload
+def writes(method: _F, /) -> _F: ...
+@overload
+def writes(*, raises: Raises = ()) -> Callable[[_F], _F]: ...
+def writes(method: Any = None, /, *, raises: Raises = ()) -> Any:
+    """Mark a method as a command: a call goes through the log and runs once on every server.
+
+    The method must be deterministic; use `command_time` and `command_random`. The method itself is
+    returned, so the class also works without a cluster.
+
+    Args:
+        method: The method, when the decorator is used without arguments.
+        raises: The application's exception classes that keep their class at the caller.
+    """
+    return _decorate(method, raises, is_write=True)
+
+
+@overload
+def reads(method: _F, /) -> _F: ...
+@overload
+def reads(*, raises: Raises = ()) -> Callable[[_F], _F]: ...
+def reads(method: Any = None, /, *, raises: Raises = ()) -> Any:
+    """Mark a method as a read: a call runs on one server, and must not change the object.
+
+    Args:
+        method: The method, when the decorator is used without arguments.
+        raises: The application's exception classes that keep their class at the caller.
+    """
+    return _decorate(method, raises, is_write=False)
+
+
+def _decorate(method: Any, raises: Raises, *, is_write: bool) -> Any:
+    declared = (raises,) if isinstance(raises, type) else tuple(raises)
+    if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in declared):
+        raise TypeError(f"raises must contain subclasses of Exception, not {raises!r}")
+
+    def mark(function: Any) -> Any:
+        lazy = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
+        if not inspect.isfunction(function) or any(test(function) for test in lazy):
+            raise TypeError(f"{function!r} must be a plain method, without `async` or `yield`")
+        setattr(function, _MARK, _Mark(is_write, declared))
+        return function
+
+    return mark if method is None else mark(method)
+
+
+class Signature(msgspec.Struct, array_like=True, frozen=True):
+    """What other servers need to know about a method."""
+
+    writes: bool
+    parameters: tuple[str, ...]
+    required: tuple[str, ...]
+
+
+class Method:
+    """A marked method, with the codecs of its arguments and its result.
+
+    Raises:
+        TypeError: An annotation is missing or not supported.
+    """
+
+    def __init__(self, name: str, function: Callable[..., Any]) -> None:
+        self.name = name
+        self.function = function
+        self.writes, self.raises = getattr(function, _MARK)
+        self.title = title = function.__qualname__
+        try:
+            hints = get_type_hints(function, include_extras=True)
+        except NameError as error:
+            raise TypeError(f"an annotation of {title} cannot be resolved: {error}") from None
+        parameters = list(inspect.signature(function).parameters.values())[1:]
+        for parameter in parameters:
+            if parameter.kind not in _NAMED:
+                raise TypeError(f"{title} must have only parameters that can be passed by name")
+        names = tuple(parameter.name for parameter in parameters)
+        for each in (*names, "return"):
+            subject = f"the result of {title}" if each == "return" else f"`{each}` of {title}"
+            if each not in hints:
+                raise TypeError(f"{subject} needs a type annotation")
+            check_annotation(hints[each], subject)
+        required = tuple(each.name for each in parameters if each.default is each.empty)
+        self.signature = Signature(self.writes, names, required)
+        self._positional = [each.name for each in parameters if each.kind is not each.KEYWORD_ONLY]
+        fields: list[Any] = [
+            (each, hints[each]) if each in required else (each, hints[each], msgspec.UNSET)
+            for each in names
+        ]
+        arguments = msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True)
+        self._arguments: Decoder[Any] = Decoder(arguments)
+        self.result: Decoder[Any] = Decoder(hints["return"])
+
+    def encode_arguments(
+        self, args: tuple[Any, ...], kwargs: Mapping[str, Any]
+    ) -> tuple[tuple[str, ...], bytes]:
+        """Return the names and the encoded values of a call's arguments.
+
+        Raises:
+            TypeError: The arguments do not match the method's signature or annotations.
+        """
+        named = dict(zip(self._positional, args, strict=False), **kwargs)
+        if len(named) != len(args) + len(kwargs):
+            raise TypeError(f"{self.title}() got too many arguments, or one argument twice")
+        try:
+            data = encode(named)
+            self._arguments.decode(data)
+        except (TypeError, OverflowError, msgspec.MsgspecError) as error:
+            raise TypeError(f"invalid arguments for {self.title}(): {error}") from None
+        return tuple(named), data
+
+    def decode_arguments(self, data: bytes) -> dict[str, Any]:
+        """Return the keyword arguments of a call; raise if they do not match the annotations."""
+        values = msgspec.structs.asdict(self._arguments.decode(data))
+        return {name: value for name, value in values.items() if value is not msgspec.UNSET}
+
+
+class Definition:
+    """The marked methods of a class.
+
+    Raises:
+        TypeError: `cls` is not a class, has no marked method, or has an invalid one.
+    """
+
+    def __init__(self, cls: type) -> None:
+        if not isinstance(cls, type):
+            raise TypeError(f"a replicated object needs a class, not {cls!r}")
+        self.cls = cls
+        members = {name: value for base in cls.__mro__[::-1] for name, value in vars(base).items()}
+        self.methods = {
+            name: Method(name, value)
+            for name, value in members.items()
+            if inspect.isfunction(value) and hasattr(value, _MARK)
+        }
+        if not self.methods:
+            raise TypeError(f"{cls.__name__} has no method with @shoal.writes or @shoal.reads")
+        # A method of a base class stands for its override.
+        self._by_function = {
+            vars(base)[name]: method
+            for name, method in self.methods.items()
+            for base in cls.__mro__
+            if inspect.isfunction(vars(base).get(name))
+        }
+
+    def find(self, function: Callable[..., Any]) -> Method:
+        """Return the method that a caller has named.
+
+        Raises:
+            TypeError: The function is not a marked method of the class.
+        """
+        method = self._by_function.get(function)
+        if method is None:
+            name = getattr(function, "__qualname__", repr(function))
+            raise TypeError(
+                f"{name} is not a method of {self.cls.__name__} with @shoal.writes or @shoal.reads"
+            )
+        return method
+
+
+class ServerDefinition(Definition):
+    """A class as a server needs it: with the codec of its state."""
+
+    def __init__(self, cls: type) -> None:
+        super().__init__(cls)
+        self.state = StateCodec(cls)
+
+
+def check_name(name: str) -> str:
+    """Return the name of a replicated object, if it is valid."""
+    if not isinstance(name, str):
+        raise TypeError(f"the name of a replicated object must be a str, not {name!r}")
+    if not 0 < len(name) <= _NAME_MAX or not name.isprintable():
+        raise ValueError(
+            f"the name of a replicated object must have 1 to {_NAME_MAX} printable characters"
+        )
+    return name
+
+
+def define_all(replicated: Mapping[str, type] | None) -> dict[str, ServerDefinition]:
+    """Validate the argument `replicated` of a node."""
+    if replicated is not None and not isinstance(replicated, Mapping):
+        raise TypeError(f"replicated must map names to classes, not {replicated!r}")
+    return {check_name(name): ServerDefinition(cls) for name, cls in (replicated or {}).items()}

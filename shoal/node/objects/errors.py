@@ -1,0 +1,29 @@
+"""The errors of replicated objects."""
+
+from __future__ import annotations
+
+from shoal.errors import Refused, ShoalError
+
+
+class NotDeployed(Refused):
+    """The call was not executed, because a server lacks the class or the method."""
+
+
+class MethodFailed(ShoalError):
+    """A method raised an exception that is neither built in nor declared with `raises=`.
+
+    Also raised if the method's result does not match its annotation. In both cases the method has
+    run, and its changes remain.
+
+    Attributes:
+        type_name: The qualified name of the original exception's class.
+        message: The original exception's message.
+    """
+
+    def __init__(self, type_name: str, message: str) -> None:
+        super().__init__(type_name, message)
+        self.type_name = type_name
+        self.message = message
+
+    def __str__(self) -> str:
+        return f"{self.type_name}: {self.message}"

@@ -1,0 +1,129 @@
+"""`Replicated`: the handle through which an application calls the methods of an object."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar
+
+import msgspec
+
+from shoal.coordination.errors import ResponseTooLarge
+from shoal.node.client.store import ShoalStore
+from shoal.node.objects import messages
+from shoal.node.objects.definition import Definition, Method, check_name
+from shoal.node.objects.errors import MethodFailed, NotDeployed
+from shoal.node.objects.exceptions import decode_exception, type_name
+from shoal.node.wire.messages import RequestKind
+
+_T = TypeVar("_T")
+_R = TypeVar("_R")
+_P = ParamSpec("_P")
+
+#: Seconds between the attempts of a refused call: a server that has just started needs a moment to
+#: publish its methods.
+PAUSES: Final = (0.05, 0.05, 0.1, 0.2, 0.4, 0.8, 1.4)
+
+_EXECUTED: Final = (messages.RETURNED, messages.RAISED, messages.TOO_LARGE)
+
+
+class Caller:
+    """The three steps of a call, for the asyncio handle and the blocking handle."""
+
+    def __init__(self, store: ShoalStore, name: str, cls: type) -> None:
+        self.name = check_name(name)
+        self.definition = Definition(cls)
+        self._store = store
+
+    def encode(
+        self, function: Callable[..., Any], args: Any, kwargs: Any, *, stale: bool
+    ) -> tuple[Method, bytes]:
+        """Validate a call; return its method and its request."""
+        method = self.definition.find(function)
+        if stale and method.writes:
+            raise TypeError(f"{method.title} is a command: `stale.call` accepts only reads")
+        body = messages.Body(self.name, method.name, *method.encode_arguments(args, kwargs))
+        return method, messages.encode(messages.CALL if method.writes else messages.QUERY, body)
+
+    async def send(self, method: Method, request: bytes, *, stale: bool) -> bytes:
+        """Return the response of a server that has executed the request."""
+        kind, store = RequestKind.STALE if stale else RequestKind.READ, self._store
+        pauses = iter(PAUSES)
+        while True:
+            sending = store.send_write(request) if method.writes else store.send_read(request, kind)
+            response = await sending
+            if response.startswith(_EXECUTED):
+                return response
+            if (pause := next(pauses, None)) is None:
+                break
+            await asyncio.sleep(pause)
+        reason = "a server runs version 0.1, or is not a `shoal.Node`"
+        if response.startswith(messages.NOT_DEPLOYED):
+            reason = response[1:].decode(errors="replace")
+        raise NotDeployed(f"{method.title} of {self.name!r} was not executed: {reason}")
+
+    def decode(self, method: Method, response: bytes) -> Any:
+        """Return the result in a response, or raise the exception in it."""
+        data = response[1:]
+        if response.startswith(messages.RAISED):
+            raise decode_exception(data, method.raises)
+        if response.startswith(messages.TOO_LARGE):
+            raise ResponseTooLarge(data.decode(errors="replace"))
+        try:
+            return method.result.decode(data)
+        except msgspec.DecodeError as error:
+            text = f"{method.title} ran, but its result does not match its annotation: {error}"
+            raise MethodFailed(type_name(type(error)), text) from None
+
+
+class StaleReplicated(Generic[_T]):
+    """Reads the nearest copy of a replicated object, which may lack the latest commands."""
+
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+
+    async def call(
+        self, method: Callable[Concatenate[_T, _P], _R], /, *args: _P.args, **kwargs: _P.kwargs
+    ) -> _R:
+        """Call a method with `@shoal.reads`, without a quorum; otherwise like `Replicated.call`."""
+        caller = self._caller
+        found, request = caller.encode(method, args, kwargs, stale=True)
+        result: _R = caller.decode(found, await caller.send(found, request, stale=True))
+        return result
+
+
+class Replicated(Generic[_T]):
+    """A handle for a replicated object; `Node.replicated` returns it.
+
+    Attributes:
+        name: The object's name.
+        stale: Reads the nearest copy, without a quorum.
+    """
+
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+        self.name = caller.name
+        self.stale: StaleReplicated[_T] = StaleReplicated(caller)
+
+    def __repr__(self) -> str:
+        return f"<Replicated {self.name!r}: {self._caller.definition.cls.__name__}>"
+
+    async def call(
+        self, method: Callable[Concatenate[_T, _P], _R], /, *args: _P.args, **kwargs: _P.kwargs
+    ) -> _R:
+        """Call a method, and return its result or raise its exception.
+
+        A command runs exactly once on every server. A read is linearizable.
+
+        Raises:
+            TypeError: The method is not marked, or the arguments do not match its annotations.
+            NotDeployed: A server lacks the class or the method; nothing was executed.
+            MethodFailed: The method raised an exception that is neither built in nor declared.
+            ResponseTooLarge: The method ran, but its result is too large.
+            NoAnswer: No server responded within the node's timeout; nothing was changed.
+            OutcomeUnknown: The timeout passed, and the command may have run or may still run.
+        """
+        caller = self._caller
+        found, request = caller.encode(method, args, kwargs, stale=False)
+        result: _R = caller.decode(found, await caller.send(found, request, stale=False))
+        return result

@@ -1,0 +1,266 @@
+"""One server's copy of one replicated object. All methods run on the object's thread, in log order.
+
+A copy never guesses. If it lacks the class, a method or a migration, it keeps its state and all
+later entries, and passes both on in snapshots, until a restart with the right code executes them.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from collections.abc import Set as AbstractSet
+from time import perf_counter
+from typing import Any, Final, NamedTuple, TypeAlias
+from zlib import crc32
+
+import msgspec
+from msgspec.msgpack import encode
+
+from shoal.node.objects import messages
+from shoal.node.objects.context import CURRENT, CommandContext
+from shoal.node.objects.definition import Method, ServerDefinition
+from shoal.node.objects.exceptions import encode_exception
+from shoal.node.objects.messages import Body
+from shoal.node.objects.state_codec import checksum
+
+#: Maximum size of the encoded result of a command, and of a read.
+RESULT_BYTES_MAX: Final = 4 << 20
+READ_BYTES_MAX: Final = 32 << 20
+
+#: Maximum total size of the results that are kept for retries.
+RETAINED_BYTES_MAX: Final = 64 << 20
+
+_SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
+_LOST: Final = (
+    "a server of version 0.1 wrote the snapshot and omitted the object: start this server with an"
+    " empty directory"
+)
+
+#: A command's client session and serial number.
+CommandId: TypeAlias = tuple[int, int]
+
+
+class Entry(NamedTuple):
+    """A log entry for an object; `command` is (0, 0) for the entries of a divergence check."""
+
+    position: int
+    command: CommandId
+    payload: bytes
+
+
+class Header(msgspec.Struct, array_like=True):
+    """The part of an object's snapshot that every server can read, with or without the class.
+
+    Attributes:
+        version: The `snapshot_version` of the state; 0 for the initial state.
+        time: The time of the last command.
+        history: A checksum of the results since the last divergence check.
+        is_lost: Whether the state is missing.
+        results: The responses that clients may request again.
+        backlog: The entries that the state does not include.
+    """
+
+    version: int = 0
+    time: float = 0.0
+    history: int = 0
+    is_lost: bool = False
+    results: list[tuple[CommandId, bytes]] = []
+    backlog: list[Entry] = []
+
+
+class Instance:
+    """One copy of an object.
+
+    Other threads may read the attributes.
+
+    Attributes:
+        definition: The class; None if this server lacks it.
+        problem: Why this copy cannot execute entries; "" if it can.
+        digest: The log index, the schema and the checksum of the last divergence check.
+        check_duration: Seconds that the last checksum took.
+        diverged_at: The log index at which this copy differed from the leader's; 0 if it did not.
+        snapshot_problem: Why the last snapshot or checksum failed; "" if it succeeded.
+    """
+
+    def __init__(self) -> None:
+        self.definition: ServerDefinition | None = None
+        self.problem = self.snapshot_problem = ""
+        self.digest: tuple[int, str, int] | None = None
+        self.check_duration = 0.0
+        self.diverged_at = 0
+        self.restore(Header(), memoryview(b""))
+
+    def define(self, definition: ServerDefinition) -> None:
+        """Load the state with its class, and execute the entries that have waited for it."""
+        self.definition = definition
+        self._load()
+
+    def restore(self, header: Header, state: memoryview) -> None:
+        """Replace the copy with a snapshot."""
+        self._value: Any = None
+        self._encoded: memoryview | None = state
+        self._version, self._time, self._history = header.version, header.time, header.history
+        self._is_lost = header.is_lost
+        self._results: dict[CommandId, bytes] = {}
+        # The commands whose results still take memory, oldest first.
+        self._sizes: OrderedDict[CommandId, int] = OrderedDict()
+        self._retained = 0
+        for command, response in header.results:
+            self._retain(command, response)
+        self._backlog = deque(header.backlog)
+        self.digest = None
+        self._load()
+
+    def _load(self) -> None:
+        definition = self.definition
+        if definition is None or self._is_lost:
+            self.problem = _LOST if self._is_lost else "the class is not in `replicated=`"
+            return
+        assert self._encoded is not None
+        try:
+            if self._version:
+                self._value = definition.state.decode(self._version, self._encoded)
+            else:
+                self._value = definition.cls()
+        except BaseException as error:  # noqa: BLE001 - the application's code may raise anything
+            self.problem = f"the snapshot cannot be loaded: {error!r}"
+            return
+        self._encoded, self.problem = None, ""
+        while self._backlog and self._try(self._backlog[0], None):
+            self._backlog.popleft()
+
+    # --- entries
+
+    def apply(self, entry: Entry, body: Body) -> None:
+        """Execute an entry, or keep it if this copy cannot."""
+        if self.problem or not self._try(entry, body):
+            self._backlog.append(entry)
+
+    def _try(self, entry: Entry, body: Body | None) -> bool:
+        body = body or messages.decode(entry.payload)
+        assert body is not None
+        if entry.payload.startswith(messages.COMMAND):
+            return self._execute(entry, body)
+        if entry.payload.startswith(messages.CHECK):
+            self._check(entry.position)
+        else:
+            self._verify(body.data)
+        return True
+
+    def _execute(self, entry: Entry, body: Body) -> bool:
+        assert self.definition is not None
+        method = self.definition.methods.get(body.method)
+        if method is None or not method.writes:
+            self.problem = f"the log has a call of `{body.method}`, which the class lacks"
+            return False
+        try:
+            arguments = method.decode_arguments(body.data)
+        except BaseException as error:  # noqa: BLE001 - `__post_init__` may raise anything
+            self.problem = f"the log has arguments that {method.title} does not accept: {error}"
+            return False
+        time, seed = messages.STAMP.unpack_from(entry.payload, messages.KIND_SIZE)
+        self._time = max(self._time, time)
+        token = CURRENT.set(CommandContext(self._time, seed))
+        try:
+            response, summary = self._call(method, arguments, RESULT_BYTES_MAX)
+        finally:
+            CURRENT.reset(token)
+        self._history = crc32(summary, self._history)
+        self._retain(entry.command, response)
+        return True
+
+    def _call(self, method: Method, arguments: dict[str, Any], limit: int) -> tuple[bytes, bytes]:
+        """Return a call's response, and a summary of it that is equal in all processes."""
+        try:
+            result = method.function(self._value, **arguments)
+        except BaseException as error:  # noqa: BLE001 - the exception belongs to the caller
+            response = messages.RAISED + encode_exception(error, method.raises)
+            return response, type(error).__name__.encode()
+        try:
+            data = encode(result)
+            is_plain = type(result) in _SCALARS or not method.writes
+            summary = data if is_plain else encode(checksum(result))
+        except Exception as error:  # noqa: BLE001 - the result belongs to the application
+            failure = msgspec.EncodeError(f"{method.title} ran, but its result is invalid: {error}")
+            return messages.RAISED + encode_exception(failure, ()), b""
+        if len(data) > limit:
+            text = f"{method.title} ran, but its result has {len(data)} bytes; the limit is {limit}"
+            return messages.TOO_LARGE + text.encode(), summary
+        return messages.RETURNED + data, summary
+
+    def _retain(self, command: CommandId, response: bytes) -> None:
+        self._results[command] = response
+        self._sizes[command] = len(response)
+        self._retained += len(response)
+        while self._retained > RETAINED_BYTES_MAX:
+            oldest, size = self._sizes.popitem(last=False)
+            self._retained -= size
+            self._results[oldest] = messages.TOO_LARGE + b"the command ran, but its result expired"
+
+    # --- divergence checks
+
+    def _check(self, index: int) -> None:
+        assert self.definition is not None
+        codec, began = self.definition.state, perf_counter()
+        try:
+            self.digest = index, codec.schema, codec.checksum(self._value) << 32 | self._history
+        except BaseException as error:  # noqa: BLE001 - `to_snapshot` may raise anything
+            self.snapshot_problem = str(error) or repr(error)
+        self._history, self.check_duration = 0, perf_counter() - began
+
+    def _verify(self, data: bytes) -> None:
+        if self.digest is not None and data.startswith(encode(self.digest[:2])):
+            is_equal = data == encode_digest(self.digest)
+            self.diverged_at = 0 if is_equal else self.diverged_at or self.digest[0]
+
+    # --- requests
+
+    def response(self, command: CommandId) -> bytes | None:
+        """Return a command's response; b"" if it was refused; None if it waits in the backlog."""
+        response = self._results.get(command)
+        if response is None and not any(entry.command == command for entry in self._backlog):
+            return b""
+        return response
+
+    def read(self, body: Body) -> bytes:
+        """Return the response to a read."""
+        if self.problem:
+            return messages.NOT_DEPLOYED + self.problem.encode(errors="replace")
+        assert self.definition is not None
+        method = self.definition.methods.get(body.method)
+        if method is None or method.writes:
+            return messages.NOT_DEPLOYED + f"the class has no read `{body.method}`".encode()
+        try:
+            arguments = method.decode_arguments(body.data)
+        except BaseException as error:  # noqa: BLE001 - `__post_init__` may raise anything
+            text = f"{method.title} does not accept the arguments: {error}"
+            return messages.NOT_DEPLOYED + text.encode(errors="replace")
+        return self._call(method, arguments, READ_BYTES_MAX)[0]
+
+    # --- snapshots
+
+    def save(self, retained: AbstractSet[CommandId]) -> tuple[Header, list[Any]] | None:
+        """Return the header and the pieces of a snapshot, or None if the state cannot be encoded.
+
+        Args:
+            retained: The commands whose clients may still retry. Other results are dropped.
+        """
+        for command in self._results.keys() - retained:
+            del self._results[command]
+            self._retained -= self._sizes.pop(command, 0)
+        pieces: list[Any] = [self._encoded]
+        if self._encoded is None:
+            assert self.definition is not None
+            try:
+                pieces = self.definition.state.encode(self._value)
+            except BaseException as error:  # noqa: BLE001 - `to_snapshot` may raise anything
+                self.snapshot_problem = str(error) or repr(error)
+                return None
+            self._version, self.snapshot_problem = self.definition.state.version, ""
+        results, backlog = list(self._results.items()), list(self._backlog)
+        header = Header(self._version, self._time, self._history, self._is_lost, results, backlog)
+        return header, pieces
+
+
+def encode_digest(digest: tuple[int, str, int]) -> bytes:
+    """Return the data of a `VERIFY` entry: the index and the schema, followed by the checksum."""
+    return encode(digest[:2]) + encode(digest[2])

@@ -1,0 +1,72 @@
+"""Which server has which methods.
+
+Each server publishes a manifest under a hidden key of the store. The manifests are replicated, so a
+leader also knows the methods of a voter that is down. A server of version 0.1 publishes none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Final, TypeAlias
+
+import msgspec
+
+from kvstore.store import Store
+from shoal.node.cluster.server_tag import name_in
+from shoal.node.objects.definition import Signature
+from shoal.node.objects.messages import Body
+
+#: The prefix of the manifests, by server ID.
+MANIFESTS: Final = "\0shoal/objects/servers/"
+
+#: The prefix of one key for each object that has received a command. Version 0.1 preserves these
+#: keys, so they reveal a snapshot from which it has omitted the objects.
+IN_USE: Final = "\0shoal/objects/used/"
+
+#: By object: its methods, or the reason why the server cannot execute them.
+Manifest: TypeAlias = Mapping[str, dict[str, Signature] | str]
+
+_DECODER: Final = msgspec.msgpack.Decoder(dict[str, dict[str, Signature] | str])
+
+
+@lru_cache(maxsize=32)
+def _decode(data: bytes) -> Manifest | None:
+    try:
+        return _DECODER.decode(data)
+    except (ValueError, msgspec.DecodeError):
+        return None
+
+
+def read_manifest(store: Store, server: str) -> Manifest | None:
+    """Return a server's manifest, or None if it has published none."""
+    entry = store.get(MANIFESTS + server)
+    return None if entry is None else _decode(entry.value)
+
+
+def has_object(store: Store, server: str, name: str) -> bool:
+    """Return whether a server has a working copy of an object."""
+    return isinstance((read_manifest(store, server) or {}).get(name), dict)
+
+
+def find_obstacle(manifest: Manifest | None, server: str, call: Body, *, writes: bool) -> str:
+    """Return why a server cannot execute a call; "" if it can."""
+    subject = f"server {name_in(server)}"
+    if manifest is None:
+        return f"{subject} has no replicated objects: it lacks `replicated=`, or runs version 0.1"
+    methods = manifest.get(call.name)
+    if methods is None:
+        return f"{subject} lacks {call.name!r} in `replicated=`"
+    if isinstance(methods, str):
+        return f"{subject} cannot run the object: {methods}"
+    signature = methods.get(call.method)
+    if signature is None or signature.writes != writes:
+        return f"{subject} lacks the method"
+    if not set(signature.required) <= set(call.parameters) <= set(signature.parameters):
+        return f"{subject} has the method with other parameters: {', '.join(signature.parameters)}"
+    return ""
+
+
+def keys_under(store: Store, prefix: str) -> list[str]:
+    """Return the keys that begin with a prefix, without the prefix."""
+    return [key.removeprefix(prefix) for key in store.range(prefix).keys]

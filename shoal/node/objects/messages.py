@@ -1,0 +1,74 @@
+"""The formats of the requests, log entries and responses of replicated objects.
+
+    request    `PREFIX`, kind (1 byte), time (8 bytes), seed (8 bytes), a MessagePack body
+    response   kind (1 byte), data
+
+No command of `kvstore` begins with `PREFIX`, so the store of every release rejects these entries in
+the same way. Only a leader turns a `CALL` into a `COMMAND`, after it has verified that all voters
+have the method. A leader of version 0.1 appends the `CALL` unchanged, and no server executes it.
+"""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import Final
+
+import msgspec
+
+PREFIX: Final = b"\xc1obj"
+
+#: Kinds of requests that clients send.
+CALL: Final = PREFIX + b"w"
+QUERY: Final = PREFIX + b"r"
+
+#: Kinds of entries that leaders propose: execute, compute a checksum, and compare the checksum.
+COMMAND: Final = PREFIX + b"x"
+CHECK: Final = PREFIX + b"c"
+VERIFY: Final = PREFIX + b"v"
+
+#: Kinds of responses. No result of `kvstore` begins with one of these bytes.
+RETURNED: Final = b"\x01"
+RAISED: Final = b"\x02"
+TOO_LARGE: Final = b"\x03"
+NOT_DEPLOYED: Final = b"\x04"
+
+KIND_SIZE: Final = len(CALL)
+STAMP: Final = Struct(">dQ")
+_BODY_OFFSET: Final = KIND_SIZE + STAMP.size
+
+
+class Body(msgspec.Struct, array_like=True, frozen=True):
+    """The body of a request.
+
+    Attributes:
+        name: The object's name.
+        method: The method's name.
+        parameters: The names of the arguments that the caller has passed.
+        data: The encoded arguments; in a `VERIFY` entry, the leader's checksum.
+    """
+
+    name: str
+    method: str = ""
+    parameters: tuple[str, ...] = ()
+    data: bytes = b""
+
+
+_DECODER: Final = msgspec.msgpack.Decoder(Body)
+
+
+def encode(kind: bytes, body: Body) -> bytes:
+    """Return a request or an entry, with room for the leader's time and seed."""
+    return kind + bytes(STAMP.size) + msgspec.msgpack.encode(body)
+
+
+def decode(request: bytes) -> Body | None:
+    """Return the body of a request or an entry, or None if it is malformed."""
+    try:
+        return _DECODER.decode(request[_BODY_OFFSET:])
+    except (ValueError, msgspec.DecodeError, RecursionError):
+        return None
+
+
+def stamp(call: bytes, time: float, seed: int) -> bytes:
+    """Return the `COMMAND` entry for a `CALL`."""
+    return COMMAND + STAMP.pack(time, seed) + call[_BODY_OFFSET:]

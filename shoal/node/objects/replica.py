@@ -1,0 +1,221 @@
+"""The store's replica with replicated objects.
+
+The store and the session table treat an object's entry exactly as version 0.1 does: as an unknown
+command. In addition, the entry is queued for the object's thread.
+
+A snapshot without objects keeps version 0. A snapshot with objects, which version 0.1 rejects, is:
+
+    version (1 byte, 1), number of objects (8 bytes)
+    for each object: its name, its header and its state, each after its size (8 bytes)
+    a snapshot of version 0
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, Final, TypeAlias
+
+import msgspec
+
+from raft.sessions import Execute, Outcome
+from shoal.node.objects import messages
+from shoal.node.objects.instance import CommandId, Entry, Header, Instance
+from shoal.node.objects.manifests import IN_USE, MANIFESTS, has_object, keys_under, read_manifest
+from shoal.node.state.replica import CannotRestore, CannotSnapshot, Replica
+
+_VERSION: Final = b"\x01"
+_WORD: Final = 8
+_PIECE_BYTES: Final = 1 << 20
+_INTERNAL_KINDS: Final = (messages.CHECK, messages.VERIFY)
+
+#: Commands of this total size cause a snapshot, unless the objects are larger.
+GROWTH_BYTES: Final = 64 << 20
+
+#: For the snapshot policy, this many bytes of objects count as one key.
+_BYTES_PER_KEY: Final = 200
+
+Task: TypeAlias = Callable[[], object]
+
+
+class ObjectReplica(Replica):
+    """One copy of the store and of all objects.
+
+    Attributes:
+        instances: The objects by name. Only tasks may call their methods.
+        tasks: By object, the work that its thread has not yet received; None while no service runs
+            the tasks, as during startup and recovery. Tasks then run immediately.
+        in_use: The objects that have received commands.
+        unchecked: The objects that have received commands since their last divergence check.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.instances: dict[str, Instance] = {}
+        self.tasks: dict[str, list[Task]] | None = None
+        self.in_use: set[str] = set()
+        self.unchecked: set[str] = set()
+        self._growth = self._size = 0
+        self._has_new_object = False
+
+    def instance(self, name: str) -> Instance:
+        """Return an object, which is created if necessary."""
+        if name not in self.instances:
+            self.instances[name] = Instance()
+        return self.instances[name]
+
+    def schedule(self, name: str, task: Task) -> None:
+        """Queue a task for an object's thread."""
+        if self.tasks is None:
+            task()
+        else:
+            self.tasks.setdefault(name, []).append(task)
+
+    def begin(self, index: int, entry: bytes) -> Outcome | bytes:
+        """Begin to apply an entry, and queue it if it is a new entry for an object."""
+        outcome = Replica.begin(self, index, entry)
+        if type(outcome) is Execute:
+            if outcome.payload.startswith(messages.COMMAND):
+                self._dispatch(Entry(index, (outcome.session, outcome.serial), outcome.payload))
+        elif type(outcome) is bytes and outcome.startswith(_INTERNAL_KINDS):
+            self._dispatch(Entry(index, (0, 0), outcome))
+        return outcome
+
+    def _dispatch(self, entry: Entry) -> None:
+        body = messages.decode(entry.payload)
+        if body is None:
+            return
+        name = body.name
+        if name not in self.in_use:
+            self.in_use.add(name)
+            self._has_new_object = True  # an early snapshot prevents a downgrade to version 0.1
+        if entry.payload.startswith(messages.COMMAND):
+            self.unchecked.add(name)
+        elif entry.payload.startswith(messages.CHECK):
+            self.unchecked.discard(name)
+        self._growth += len(entry.payload)
+        self.schedule(name, partial(self.instance(name).apply, entry, body))
+
+    def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002
+        """Deny a vote to a server that lacks an object which is in use on other servers."""
+        store = self.store
+        names = keys_under(store, IN_USE)
+        if names and read_manifest(store, server) is None:
+            return False
+        servers = keys_under(store, MANIFESTS)
+        return all(
+            has_object(store, server, name)
+            or not any(has_object(store, other, name) for other in servers)
+            for name in names
+        )
+
+    # --- snapshots
+
+    @property
+    def has_grown(self) -> bool:
+        """Whether a snapshot is due regardless of the number of entries."""
+        return self._has_new_object or self._growth > max(GROWTH_BYTES, self._size)
+
+    @property
+    def snapshot_cost(self) -> int:
+        """The cost of a snapshot, in keys."""
+        return super().snapshot_cost + self._size // _BYTES_PER_KEY
+
+    def snapshot_pieces(self) -> Iterator[bytes]:
+        """Return the current state in pieces, which are empty while an object is being encoded."""
+        store_pieces = super().snapshot_pieces()
+        self._growth, self._has_new_object = 0, False
+        names = sorted(self.in_use.union(keys_under(self.store, IN_USE)))
+        if not names:
+            return store_pieces
+        saved: dict[str, Any] = {}
+        retained = frozenset(self.sessions.retained())
+        for name in names:
+            self.schedule(name, partial(_save, self.instance(name), retained, saved, name))
+        return self._pieces(names, saved, store_pieces)
+
+    def _pieces(
+        self, names: list[str], saved: dict[str, Any], store_pieces: Iterator[bytes]
+    ) -> Iterator[bytes]:
+        while len(saved) < len(names):
+            yield b""
+        if None in saved.values():
+            raise CannotSnapshot
+        yield _VERSION + _word(len(names))
+        total = 0
+        for name in names:
+            header, pieces = saved.pop(name)
+            size = sum(map(len, pieces))
+            total += size
+            yield _sized(name.encode()) + _sized(header) + _word(size)
+            yield from _regrouped(pieces)
+        self._size = total
+        yield from store_pieces
+
+    def restore(self, data: bytes) -> None:
+        """Replace the store and all objects with a snapshot.
+
+        Raises:
+            CannotRestore: `data` is not a snapshot, or only a later release can read it.
+        """
+        objects: dict[str, tuple[Header, memoryview]] = {}
+        if data[:1] == _VERSION:
+            objects, data = _split(data)
+        super().restore(data)
+        for name in keys_under(self.store, IN_USE):
+            objects.setdefault(name, (Header(is_lost=True), memoryview(b"")))
+        self.in_use, self.unchecked = set(objects), set(objects)
+        self._growth, self._size = 0, sum(len(state) for _, state in objects.values())
+        for name, (header, state) in objects.items():
+            self.schedule(name, partial(self.instance(name).restore, header, state))
+
+
+def _save(
+    instance: Instance, retained: frozenset[CommandId], saved: dict[str, Any], name: str
+) -> None:
+    snapshot = instance.save(retained)
+    saved[name] = snapshot and (msgspec.msgpack.encode(snapshot[0]), snapshot[1])
+
+
+def _word(number: int) -> bytes:
+    return number.to_bytes(_WORD, "big")
+
+
+def _sized(data: bytes) -> bytes:
+    return _word(len(data)) + data
+
+
+def _regrouped(pieces: list[Any]) -> Iterator[bytes]:
+    """Yield pieces of about `_PIECE_BYTES`, and free the originals."""
+    group = bytearray()
+    pieces.reverse()
+    while pieces:
+        piece = memoryview(pieces.pop())
+        for start in range(0, len(piece), _PIECE_BYTES):
+            group += piece[start : start + _PIECE_BYTES]
+            if len(group) >= _PIECE_BYTES:
+                yield bytes(group)
+                group.clear()
+    yield bytes(group)
+
+
+def _split(data: bytes) -> tuple[dict[str, tuple[Header, memoryview]], bytes]:
+    """Return the objects of a snapshot, and the store's snapshot."""
+    view, offset = memoryview(data), 1 + _WORD
+
+    def take() -> memoryview:
+        nonlocal offset
+        start = offset + _WORD
+        offset = start + int.from_bytes(view[offset:start], "big")
+        if offset > len(view):
+            raise ValueError("the data ends too early")
+        return view[start:offset]
+
+    objects = {}
+    try:
+        for _ in range(int.from_bytes(view[1:offset], "big")):
+            name = str(take(), "utf-8")
+            objects[name] = msgspec.msgpack.decode(take(), type=Header), take()
+    except (ValueError, msgspec.DecodeError) as error:
+        raise CannotRestore(f"the snapshot of the objects cannot be read: {error}") from error
+    return objects, data[offset:]

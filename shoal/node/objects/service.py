@@ -1,0 +1,343 @@
+"""Serves the replicated objects of one server, on the I/O thread.
+
+Owns the objects' threads, the admission of commands, the server's manifest, and the divergence
+checks. For a check, the leader proposes an entry at which every copy computes a checksum, and then
+an entry with its own checksum, which the other copies compare with theirs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import suppress
+from functools import partial
+from random import Random, SystemRandom
+from typing import Final
+
+from msgspec.msgpack import encode
+
+from kvstore.codec.codec import encode_command
+from kvstore.commands import Delete, Put
+from raft import ProposalDropped, Role
+from raft.sessions import Command, decode_request, encode_request
+from shoal.errors import ShoalError
+from shoal.metrics import Family, gauge
+from shoal.node.cluster.machine import NodeMachine
+from shoal.node.objects import messages
+from shoal.node.objects.definition import ServerDefinition
+from shoal.node.objects.instance import CommandId, Instance, encode_digest
+from shoal.node.objects.manifests import IN_USE, MANIFESTS, find_obstacle, keys_under, read_manifest
+from shoal.node.objects.messages import Body
+from shoal.node.objects.replica import ObjectReplica, Task
+from shoal.node.server.log_writer import Worker
+from shoal.node.server.watches import Reply
+from shoal.node.wire.messages import RequestKind
+from shoal.node.wire.responses import Answer, Done, Retry
+
+LOGGER = logging.getLogger("shoal.node")
+
+#: Seconds between two rounds of housekeeping; and the same until the manifest is published.
+INTERVAL: Final = 0.5
+STARTUP_INTERVAL: Final = 0.05
+
+#: Checksums take at most 1/50 of an object's time.
+CHECK_SHARE: Final = 50
+
+_VERDICTS_MAX: Final = 1024
+
+
+class ObjectService:
+    """The replicated objects of one server.
+
+    Args:
+        machine: The node's state machine, whose replica must be an `ObjectReplica`.
+        definitions: The classes by object name.
+        write: Applies a command of the store, through the leader.
+        schedule_flush: Schedules the handling of the store's outputs, and a call of `flush`.
+
+    Attributes:
+        check_interval: Minimum number of seconds between two divergence checks of an object.
+    """
+
+    check_interval = 10.0
+
+    def __init__(
+        self,
+        machine: NodeMachine,
+        definitions: Mapping[str, ServerDefinition],
+        write: Callable[[bytes], Awaitable[bytes]],
+        schedule_flush: Callable[[], None],
+    ) -> None:
+        assert machine.store is not None
+        assert isinstance(machine.store.replica, ObjectReplica)
+        self._machine, self._store, self._replica = machine, machine.store, machine.store.replica
+        self._definitions = definitions
+        self._write = write
+        self._schedule_flush = schedule_flush
+        self._loop = asyncio.get_running_loop()
+        self._workers: dict[str, Worker] = {}
+        # By object: the responses of the current batch. Only the object's thread uses its list.
+        self._responses: dict[str, list[tuple[Reply, Answer]]] = {}
+        self._housekeeping: list[asyncio.Task[None]] = []
+        self._is_closed = False
+        self._seeds: Random | None = None
+        # The obstacles to calls, valid for one revision of the store and one set of servers.
+        self._verdicts: dict[tuple[str, str, tuple[str, ...]], str] = {}
+        self._verdicts_for: object = None
+        self._checked_at: dict[str, float] = {}
+        self._verified: dict[str, int] = {}
+        self._reported: dict[tuple[str, str], object] = {}
+        self._replica.tasks = {}
+        for name, definition in definitions.items():
+            self._replica.schedule(name, partial(self._replica.instance(name).define, definition))
+        self.flush()
+
+    def close(self) -> None:
+        """Stop all work; a method that is running finishes in the background."""
+        self._is_closed = True
+        for task in self._housekeeping:
+            task.cancel()
+        for worker in self._workers.values():
+            worker.end()
+
+    def metrics(self) -> Iterator[Family]:
+        """Yield the number of objects that need an operator."""
+        if instances := self._replica.instances.values():
+            diverged = sum(bool(each.diverged_at) for each in instances)
+            blocked = sum(bool(each.problem or each.snapshot_problem) for each in instances)
+            yield gauge("shoal_objects_diverged", "Objects unlike the leader's copy.", diverged)
+            yield gauge("shoal_objects_blocked", "Objects that cannot run or be saved.", blocked)
+
+    # --- threads
+
+    def flush(self) -> None:
+        """Pass the queued tasks to the objects' threads."""
+        replica = self._replica
+        if self._is_closed or not replica.instances:
+            return
+        if not self._housekeeping:
+            works = self._publish_forever(), self._check_forever()
+            self._housekeeping = [self._loop.create_task(work) for work in works]
+        if batches := replica.tasks:
+            replica.tasks = {}
+            for name, tasks in batches.items():
+                self._submit(name, partial(self._run, name), tasks)
+
+    def _submit(self, name: str, run: Callable[[list[Task]], None], tasks: list[Task]) -> None:
+        """Call `run(tasks)` on an object's thread; simulations override this."""
+        if name not in self._workers:
+            self._workers[name] = Worker(f"shoal-object-{name}")
+        self._workers[name].submit(run, tasks)
+
+    def _run(self, name: str, tasks: list[Task]) -> None:
+        for task in tasks:
+            if self._is_closed:
+                return
+            task()
+        if responses := self._responses.pop(name, None):
+            with suppress(RuntimeError):  # the loop has closed
+                self._loop.call_soon_threadsafe(self._respond, responses)
+
+    def _respond(self, responses: list[tuple[Reply, Answer]]) -> None:
+        for reply, answer in responses:
+            reply(answer)
+
+    def _ask(self, name: str, reply: Reply, compute: Callable[[], Answer]) -> None:
+        """Compute a response on an object's thread, after all entries that are committed."""
+        self._replica.schedule(
+            name, lambda: self._responses.setdefault(name, []).append((reply, compute()))
+        )
+        self._schedule_flush()
+
+    # --- requests
+
+    def intercept(self, kind: int, data: bytes, reply: Reply) -> tuple[bytes, Reply]:
+        """Return the request for the store and the receiver of its response."""
+        if kind == RequestKind.WRITE:
+            return self._intercept_write(data, reply)
+        if kind not in {RequestKind.READ, RequestKind.STALE} or not data.startswith(messages.QUERY):
+            return data, reply
+        body = messages.decode(data)
+        return messages.QUERY, reply if body is None else partial(self._read, body, reply)
+
+    def _intercept_write(self, data: bytes, reply: Reply) -> tuple[bytes, Reply]:
+        try:
+            request = decode_request(data)
+        except ValueError:
+            return data, reply
+        if type(request) is not Command or not request.payload.startswith(messages.PREFIX):
+            return data, reply
+        body = messages.decode(request.payload)
+        if body is None or not request.payload.startswith(messages.CALL):
+            return b"", reply  # the session table rejects an empty request
+        if self._store.raft.role is not Role.LEADER:
+            return data, reply
+        # A refused call is appended too: only the session table knows whether it is a retry.
+        obstacle = self._admit(body)
+        if not obstacle:
+            self._seeds = self._seeds or Random(SystemRandom().getrandbits(128))
+            payload = messages.stamp(request.payload, time.time(), self._seeds.getrandbits(64))
+            data = encode_request(
+                Command(request.session, request.serial, request.acknowledged, payload)
+            )
+        command = request.session, request.serial
+        return data, partial(self._committed, body.name, command, obstacle, reply)
+
+    def _admit(self, call: Body) -> str:
+        """Return why a call must not be executed; "" if it may."""
+        store, configuration = self._replica.store, self._store.raft.configuration
+        key = call.name, call.method, call.parameters
+        epoch = store.revision, configuration, self._machine.servers
+        if self._verdicts_for != epoch or len(self._verdicts) > _VERDICTS_MAX:
+            self._verdicts_for, self._verdicts = epoch, {}
+        if key not in self._verdicts:
+            found = (self._obstacle(id_, call, writes=True) for id_ in configuration.all_voters)
+            self._verdicts[key] = next(filter(None, found), "")
+        if obstacle := self._verdicts[key]:
+            return obstacle
+        try:
+            self._definitions[call.name].methods[call.method].decode_arguments(call.data)
+        except KeyError:  # the manifest is that of an earlier process
+            return f"server {self._machine.name} lacks the method"
+        except Exception as error:  # noqa: BLE001 - `__post_init__` may raise anything
+            return f"server {self._machine.name} does not accept the arguments: {error}"
+        is_marked = call.name in self._replica.in_use
+        if not is_marked and not self._propose(encode_command(Put(IN_USE + call.name, b""))):
+            return "the leader accepts no entries at the moment"
+        return ""
+
+    def _obstacle(self, server: str, call: Body, *, writes: bool) -> str:
+        """Return why a server cannot execute a call; "" if it can."""
+        known = self._machine.servers.get(server)
+        # The manifest is outdated if the server has restarted without objects, or as version 0.1.
+        is_withdrawn = known is not None and not known.server.has_objects
+        manifest = None if is_withdrawn else read_manifest(self._replica.store, server)
+        return find_obstacle(manifest, server, call, writes=writes)
+
+    def _committed(
+        self, name: str, command: CommandId, obstacle: str, reply: Reply, answer: Answer
+    ) -> None:
+        if type(answer) is not Done:
+            reply(answer)
+        elif (instance := self._replica.instances.get(name)) is None:
+            reply(_not_deployed(obstacle))
+        else:
+            self._ask(name, reply, partial(_outcome, instance, command, obstacle))
+
+    def _read(self, call: Body, reply: Reply, answer: Answer) -> None:
+        """Execute a read, now that the store has reached its read index."""
+        if type(answer) is not Done:
+            reply(answer)
+        elif (instance := self._replica.instances.get(call.name)) is None:
+            self._redirect(call, reply, _not_deployed(f"{call.name!r} is not in `replicated=`"))
+        else:
+            finish = partial(self._redirect, call, reply)
+            self._ask(call.name, finish, lambda: Done(instance.read(call)))
+
+    def _redirect(self, call: Body, reply: Reply, answer: Answer) -> None:
+        """Pass on a read's response, unless this server lacks a method that another server has."""
+        if type(answer) is Done and answer.result.startswith(messages.NOT_DEPLOYED):
+            reason = f"on server {self._machine.name}, {answer.result[1:].decode()}"
+            answer = _not_deployed(reason)
+            if self._obstacle(self._store.raft.id, call, writes=False):
+                for id_, known in self._machine.servers.items():
+                    if known.is_alive and not self._obstacle(id_, call, writes=False):
+                        answer = Retry(reason, id_)
+        reply(answer)
+
+    # --- housekeeping
+
+    def _propose(self, command: bytes) -> bool:
+        try:
+            self._store.machine.propose_internal(command, self._loop.time())
+        except ProposalDropped:
+            return False
+        self._schedule_flush()
+        return True
+
+    def _manifest(self) -> bytes:
+        manifest: dict[str, object] = {}
+        for name, definition in sorted(self._definitions.items()):
+            instance = self._replica.instances[name]
+            methods = {key: method.signature for key, method in definition.methods.items()}
+            manifest[name] = instance.problem[:500] or methods
+        return encode(manifest)
+
+    async def _publish_forever(self) -> None:
+        """Keep this server's manifest in the store up to date."""
+        raft, pause = self._store.raft, STARTUP_INTERVAL
+        while True:
+            await asyncio.sleep(pause)
+            if raft.leader is None or raft.id not in raft.configuration.members:
+                continue
+            manifest, entry = self._manifest(), self._replica.store.get(MANIFESTS + raft.id)
+            with suppress(ShoalError):
+                if entry is None or entry.value != manifest:
+                    await self._write(encode_command(Put(MANIFESTS + raft.id, manifest)))
+            pause = INTERVAL
+
+    async def _check_forever(self) -> None:
+        while True:
+            await asyncio.sleep(INTERVAL)
+            self.flush()
+            for name, instance in self._replica.instances.items():
+                self._report(name, instance)
+            if self._store.raft.role is Role.LEADER and self._machine.takes_part:
+                self._lead()
+
+    def _lead(self) -> None:
+        """Advance the divergence checks, and delete the manifests of removed servers."""
+        now, replica = self._loop.time(), self._replica
+        for name, instance in replica.instances.items():
+            digest = instance.digest
+            if digest is not None and self._verified.get(name) != digest[0]:
+                body = Body(name, data=encode_digest(digest))
+                if self._propose(messages.encode(messages.VERIFY, body)):
+                    self._verified[name] = digest[0]
+            pause = max(self.check_interval, CHECK_SHARE * instance.check_duration)
+            if name in replica.unchecked and now >= self._checked_at.setdefault(name, now) + pause:
+                self._checked_at[name] = now
+                self._propose(messages.encode(messages.CHECK, Body(name)))
+        for server in keys_under(replica.store, MANIFESTS):
+            if server not in self._store.raft.configuration.members:
+                self._propose(encode_command(Delete(MANIFESTS + server)))
+
+    def _report(self, name: str, instance: Instance) -> None:
+        """Report each problem of an object once."""
+        subject = f"{self._machine.name}: the replicated object {name!r}"
+        if self._is_new(name, "blocked", instance.problem):
+            text = "%s cannot run on this server, which keeps its commands for later: %s"
+            LOGGER.error(text, subject, instance.problem)
+        if self._is_new(name, "snapshot", instance.snapshot_problem):
+            self.on_defect(
+                f"{subject} cannot be saved, so the log is not compacted:"
+                f" {instance.snapshot_problem}"
+            )
+        if self._is_new(name, "diverged", instance.diverged_at):
+            self.on_defect(
+                f"{subject} has diverged from the leader's copy at log index"
+                f" {instance.diverged_at}: a command is not deterministic, or a read changes the"
+                " object"
+            )
+
+    def _is_new(self, name: str, topic: str, value: object) -> bool:
+        previous, self._reported[name, topic] = self._reported.get((name, topic)), value
+        return bool(value) and value != previous
+
+    def on_defect(self, message: str) -> None:
+        """Report a defect of the application's class; simulations fail the test instead."""
+        LOGGER.error("%s", message)
+
+
+def _not_deployed(reason: str) -> Done:
+    reason = reason or "a server lacked the method at the first attempt"
+    return Done(messages.NOT_DEPLOYED + reason.encode(errors="replace"))
+
+
+def _outcome(instance: Instance, command: CommandId, obstacle: str) -> Answer:
+    response = instance.response(command)
+    if response is None:
+        return Retry(f"the leader cannot execute the command: {instance.problem}")
+    return Done(response) if response else _not_deployed(obstacle)

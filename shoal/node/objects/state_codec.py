@@ -1,0 +1,340 @@
+"""Encodes, decodes and checksums the state of an object in small steps.
+
+One call of msgspec holds the GIL until it returns, and would stop the heartbeats of a server with a
+large state. Dictionaries, lists, sets and deques are therefore split into batches.
+
+An encoded state is a sequence of frames, each a length (8 bytes, big-endian) and MessagePack:
+
+    FIELD name, followed by a value      an attribute; the name is "" for a custom snapshot
+    value: WHOLE data                    a value in one piece
+         | DICT or LIST, parts, END      a container
+    part:  BATCH items                   a dictionary or a list of items
+         | ITEM key, followed by a value a large container inside the container
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from itertools import islice
+from types import GenericAlias
+from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
+from zlib import crc32
+
+import attrs
+import msgspec
+from msgspec import Raw
+from msgspec.msgpack import Decoder, Encoder, encode
+
+_FIELD, _WHOLE, _DICT, _LIST, _BATCH, _ITEM, _END = range(7)
+
+#: The intended size of a batch in bytes, and the maximum number of its items.
+BATCH_BYTES: Final = 1 << 18
+BATCH_ITEMS: Final = 2048
+
+#: A container with more items gets its own checksum.
+_SUMMARY_ITEMS: Final = 32
+
+_MAPPINGS: Final = (dict, OrderedDict, defaultdict, Counter)
+_SEQUENCES: Final = (list, set, deque)
+_CONTAINERS: Final = (dict, list, set, deque)
+_WORD: Final = 8
+_FRAME: Final = Decoder(tuple[int, Raw])
+_SORTING: Final = Encoder(order="deterministic")
+
+_Frames = Iterator[tuple[int, Raw]]
+
+
+@lru_cache(maxsize=1024)
+def _decoder(annotation: Any) -> Decoder[Any]:
+    return Decoder(annotation)
+
+
+def check_annotation(annotation: Any, subject: str) -> None:
+    """Raise `TypeError` unless msgspec can decode values of a type, including all nested types."""
+    try:
+        Decoder(annotation)
+        pending: list[Any] = [msgspec.inspect.type_info(annotation)]
+    except (TypeError, NameError) as error:
+        raise TypeError(f"the type of {subject} is not supported: {error}") from None
+    seen: set[int] = set()
+    while pending:
+        part = pending.pop()
+        if isinstance(part, msgspec.inspect.CustomType) and part.cls is not object:
+            raise TypeError(
+                f"the type of {subject} is not supported: {part.cls.__name__} cannot be encoded;"
+                " use dataclasses and built-in types"
+            )
+        if isinstance(part, tuple):
+            pending += part
+        elif (
+            isinstance(part, (msgspec.inspect.Type, msgspec.inspect.Field)) and id(part) not in seen
+        ):
+            seen.add(id(part))
+            pending += msgspec.structs.astuple(part)
+
+
+class _Shape:
+    """How the values of an annotation are split.
+
+    Attributes:
+        container: The class of a container that is split; None for any other value.
+        batch: The type of a batch, or of the whole value.
+        item: The type of the container's items.
+        keys: The type of a set of the container's keys.
+    """
+
+    def __init__(self, annotation: Any) -> None:
+        origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
+        self.is_mapping = origin in _MAPPINGS
+        self.container = origin if self.is_mapping or origin in _SEQUENCES else None
+        self.batch = annotation
+        key: Any = Any
+        self.item: Any = Any
+        if self.is_mapping:
+            key, self.item = (*arguments, int)[:2] if arguments else (Any, Any)
+            self.batch = GenericAlias(dict, (key, self.item))
+        elif self.container is not None:
+            self.item = arguments[0] if arguments else Any
+            self.batch = GenericAlias(set if origin is set else list, (self.item,))
+        self.keys = GenericAlias(set, (key,))
+
+
+class StateCodec:
+    """The codec of a class's state: its annotated attributes, or its own snapshot.
+
+    Attributes:
+        version: The class's `snapshot_version`.
+        schema: Equal for two classes whose checksums can be compared.
+
+    Raises:
+        TypeError: The class needs constructor arguments, or its state cannot be encoded.
+    """
+
+    def __init__(self, cls: Any) -> None:
+        self._cls = cls
+        title = cls.__name__
+        self.version = getattr(cls, "snapshot_version", 1)
+        if type(self.version) is not int or self.version < 1:
+            raise TypeError(f"{title}.snapshot_version must be a positive integer")
+        self._is_custom = hasattr(cls, "to_snapshot")
+        if self._is_custom != hasattr(cls, "from_snapshot"):
+            raise TypeError(f"{title} must define both `to_snapshot` and `from_snapshot`")
+        self._types = self._find_types()
+        for name, annotation in self._types.items():
+            subject = f"{title}.{name or 'to_snapshot()'}"
+            check_annotation(_Shape(annotation).batch, subject)
+        self.schema = f"{self.version} {' '.join(self._types)}"
+        try:
+            initial = cls()
+        except TypeError as error:
+            raise TypeError(f"{title}() must work without arguments: {error}") from error
+        self.encode(initial)
+
+    def _find_types(self) -> dict[str, Any]:
+        cls = self._cls
+        try:
+            hints = get_type_hints(cls.to_snapshot if self._is_custom else cls, include_extras=True)
+        except NameError as error:
+            text = f"an annotation of {cls.__name__} cannot be resolved: {error}"
+            raise TypeError(text) from None
+        if not self._is_custom:
+            return {
+                name: hint
+                for name, hint in sorted(hints.items())
+                if (get_origin(hint) or hint) is not ClassVar and name != "snapshot_version"
+            }
+        if "return" not in hints:
+            raise TypeError(f"the result of {cls.__name__}.to_snapshot needs a type annotation")
+        return {"": hints["return"]}
+
+    def _fields(self, instance: Any) -> dict[str, Any]:
+        if self._is_custom:
+            return {"": instance.to_snapshot()}
+        slots = [name for base in self._cls.__mro__ for name in vars(base).get("__slots__", ())]
+        for name in (*getattr(instance, "__dict__", ()), *slots):
+            if name not in self._types and not name.startswith("__"):
+                raise TypeError(
+                    f"{self._cls.__name__}.{name} would be missing from snapshots: annotate the"
+                    " attribute in the class body, or define `to_snapshot` and `from_snapshot`"
+                )
+        return {name: getattr(instance, name) for name in self._types if hasattr(instance, name)}
+
+    def encode(self, instance: object) -> list[bytes]:
+        """Return the state in pieces. Each piece is decoded once, to prove that it is readable.
+
+        Raises:
+            TypeError: A value does not match its annotation.
+        """
+        pieces: list[bytes] = []
+        for name, value in self._fields(instance).items():
+            try:
+                pieces.append(_frame(_FIELD, name))
+                pieces.extend(_write(value, self._types[name]))
+            except (TypeError, OverflowError, msgspec.MsgspecError) as error:
+                subject = f"{self._cls.__name__}.{name or 'to_snapshot()'}"
+                raise TypeError(f"{subject} does not match its annotation: {error}") from None
+        return pieces
+
+    def decode(self, version: int, data: memoryview) -> Any:
+        """Return an instance with a state that `encode` has returned, migrated if it is older."""
+        cls, frames = self._cls, _frames(data)
+        if version > self.version:
+            raise ValueError(f"the snapshot has version {version}, and the class {self.version}")
+        if version < self.version:
+            frames = self._migrate(version, frames)
+        instance = None if self._is_custom else cls()
+        for _, raw in frames:
+            name = _decoder(str).decode(raw)
+            if name not in self._types:
+                raise ValueError(
+                    f"the snapshot has {f'the attribute `{name}`' if name else 'a custom format'},"
+                    " which the class lacks: raise `snapshot_version` and define `migrate_snapshot`"
+                )
+            if self._is_custom:
+                return cls.from_snapshot(_read(frames, self._types[name]))
+            value = _read(frames, self._types[name], getattr(instance, name, None))
+            object.__setattr__(instance, name, value)
+        return cls() if instance is None else instance
+
+    def _migrate(self, version: int, frames: _Frames) -> _Frames:
+        if not hasattr(self._cls, "migrate_snapshot"):
+            raise ValueError(f"the snapshot has version {version}: define `migrate_snapshot`")
+        old = {_decoder(str).decode(raw): _read(frames, Any) for _, raw in frames}
+        new = self._cls.migrate_snapshot(version, old.get("", old))
+        for name, value in ({"": new} if self._is_custom else new).items():
+            for piece in (_frame(_FIELD, name), *_write(value, self._types.get(name, Any))):
+                yield from _frames(memoryview(piece))
+
+    def checksum(self, instance: object) -> int:
+        """Return a checksum of the state that does not depend on the order of sets."""
+        values = self._fields(instance).values()
+        return checksum([checksum(value, is_large=True) for value in values])
+
+
+def _frame(kind: int, value: object = None) -> bytes:
+    data = encode((kind, value))
+    return len(data).to_bytes(_WORD, "big") + data
+
+
+def _frames(data: memoryview) -> _Frames:
+    offset = 0
+    while offset < len(data):
+        start = offset + _WORD
+        offset = start + int.from_bytes(data[offset:start], "big")
+        yield _FRAME.decode(data[start:offset])
+
+
+def _checked_frame(kind: int, value: object, annotation: Any) -> bytes:
+    data = encode(value)
+    _decoder(annotation).decode(data)
+    return _frame(kind, Raw(data))
+
+
+def _is_large(value: Any) -> bool:
+    return type(value) in {dict, list, set} and len(value) > BATCH_ITEMS
+
+
+def _next_count(count: int, size: int) -> int:
+    """Return the number of items for the next batch, given the size of the last batch."""
+    return max(1, min(2 * count, BATCH_ITEMS, count * BATCH_BYTES // size))
+
+
+def _write(value: Any, annotation: Any) -> Iterator[bytes]:
+    shape = _Shape(annotation)
+    is_mapping = shape.is_mapping
+    if shape.container is None or not isinstance(value, dict if is_mapping else _SEQUENCES):
+        yield _checked_frame(_WHOLE, value, annotation)
+        return
+    yield _frame(_DICT if is_mapping else _LIST)
+    items: Iterator[Any] = iter(value.items() if isinstance(value, dict) else value)
+    gather = dict if is_mapping else list
+    may_nest, count = _Shape(shape.item).container is not None, 1
+    while batch := list(islice(items, count)):
+        start = 0
+        for position, item in enumerate(batch if may_nest else ()):
+            key, inner = item if is_mapping else (None, item)
+            if _is_large(inner):
+                yield _checked_frame(_BATCH, gather(batch[start:position]), shape.batch)
+                yield _checked_frame(_ITEM, [key], shape.keys)
+                yield from _write(inner, shape.item)
+                start = position + 1
+        piece = _checked_frame(_BATCH, gather(batch[start:]), shape.batch)
+        count = _next_count(count, len(piece))
+        yield piece
+    yield _frame(_END)
+
+
+def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:
+    """Read a value. A container like `initial` keeps its `default_factory` or its `maxlen`."""
+    kind, raw = next(frames)
+    if kind == _WHOLE:
+        return _decoder(annotation).decode(raw)
+    shape = _Shape(annotation)
+    if shape.container is None:  # a migration, or an annotation that has changed
+        shape = _Shape(dict if kind == _DICT else list)
+    elif shape.is_mapping != (kind == _DICT):
+        raise ValueError(f"the snapshot has another kind of container than {annotation}")
+    assert shape.container is not None
+    value: Any = shape.container()
+    if isinstance(initial, shape.container) and type(initial) in (*_MAPPINGS, *_SEQUENCES):
+        value = initial.copy()
+        value.clear()
+    while (part := next(frames))[0] != _END:
+        if part[0] == _BATCH:
+            batch = _decoder(shape.batch).decode(part[1])
+        elif shape.is_mapping:
+            (key,) = _decoder(shape.keys).decode(part[1])
+            batch = {key: _read(frames, shape.item)}
+        else:
+            batch = [_read(frames, shape.item)]
+        (value.update if isinstance(value, (dict, set)) else value.extend)(batch)
+    if annotation is not Any and _Shape(annotation).container is None:
+        return _decoder(annotation).decode(encode(value))
+    return value
+
+
+def checksum(value: Any, *, is_large: bool = False) -> int:
+    """Return a checksum that is equal for equal values in all processes."""
+    if not is_large or not isinstance(value, _CONTAINERS):
+        return crc32(_canonical(value))
+    if isinstance(value, set):
+        return sum(map(checksum, value)) & 0xFFFFFFFF
+    is_mapping = isinstance(value, dict)
+    items: Iterator[Any] = iter(value.items() if isinstance(value, dict) else value)
+    total, count = 0, 1
+    while batch := list(islice(items, count)):
+        keys, values = zip(*batch, strict=True) if is_mapping else ((), batch)
+        data = _canonical((keys, [_summary(item) for item in values]))
+        total, count = crc32(data, total), _next_count(count, len(data))
+    return total
+
+
+def _summary(value: Any) -> Any:
+    """Replace a container that may be large by its checksum."""
+    is_split = isinstance(value, _CONTAINERS) and len(value) > _SUMMARY_ITEMS
+    return checksum(value, is_large=True) if is_split else value
+
+
+def _canonical(value: Any) -> bytes:
+    try:
+        return _SORTING.encode(value)
+    except TypeError:  # keys or elements that msgspec cannot sort
+        pass
+    parts: Iterable[Any]
+    if isinstance(value, (set, frozenset, dict)):
+        parts = value.items() if isinstance(value, dict) else value
+        return encode(sorted(map(_canonical, parts)))
+    if isinstance(value, (list, tuple, deque)):
+        parts = value
+    elif isinstance(value, msgspec.Struct):
+        parts = msgspec.structs.astuple(value)
+    elif dataclasses.is_dataclass(value):
+        parts = [getattr(value, field.name) for field in dataclasses.fields(value)]
+    elif attrs.has(type(value)):
+        parts = attrs.astuple(value, recurse=False)
+    else:
+        raise TypeError(f"{type(value).__name__} cannot be encoded")
+    return encode(list(map(_canonical, parts)))

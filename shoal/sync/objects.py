@@ -1,0 +1,58 @@
+"""Replicated objects for programs without asyncio."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar
+
+from shoal.node.objects.handle import Caller
+
+_T = TypeVar("_T")
+_R = TypeVar("_R")
+_P = ParamSpec("_P")
+
+_Run: TypeAlias = Callable[[Coroutine[Any, Any, bytes]], bytes]
+
+
+class StaleReplicated(Generic[_T]):
+    """Reads the nearest copy of a replicated object, which may lack the latest commands."""
+
+    def __init__(self, caller: Caller, run: _Run) -> None:
+        self._caller = caller
+        self._run = run
+
+    def call(
+        self, method: Callable[Concatenate[_T, _P], _R], /, *args: _P.args, **kwargs: _P.kwargs
+    ) -> _R:
+        """Call a method with `@shoal.reads`, without a quorum; otherwise like `Replicated.call`."""
+        caller = self._caller
+        found, request = caller.encode(method, args, kwargs, stale=True)
+        result: _R = caller.decode(found, self._run(caller.send(found, request, stale=True)))
+        return result
+
+
+class Replicated(Generic[_T]):
+    """A blocking handle for a replicated object; `Node.replicated` returns it.
+
+    Attributes:
+        name: The object's name.
+        stale: Reads the nearest copy, without a quorum.
+    """
+
+    def __init__(self, caller: Caller, run: _Run) -> None:
+        self._caller = caller
+        self._run = run
+        self.name = caller.name
+        self.stale: StaleReplicated[_T] = StaleReplicated(caller, run)
+
+    def __repr__(self) -> str:
+        return f"<Replicated {self.name!r}: {self._caller.definition.cls.__name__}>"
+
+    def call(
+        self, method: Callable[Concatenate[_T, _P], _R], /, *args: _P.args, **kwargs: _P.kwargs
+    ) -> _R:
+        """Call a method, and return its result or raise its exception; see `shoal.Replicated`."""
+        caller = self._caller
+        found, request = caller.encode(method, args, kwargs, stale=False)
+        result: _R = caller.decode(found, self._run(caller.send(found, request, stale=False)))
+        return result
