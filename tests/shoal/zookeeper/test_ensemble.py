@@ -12,6 +12,7 @@ import pytest
 from kazoo.client import KazooClient
 
 from shoal.errors import CannotStart
+from shoal.zookeeper import ensemble, serving
 from shoal.zookeeper.serving import Server
 from shoal.zookeeper.settings import ConfigurationError, make_settings
 from tests.shoal.etcd.test_tls import Authority
@@ -67,6 +68,38 @@ def test_the_raft_port_of_a_standalone_server_requires_a_secret_key(tmp_path: Pa
             return server.node.machine.keys
 
     assert asyncio.run(run()) != asyncio.run(run())
+
+
+@pytest.mark.slow
+def test_the_state_is_upgraded_only_when_every_server_supports_that(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    keys = {f"server.{n}": f"127.0.0.1:{free_port()}:{free_port()}" for n in (1, 2)}
+
+    def server(number: int) -> Server:
+        directory = tmp_path / str(number)
+        directory.mkdir(exist_ok=True)
+        (directory / "myid").write_text(str(number))
+        given = {"dataDir": str(directory), "clientPort": "0", "clientPortAddress": "127.0.0.1"}
+        return Server(make_settings(given | keys), profile="local")
+
+    def make_previous_release(*arguments):
+        with monkeypatch.context() as patch:
+            patch.setattr(ensemble, "VERSION_TAG", "other")
+            return ensemble.make_node(*arguments)
+
+    async def run() -> None:
+        async with server(1) as current:
+            with monkeypatch.context() as patch:
+                patch.setattr(serving, "make_node", make_previous_release)
+                async with server(2):
+                    await asyncio.to_thread(write_and_read, current.address[1])
+                    assert current.sessions.copy.version == 1
+            async with server(2), asyncio.timeout(60):
+                await current.node.until(lambda: current.sessions.copy.version == 2)
+                await asyncio.to_thread(write_and_read, current.address[1])
+
+    asyncio.run(run())
 
 
 def write_and_read(*ports: int) -> None:
