@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 import shoal
+from kvstore import GetOk, encode_result
 from serfevents import Status
 from shoal.coordination.kv import KeyValueAPI
 from shoal.net.addresses import format_address
@@ -21,7 +22,8 @@ from shoal.node.client.store import ShoalStore
 from shoal.node.client.watch_failover import NO_HISTORY
 from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
 from shoal.node.server.peers import PeerConnection
-from shoal.node.wire.responses import Answer
+from shoal.node.wire.messages import RequestKind
+from shoal.node.wire.responses import Answer, Done
 from tests.shoal.ports import free_address
 from tests.shoal.test_node import node, play, where
 
@@ -120,8 +122,10 @@ class Forgetful:
     """Our own server, which has installed a snapshot and so lacks what was before."""
 
     def submit(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
-        """Say so."""
-        asyncio.get_running_loop().call_soon(reply, NO_HISTORY)
+        """Report that; a read shows a late revision."""
+        current = Done(encode_result(GetOk(None, None, 1000, 1000)))
+        answer = NO_HISTORY if kind == RequestKind.WATCH else current
+        asyncio.get_running_loop().call_soon(reply, answer)
         return 0
 
 
