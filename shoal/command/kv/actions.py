@@ -6,7 +6,7 @@ import argparse
 import asyncio
 import os
 from collections.abc import Callable, Coroutine
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from typing import Any, Final, TypeAlias
 
 from shoal.command.kv.backup import export, import_
@@ -17,6 +17,7 @@ from shoal.command.kv.output import (
     print_value,
     shown,
 )
+from shoal.coordination.errors import Conflict
 from shoal.net.addresses import format_address
 from shoal.parsing.text import printable
 from shoal.process.child_process import supervise
@@ -81,13 +82,26 @@ async def lock(store: RemoteStore, options: argparse.Namespace) -> int:
     """Acquire the lock, run the command, and return its exit code."""
     async with AsyncExitStack() as stack:
         with report_if_slow(f"waiting for the lock {options.name!r}"):
-            taken = store.lock(options.name, ttl=options.ttl)
+            value = await _prepare_lock_key(store, options.name)
+            taken = store.lock(options.name, ttl=options.ttl, value=value)
             held = await stack.enter_async_context(taken)
         if options.line:
             return await supervise(options.line, os.environ | {"SHOAL_FENCING": str(held.fencing)})
         print(f"locked {options.name!r}, fencing {held.fencing}; Ctrl-C frees it", flush=True)
         await asyncio.Event().wait()
     raise AssertionError("only an exception ends the wait")
+
+
+async def _prepare_lock_key(store: RemoteStore, name: str) -> bytes | None:
+    """Create the lock's key, which outlasts the command; return its value during the command.
+
+    An empty key shows the name of the holder. A value that a user has stored is not changed.
+    """
+    entry = await store.get(name)
+    if entry is None:
+        with suppress(Conflict):
+            await store.put(name, b"", if_revision=0)
+    return store.name.encode() if entry is None or not entry.value else None
 
 
 #: The commands by name.
