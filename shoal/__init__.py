@@ -25,6 +25,7 @@ The subpackages, from the top layer down; each imports only those listed below i
     coordination  the key-value API, watches, locks and the other recipes
     member        `Member`: membership, events, queries and coordinates
     serf          the Serf agent
+    etcd_api      the messages of etcd's API, for the server and the client
     storage       the log directory and its lock
     engine        the background thread, and calls into it
     drivers       asyncio, selectors and thread drivers for any state machine

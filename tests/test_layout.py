@@ -397,7 +397,8 @@ def test_imports_within_the_runtime_run_one_way() -> None:
 LAYERS = (
     *("__main__", "command", "demos", "consul", "etcd", "zookeeper", "frontend", "process"),
     *("testing", "visualise", "compat", "sync", "remote", "node", "coordination", "member", "serf"),
-    *("disk", "storage", "engine", "drivers", "metrics", "net", "parsing", "errors"),
+    *("etcd_api", "disk", "storage", "engine", "drivers", "metrics", "net", "parsing"),
+    "errors",
 )
 
 

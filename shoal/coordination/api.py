@@ -24,7 +24,7 @@ from shoal.coordination.queue import Queue
 from shoal.coordination.registration import Registration
 from shoal.coordination.session import Session
 from shoal.coordination.view import View
-from shoal.member.options import check_count
+from shoal.parsing.arguments import check_count
 
 #: The most permits of a semaphore or parties of a barrier: one response lists their tickets.
 PERMITS_MAX = 2000

@@ -22,7 +22,7 @@ from shoal.coordination.store import Position, Store, under
 from shoal.engine.latch import Latch
 from shoal.engine.public import PublicObject
 from shoal.errors import NotRunning
-from shoal.member.options import check_count
+from shoal.parsing.arguments import check_count
 
 LOGGER = logging.getLogger("shoal.node")
 

@@ -14,7 +14,7 @@ from shoal.coordination.errors import NoAnswer, WatchLost
 from shoal.coordination.store import WATCH_TIME, Position, Store
 from shoal.engine.latch import Latch
 from shoal.engine.public import PublicObject
-from shoal.member.options import check_count
+from shoal.parsing.arguments import check_count
 
 _Item = TypeVar("_Item")
 _State = TypeVar("_State")

@@ -13,7 +13,9 @@ import serfevents
 from memberlist import Address, parse_address
 from serfevents.queries import NO_FILTER
 from shoal.member.seeds import DEFAULT_PORT
-from shoal.parsing.text import parse_key
+from shoal.parsing.arguments import check_count as check_count  # noqa: PLC0414
+from shoal.parsing.arguments import check_request_timeout as check_request_timeout  # noqa: PLC0414
+from shoal.parsing.arguments import read_key as read_key  # noqa: PLC0414
 from shoal.serf.settings import PROFILES
 
 #: Bytes of a member's name. Source: memberlist's limit here.
@@ -80,15 +82,6 @@ def check_nodes(nodes: Iterable[str] | None) -> Iterable[str] | None:
     return names
 
 
-def read_key(key: str | bytes | None) -> bytes | None:
-    """Return the bytes of a valid key."""
-    if key is None:
-        return None
-    if not isinstance(key, (str, bytes)):
-        raise TypeError(f"key must be bytes, or a text in base64, not {type(key).__name__}")
-    return parse_key(key)
-
-
 def read_directory(directory: str | PathLike[str] | None) -> Path | None:
     """Return a valid path."""
     if directory is None:
@@ -106,15 +99,6 @@ def check_limits(limits: serfevents.Config | None) -> None:
         raise TypeError(f"limits must be a serfevents.Config, not {type(limits).__name__}")
 
 
-def check_count(argument: str, count: int, least: int) -> int:
-    """Return a whole number that is not below `least`."""
-    if type(count) is not int:
-        raise TypeError(f"{argument} must be a whole number, not {count!r}")
-    if count < least:
-        raise ValueError(f"{argument} must be {least} or more, not {count}")
-    return count
-
-
 def check_port(argument: str, port: int) -> int:
     """Return a valid port to listen on; 0 stands for a free port."""
     if type(port) is not int:
@@ -122,15 +106,6 @@ def check_port(argument: str, port: int) -> int:
     if not 0 <= port < 65536:
         raise ValueError(f"choose {argument}= from 0 to 65535, not {port}")
     return port
-
-
-def check_request_timeout(seconds: float) -> float:
-    """Return a valid number of seconds to wait."""
-    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
-        raise TypeError(f"timeout must be a number of seconds, not {seconds!r}")
-    if not seconds > 0:
-        raise ValueError(f"timeout must be more than 0 seconds, not {seconds}")
-    return seconds
 
 
 def check_timeout(seconds: float | None) -> None:

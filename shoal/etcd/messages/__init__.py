@@ -1,16 +1,5 @@
-r"""The messages of etcd's version 3 API as classes of protocol buffers.
+"""The messages of the server's methods. `shoal.etcd_api` defines them, for the client as well."""
 
->>> pb.PutRequest(key=b"a", value=b"1").SerializeToString()
-b'\n\x01a\x12\x011'
-"""
+from shoal.etcd_api import pb, translation
 
-from __future__ import annotations
-
-from types import SimpleNamespace
-from typing import Any, Final
-
-from shoal.etcd.messages.classes import message_classes
-from shoal.etcd.messages.definitions import PACKAGES
-
-#: All classes, by their names without the package.
-pb: Final[Any] = SimpleNamespace(**message_classes(PACKAGES))
+__all__ = ["pb", "translation"]

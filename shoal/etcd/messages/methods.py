@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from shoal.etcd.messages import pb
-from shoal.etcd.messages.classes import MessageClass
+from shoal.etcd_api.classes import MessageClass
 
 # Methods whose messages have other names than they.
 _NAMES: Final = {

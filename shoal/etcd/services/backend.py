@@ -16,7 +16,6 @@ from shoal.coordination.errors import NoAnswer, StoreRefused
 from shoal.errors import ShoalError
 from shoal.etcd.gossip import KeyedNode
 from shoal.etcd.messages import pb
-from shoal.etcd.messages.classes import MessageClass
 from shoal.etcd.messages.methods import classes_of
 from shoal.etcd.services.tokens import Tokens, user_of
 from shoal.etcd.settings import Settings
@@ -27,6 +26,7 @@ from shoal.etcd.state.requests import decode_answer, encode_request
 from shoal.etcd.state.state import NOSPACE
 from shoal.etcd.state.users import ROOT, Users
 from shoal.etcd.web.calls import Caller, Respond
+from shoal.etcd_api.classes import MessageClass
 from shoal.node.client.pending import Outcome
 
 #: The version of etcd whose interface this is.

@@ -15,10 +15,10 @@ from kvstore.dialects.etcd.messages import (
 from kvstore.dialects.etcd.requests import GRPC_OVERHEAD
 from kvstore.dialects.etcd.watches import WatchStream
 from shoal.etcd.messages import pb
-from shoal.etcd.messages.translation import event, watch_create_request
 from shoal.etcd.services.backend import Backend, parsed
 from shoal.etcd.state.permissions import READ
 from shoal.etcd.web.calls import Exchange, Method
+from shoal.etcd_api.translation import event, watch_create_request
 
 
 class Watching:

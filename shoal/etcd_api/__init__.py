@@ -1,0 +1,16 @@
+r"""The messages of etcd's version 3 API as classes of protocol buffers.
+
+>>> pb.PutRequest(key=b"a", value=b"1").SerializeToString()
+b'\n\x01a\x12\x011'
+"""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any, Final
+
+from shoal.etcd_api.classes import message_classes
+from shoal.etcd_api.definitions import PACKAGES
+
+#: All classes, by their names without the package.
+pb: Final[Any] = SimpleNamespace(**message_classes(PACKAGES))
