@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine
 from concurrent import futures
 from contextvars import Context, copy_context
 from typing import Any, Final, Self, TypeVar
@@ -133,24 +133,9 @@ def _run(main: Coroutine[Any, Any, _T], **_: Any) -> _T:
         return runner.run(main)
 
 
-class _TaskSet(set[asyncio.Task[Any]]):
-    """A set of tasks that iterates in order of creation; a plain set's order is not repeatable."""
-
-    def __init__(self, tasks: Iterable[asyncio.Task[Any]]) -> None:
-        self._order = list(tasks)
-        super().__init__(self._order)
-
-    def __iter__(self) -> Iterator[asyncio.Task[Any]]:
-        return iter(dict.fromkeys(t for t in (*self._order, *super().__iter__()) if t in self))
-
-    def __sub__(self, other: Any) -> _TaskSet:
-        return _TaskSet(task for task in self if task not in other)
-
-
-def _all_tasks(loop: object = None) -> _TaskSet:  # noqa: ARG001 - there is only one loop
+def _all_tasks(loop: object = None) -> set[asyncio.Task[Any]]:  # noqa: ARG001 - only one loop
     tasks = SCOPE.get()
-    tasks = _process().tasks if tasks is None else tasks
-    return _TaskSet(task for task in tasks if not task.done())
+    return {task for task in (_process().tasks if tasks is None else tasks) if not task.done()}
 
 
 class LoopLocals:

@@ -18,6 +18,7 @@ from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
 from heapq import heapify, heappop, heappush
+from itertools import count
 from math import inf
 from random import Random
 from threading import get_ident
@@ -45,6 +46,17 @@ TURNS, TURN = 1000, 0.01
 def _is_step(handle: asyncio.Handle) -> bool:
     """Return whether a callback resumes a task."""
     return isinstance(getattr(handle._callback, "__self__", None), asyncio.Task)  # type: ignore[attr-defined]  # noqa: SLF001
+
+
+class _Task(asyncio.Task[Any]):
+    """A task whose hash is its serial number, so that a set of tasks has a repeatable order."""
+
+    def __init__(self, number: int, *args: Any, **options: Any) -> None:
+        self._number = number
+        super().__init__(*args, **options)
+
+    def __hash__(self) -> int:
+        return self._number
 
 
 class _NoSelector:
@@ -104,6 +116,7 @@ class Loop(BaseSelectorEventLoop):
         # (time, counter, timer): tuples compare much faster than timers.
         self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
         self._count = self._turns = 0
+        self._task_numbers = count()
         self._failure: BaseException | None = None
         self.is_ending = False
         self._running: Process | None = None
@@ -169,13 +182,19 @@ class Loop(BaseSelectorEventLoop):
     ) -> asyncio.Task[_T]:
         """Create a task, and register a task of the application with its process."""
         context = self.adopt(context)
-        task = super().create_task(coro, context=context, **options)
         part = context.get(HERE)
-        if part is not None and part is part.process.application:
-            tasks = context.get(SCOPE)
-            tasks = part.process.tasks if tasks is None else tasks
-            tasks[task] = None
-            task.add_done_callback(partial(self._finish, part.process, tasks), context=context)
+        if part is None or part is not part.process.application:
+            return super().create_task(coro, context=context, **options)
+        task: asyncio.Task[_T]
+        if self.get_task_factory() is None:
+            self._check_closed()  # type: ignore[attr-defined]
+            task = _Task(next(self._task_numbers), coro, loop=self, context=context, **options)
+        else:
+            task = super().create_task(coro, context=context, **options)
+        tasks = context.get(SCOPE)
+        tasks = part.process.tasks if tasks is None else tasks
+        tasks[task] = None
+        task.add_done_callback(partial(self._finish, part.process, tasks), context=context)
         return task
 
     def _finish(self, process: Process, tasks: Tasks, task: asyncio.Task[Any]) -> None:

@@ -132,8 +132,9 @@ class World:
             yield
 
     def record(self, host: str, kind: Kind, detail: object = "") -> Event:
-        """Add an event to the trace."""
-        return self.trace.add(Event(self.network.now, host, kind, detail))
+        """Add an event to the trace, unless the test is over."""
+        event = Event(self.network.now, host, kind, detail)
+        return event if self.loop.is_ending else self.trace.add(event)
 
     def inside(self, host: Host, function: Callable[[], object], part: Part | None = None) -> None:
         """Call a function as code of a host: by default on Shoal's I/O thread."""

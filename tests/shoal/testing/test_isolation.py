@@ -47,6 +47,15 @@ def test_every_source_of_randomness_repeats():
     assert not set(one) & set(other)
 
 
+def test_a_set_of_tasks_has_the_same_order_in_each_run():
+    async def program():
+        done, _ = await asyncio.wait([asyncio.create_task(asyncio.sleep(1, n)) for n in range(30)])
+        program.tasks = done  # so that the next run's tasks get other addresses
+        print([task.result() for task in done])
+
+    assert simulate(program).printed == simulate(program).printed
+
+
 LIBRARY = """
 import logging, os, socket, threading, time
 from time import monotonic

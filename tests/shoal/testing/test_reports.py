@@ -12,6 +12,7 @@ import shoal.sync
 from shoal.testing.runner.decorator import Failed
 from shoal.testing.runner.report import format_failure
 from shoal.testing.sim.fault_plan import CALM, CATCH_UP, SECOND, Fault, plan
+from shoal.testing.sim.trace import Kind
 from tests.shoal.testing.support import simulate, story
 
 
@@ -56,6 +57,11 @@ def test_a_fault_names_the_call_and_its_source_line(program):
     assert f"n1 is hit before it gets the result of {call}" in lines
 
 
+def test_the_trace_ends_with_the_test():
+    calls = simulate(count_async, seconds=2)._world.trace.of(Kind.CALL)
+    assert calls[-1].text.startswith("calls put(")
+
+
 def test_a_report_shows_store_calls_with_their_results_and_error_logs():
     async def program(name):
         async with shoal.Node(name, directory=name, expect=1) as node:
@@ -76,10 +82,12 @@ def test_a_report_shows_the_call_that_a_crash_interrupted():
     def check(_):
         raise AssertionError
 
-    planned = Fault(2, "slow disk", "n1", 5), Fault(3.4, "process", "n1", 1)
-    assert re.search(
-        r"calls put\('orders'.* -> no result", report(count_async, *planned, then=check)
-    )
+    slow = Fault(2, "slow disk", "n1", 5)
+    calls = simulate(count_async, slow, seconds=6)._world.trace.of(Kind.CALL)
+    kill = Fault(next(call.at for call in calls if call.at > 3) + 0.2, "process", "n1", 1)
+
+    text = report(count_async, slow, kill, seconds=10, then=check)
+    assert re.search(r"calls put\('orders'.* -> no result", text)
 
 
 def test_a_report_advises_on_a_lost_disk_if_the_program_has_no_node():

@@ -180,6 +180,22 @@ def test_code_in_an_empty_context_stays_in_its_process():
     assert simulate(program).printed == ["SimulatedSocket", "n1 0.0"]
 
 
+def test_the_low_level_socket_methods_of_the_loop_work():
+    async def program():
+        loop = asyncio.get_running_loop()
+        with socket.create_server(("", 80)) as server, socket.socket() as client:
+            server.setblocking(False)
+            client.setblocking(False)
+            await loop.sock_connect(client, ("n1", 80))
+            accepted, _ = await loop.sock_accept(server)
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(loop.sock_recv(accepted, 9), 1.0)
+            await loop.sock_sendall(client, b"hello")
+            print(await loop.sock_recv(accepted, 9))
+
+    assert simulate(program).printed == ["b'hello'"]
+
+
 def test_blocking_servers_and_clients_run_in_threads():
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
