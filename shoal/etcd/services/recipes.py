@@ -14,11 +14,11 @@ from typing import Any, Final
 
 from kvstore.dialects.etcd.messages import Code, EtcdError, WatchCreateRequest
 from shoal.etcd.messages import pb
-from shoal.etcd.messages.translation import key_value
 from shoal.etcd.services.backend import Backend, encoded, parsed
 from shoal.etcd.services.watches import Watching
 from shoal.etcd.state.permissions import READ
 from shoal.etcd.web.calls import Caller, Exchange, Method
+from shoal.etcd_api.translation import key_value
 
 #: Seconds that a lease lasts if the client brings none.
 TTL: Final = 60
