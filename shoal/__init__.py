@@ -80,6 +80,7 @@ if TYPE_CHECKING:
         NotRunning,
         Refused,
         ShoalError,
+        Unreachable,
     )
     from shoal.member.member import Member
     from shoal.member.ring import Ring
@@ -90,6 +91,7 @@ if TYPE_CHECKING:
     from shoal.node.objects.errors import MethodFailed, NotDeployed
     from shoal.node.objects.handle import Replicated
     from shoal.node.wire.status import ClusterStatus
+    from shoal.remote.client import Client, connect
     from shoal.serf.agent import SerfAgent
 
 #: Where each name comes from.
@@ -111,6 +113,9 @@ _HOMES = {
     "NotRunning": "shoal.errors",
     "Refused": "shoal.errors",
     "ShoalError": "shoal.errors",
+    "Unreachable": "shoal.errors",
+    "Client": "shoal.remote.client",
+    "connect": "shoal.remote.client",
     "Node": "shoal.node.node",
     "Replicated": "shoal.node.objects.handle",
     "MethodFailed": "shoal.node.objects.errors",
@@ -146,6 +151,7 @@ __all__ = [
     "CannotJoin",
     "CannotStart",
     "Change",
+    "Client",
     "ClusterStatus",
     "Conflict",
     "Election",
@@ -180,11 +186,13 @@ __all__ = [
     "ShoalError",
     "Status",
     "StoreRefused",
+    "Unreachable",
     "UserEventReceived",
     "View",
     "WatchLost",
     "command_random",
     "command_time",
+    "connect",
     "reads",
     "sync",
     "txn",

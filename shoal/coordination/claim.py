@@ -22,6 +22,7 @@ from kvstore.results import GetOk, PutOk, RangeOk, Result, TxnOk
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.coordination.session import Session
 from shoal.coordination.store import Store, expect, one_key, refusals, under
+from shoal.errors import Refused
 
 #: Maximum seconds between two linearizable reads of a contender. Its watch may be attached to a
 #: server that is cut off from the leader.
@@ -59,7 +60,12 @@ class Ticket:
         """Write the key, and run further operations in the same transaction."""
         self.is_written = self.is_in_doubt = True
         put = Put(self.key, value, owner=self.session.id)
-        result = await self.store.write(Txn(then=(put, *more)))
+        try:
+            result = await self.store.write(Txn(then=(put, *more)))
+        except OutcomeUnknown as error:
+            if self.store.resolves_writes:
+                raise
+            raise TicketLost from error  # remove this ticket, and write another one
         self.is_in_doubt = False
         return self._checked(result)
 
@@ -161,6 +167,11 @@ class Claim(Ticket):
         ahead: Sequence[Entry] = expect(line, RangeOk).entries[1:]
         has_waited = False
         while (blocker := self._blocker(ahead)) is not None:
+            if not blocker.owner:
+                raise Refused(
+                    f"the key {blocker.key!r} has no lease, so it would block the contenders under"
+                    f" {self.prefix!r} forever: choose a name that is not a prefix of other keys"
+                )
             if on_wait is None:
                 return False
             on_wait()

@@ -67,10 +67,12 @@ class Store(ABC):
 
     Attributes:
         has_key_locks: Whether the store has the commands `Lock` and `Unlock`, and hidden keys.
+        resolves_writes: Whether `write` raises `OutcomeUnknown` only after its whole timeout.
         sessions: The client's sessions.
     """
 
     has_key_locks = False
+    resolves_writes = True
 
     def __init__(self, name: str) -> None:
         self.name = name

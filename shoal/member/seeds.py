@@ -40,6 +40,8 @@ def parse_seeds(seeds: Seeds) -> tuple[Address, ...]:
     (('db.internal', 7946), ('10.0.0.5', 7000))
     """
     if isinstance(seeds, str):
+        if "://" in seeds:
+            _parse_seed(seeds)
         raise TypeError(f"join takes a list of addresses, such as [{seeds!r}], not one text")
     if not isinstance(seeds, Iterable):
         raise TypeError(f"join takes a list of addresses, not {seeds!r}")
@@ -55,6 +57,11 @@ def _parse_seed(seed: object) -> Address:
         seed = format_address(seed)
     if not isinstance(seed, str):
         raise TypeError(f"join takes texts such as 'db.internal:7946', not {seed!r}")
+    if "://" in seed:
+        raise ValueError(
+            "join takes HOST:PORT of Shoal members, not a URL: to use a store by its URL, call"
+            " shoal.connect('etcd://HOST:PORT') or shoal.connect('shoal://HOST:PORT')"
+        )
     return parse_address(seed, DEFAULT_PORT)
 
 

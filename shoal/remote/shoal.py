@@ -1,19 +1,14 @@
-"""The store of a running cluster, used without joining: a member tells where the servers are."""
+"""The backend for `shoal://`: any member lists the servers, and the client does not join."""
 
 from __future__ import annotations
 
 import asyncio
-import os
-import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from random import Random, SystemRandom
-from types import TracebackType
-from typing import Self
 
-from memberlist import Address, Node
+from memberlist.node import Address, Node
 from serfevents.status import Status
-from shoal.coordination.api import CoordinationAPI
 from shoal.errors import Unreachable
 from shoal.member.list_remote import list_remote_members
 from shoal.member.remote_member import decode_member
@@ -22,12 +17,12 @@ from shoal.node.client.client import StoreClient
 from shoal.node.client.store import ShoalStore
 from shoal.node.cluster.server_tag import ServerInfo, known_servers
 from shoal.node.revisions import above_lost_numbers
+from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Done
 from shoal.node.wire.skip import SKIP, encode_skip
 from shoal.node.wire.tls import TlsStream
-
-#: Seconds after which a call fails.
-REQUEST_TIMEOUT = 15.0
+from shoal.remote.base import CLOSED, RemoteStore, Tls
+from shoal.remote.url import Url
 
 #: Seconds to wait for a member that is just starting, and between two attempts to reach it.
 START, AGAIN = 10.0, 0.1
@@ -36,52 +31,69 @@ START, AGAIN = 10.0, 0.1
 #: were just started may not have met.
 REFRESH = 5.0
 
+#: Seconds after which the next address is tried while the previous one has not responded.
+STAGGER = 0.25
 
-class RemoteStore(CoordinationAPI):
-    """The store for `async with`, without joining the cluster.
+#: Maximum number of addresses that one update tries.
+CANDIDATES_MAX = 8
 
-    Args:
-        address: The address of any member.
-        key: The cluster's key, if it encrypts.
-    """
 
-    def __init__(self, address: Address, key: bytes | None) -> None:
-        self.name = f"{socket.gethostname()}-{os.getpid()}"
-        self._address = address
+class ShoalServers(ShoalStore, RemoteStore):
+    """The servers of a Shoal cluster; see `connect` for the arguments."""
+
+    def __init__(self, name: str, url: Url, timeout: float, key: bytes | None, tls: Tls) -> None:
+        super().__init__(name, self._running_client)
+        self._url = url
+        self._timeout = timeout
         self._key = key
+        self._encrypt = _encrypting(key, tls)
         self._servers: dict[str, ServerInfo] = {}
         self._members: list[Address] = []
-        self._client = StoreClient(
+        self._connection: StoreClient | None = None
+        self._rng = Random(SystemRandom().getrandbits(64))
+
+    def _running_client(self) -> StoreClient:
+        self.check_running()
+        assert self._connection is not None
+        return self._connection
+
+    def _make_client(self) -> StoreClient:
+        return StoreClient(
             self.name,
             lambda: self._servers,
             None,
-            rng=Random(SystemRandom().getrandbits(64)),
-            timeout=REQUEST_TIMEOUT,
-            encrypt=encrypting_by(key),
+            rng=self._rng,
+            timeout=self._timeout,
+            encrypt=self._encrypt,
         )
-        self._backend = ShoalStore(self.name, lambda: self._client)
-        self._refreshing: asyncio.Task[None] | None = None
 
-    async def __aenter__(self) -> Self:
-        self._update(await self._find())
-        if not self._servers:
-            raise Unreachable(
-                f"no member that {format_address(self._address)} knows is a server of a store: "
-                "start one by `shoal serve`, or as a `shoal.Node` with a directory"
-            )
-        self._refreshing = asyncio.create_task(self._refresh())
-        return self
+    async def _list_members(self, address: Address) -> tuple[Node, ...]:
+        return await list_remote_members(address, key=self._key, patience=min(self._timeout, 5.0))
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        assert self._refreshing is not None
-        self._refreshing.cancel()
-        self._backend.end("the client was closed")
-        await self._client.close()
+    async def open(self) -> None:
+        """Find the servers. Retry for a while, because a script may have just started a member."""
+        self._connection = self._make_client()
+        now = asyncio.get_running_loop().time
+        until = now() + min(START, self._timeout)
+        while errors := await self._discover(self._url.addresses):
+            is_starting = any(isinstance(each.__cause__, ConnectionRefusedError) for each in errors)
+            if now() > until or not is_starting:
+                raise Unreachable("; ".join(map(str, errors))) from errors[0].__cause__
+            await asyncio.sleep(AGAIN)
+        self.spawn(self._refresh())
+
+    async def disconnect(self) -> None:
+        """Close the session and the connections."""
+        if self._connection is not None:
+            await self._connection.close(CLOSED)
+
+    async def send_read(self, request: bytes, kind: RequestKind, wait: float = 0.0) -> bytes:
+        """Send an encoded read from the background thread."""
+        return await self.run(super().send_read(request, kind, wait))
+
+    async def send_write(self, request: bytes) -> bytes:
+        """Send an encoded command from the background thread."""
+        return await self.run(super().send_write(request))
 
     async def skip_lost_revisions(self) -> list[str]:
         """Make the store continue above all revisions of any cluster that it replaces.
@@ -90,58 +102,74 @@ class RemoteStore(CoordinationAPI):
             The names of the servers that prevent this, because they are unreachable or run an
             earlier release. Nothing has changed unless the list is empty.
         """
-        await self._client.read(SKIP)  # waits for a leader
-        with suppress(Unreachable):  # servers may have joined while there was none
-            self._update(await list_remote_members(self._address, key=self._key))
+        client = self._running_client()
+        await client.read(SKIP)  # waits for a leader
+        await self._discover(self._url.addresses)  # servers may have joined while there was none
         servers = {id_: it for id_, it in self._servers.items() if it.status is not Status.LEFT}
         for id_ in tuple(servers):
             with suppress(ConnectionError):
-                if await self._client.read_from(id_, SKIP) == Done(SKIP):
+                if await client.read_from(id_, SKIP) == Done(SKIP):
                     del servers[id_]
         if not servers:
-            await self._client.write(encode_skip(above_lost_numbers(0)))
+            await client.write(encode_skip(above_lost_numbers(0)))
         return sorted(each.name for each in servers.values())
 
-    async def _find(self) -> tuple[Node, ...]:
-        """Ask the member at our address; try for a while, as a script may have just started it."""
-        now = asyncio.get_running_loop().time
-        until = now() + START
-        while True:
-            try:
-                return await list_remote_members(self._address, key=self._key)
-            except Unreachable as error:
-                if now() > until or not isinstance(error.__cause__, ConnectionRefusedError):
-                    raise
-            await asyncio.sleep(AGAIN)
+    async def _discover(self, addresses: Sequence[Address]) -> list[Unreachable]:
+        """Update the servers from the first member that knows some; else return all errors."""
+        waiting, errors = list(addresses), []
+        tasks: list[asyncio.Task[Unreachable | None]] = []
+        try:
+            while waiting or tasks:
+                if waiting:
+                    tasks.append(asyncio.create_task(self._query(waiting.pop(0))))
+                pause = STAGGER if waiting else None
+                await asyncio.wait(tasks, timeout=pause, return_when=asyncio.FIRST_COMPLETED)
+                for task in [each for each in tasks if each.done()]:
+                    tasks.remove(task)
+                    if (error := task.result()) is None:
+                        return []
+                    errors.append(error)
+            return errors
+        finally:
+            for task in tasks:
+                task.cancel()
 
-    def _update(self, nodes: tuple[Node, ...]) -> None:
-        members = [decode_member(node) for node in nodes]
-        found = known_servers(members)
+    async def _query(self, address: Address) -> Unreachable | None:
+        try:
+            members = [decode_member(node) for node in await self._list_members(address)]
+        except Unreachable as error:
+            return error
+        if not (found := known_servers(members)):
+            return Unreachable(
+                f"no member that {format_address(address)} knows is a server of a store: "
+                "start one by `shoal serve`, or as a `shoal.Node` with a directory"
+            )
         # A member that was cut off for a while has forgotten others, which may lead again by now.
         names = {known.name for known in found.values()}
         lost = {id_: known for id_, known in self._servers.items() if known.name not in names}
         self._servers = found | {id_: it._replace(status=Status.FAILED) for id_, it in lost.items()}
         self._members = [member.address for member in members if member.status is Status.ALIVE]
+        return None
 
     async def _refresh(self) -> None:
-        """Update the servers and members regularly: in time all of the first ones may have gone."""
+        """Update the servers regularly, because all of the first ones may be replaced in time."""
         pause = AGAIN
         while True:
             await asyncio.sleep(pause)
             pause = min(2 * pause, REFRESH)
-            for address in tuple(self._members):
-                try:
-                    self._update(await list_remote_members(address, key=self._key))
-                except Unreachable:
-                    continue
-                break
+            some = self._rng.sample(self._members, min(len(self._members), CANDIDATES_MAX))
+            await self._discover(tuple(dict.fromkeys((*some, *self._url.addresses))))
 
 
-def encrypting_by(key: bytes | None) -> Callable[[ServerInfo], TlsStream | None]:
-    """Return what encrypts connections to servers by the cluster's key."""
-    if key is None:
+def _encrypting(key: bytes | None, tls: Tls) -> Callable[[ServerInfo], TlsStream | None]:
+    """Return a function that encrypts a connection to a server."""
+    if key is None and tls is None:
         return lambda _: None
-    # They take longer to load than a short command takes to run.
-    from shoal.node.wire.certificates import KeyCertificates, encrypting  # noqa: PLC0415
+    # `cryptography` takes longer to load than a short command takes to run.
+    from shoal.node.wire.certificates import KeyCertificates, encrypting, read_tls  # noqa: PLC0415
 
+    if tls is not None:
+        certificates = read_tls(tls, serves=False)
+        return lambda _: certificates.connecting()  # never a plain connection
+    assert key is not None
     return encrypting(KeyCertificates(lambda: [key]))

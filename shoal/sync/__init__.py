@@ -15,6 +15,7 @@ gevent. `timeout` limits the calls that block.
 """
 
 from shoal.sync.blocking import timeout
+from shoal.sync.client import Client, connect
 from shoal.sync.lock import Hold, Lock, Semaphore
 from shoal.sync.member import Member
 from shoal.sync.node import Node
@@ -23,6 +24,7 @@ from shoal.sync.recipes import Barrier, Election, Job, Queue, Registration, View
 
 __all__ = [
     "Barrier",
+    "Client",
     "Election",
     "Hold",
     "Job",
@@ -34,5 +36,6 @@ __all__ = [
     "Replicated",
     "Semaphore",
     "View",
+    "connect",
     "timeout",
 ]

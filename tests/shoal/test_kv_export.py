@@ -12,8 +12,17 @@ from shoal.errors import Refused
 
 
 class Local:
+    url = "shoal://local"
+
     def __init__(self):
         self.store = Store()
+        self._backend = self
+
+    async def run(self, work):
+        return await work
+
+    async def skip_lost_revisions(self):
+        return []
 
     async def execute(self, command):
         return self.store.apply(command).result

@@ -9,7 +9,6 @@ from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack, suppress
 from typing import Any, Final, TypeAlias
 
-from shoal.command.kv.backup import export, import_
 from shoal.command.kv.output import (
     print_deleted,
     print_entries,
@@ -18,28 +17,38 @@ from shoal.command.kv.output import (
     shown,
 )
 from shoal.coordination.errors import Conflict
-from shoal.net.addresses import format_address
 from shoal.parsing.text import printable
 from shoal.process.child_process import supervise
 from shoal.process.run import ended_with_its_reader, report_if_slow, run
-from shoal.remote.shoal import RemoteStore
+from shoal.remote.client import Client, connect
 
-Work: TypeAlias = Callable[[RemoteStore, argparse.Namespace], Coroutine[Any, Any, int]]
+Work: TypeAlias = Callable[[Client, argparse.Namespace], Coroutine[Any, Any, int]]
+
+
+#: Seconds after which a request fails.
+REQUEST_TIMEOUT = 15.0
 
 
 def work(name: str, options: argparse.Namespace) -> int:
     """Run a command; return its exit code."""
-    return run(_visit(WORK[name], options))
+    try:
+        client = connect(options.at, timeout=REQUEST_TIMEOUT, **options.credentials)
+    except (ValueError, TypeError) as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+    return run(_use(client, WORK[name], options))
 
 
-async def _visit(work: Work, options: argparse.Namespace) -> int:
+async def _use(client: Client, work: Work, options: argparse.Namespace) -> int:
+    scheme, _, addresses = client.url.partition("://")
     async with AsyncExitStack() as stack:
-        with report_if_slow(f"waiting for a member at {format_address(options.at)}"):
-            store = await stack.enter_async_context(RemoteStore(options.at, options.key))
-        return await work(store, options)
+        with report_if_slow(
+            f"waiting for {'a member' if scheme == 'shoal' else 'etcd'} at {addresses}"
+        ):
+            await stack.enter_async_context(client)
+        return await work(client, options)
 
 
-async def get(store: RemoteStore, options: argparse.Namespace) -> int:
+async def get(store: Client, options: argparse.Namespace) -> int:
     """Print the bytes of one value, or a table of several keys."""
     with report_if_slow("waiting for the store"):
         if options.prefix:
@@ -49,7 +58,7 @@ async def get(store: RemoteStore, options: argparse.Namespace) -> int:
     return print_value(options.name, entry)
 
 
-async def put(store: RemoteStore, options: argparse.Namespace) -> int:
+async def put(store: Client, options: argparse.Namespace) -> int:
     """Write a key, and print its revision."""
     with report_if_slow("waiting for the store"):
         entry = await store.put(
@@ -58,7 +67,7 @@ async def put(store: RemoteStore, options: argparse.Namespace) -> int:
     return print_revision(entry)
 
 
-async def delete(store: RemoteStore, options: argparse.Namespace) -> int:
+async def delete(store: Client, options: argparse.Namespace) -> int:
     """Delete one key or many, and print how many there were; return 1 if there was none."""
     with report_if_slow("waiting for the store"):
         if options.prefix:
@@ -68,7 +77,7 @@ async def delete(store: RemoteStore, options: argparse.Namespace) -> int:
     return print_deleted(count)
 
 
-async def watch(store: RemoteStore, options: argparse.Namespace) -> int:
+async def watch(store: Client, options: argparse.Namespace) -> int:
     """Print the present values, then a line for each change, until interrupted."""
     watched = store.watch_all if options.prefix else store.watch
     with ended_with_its_reader():
@@ -78,7 +87,7 @@ async def watch(store: RemoteStore, options: argparse.Namespace) -> int:
     return 0
 
 
-async def lock(store: RemoteStore, options: argparse.Namespace) -> int:
+async def lock(store: Client, options: argparse.Namespace) -> int:
     """Acquire the lock, run the command, and return its exit code."""
     async with AsyncExitStack() as stack:
         with report_if_slow(f"waiting for the lock {options.name!r}"):
@@ -92,16 +101,32 @@ async def lock(store: RemoteStore, options: argparse.Namespace) -> int:
     raise AssertionError("only an exception ends the wait")
 
 
-async def _prepare_lock_key(store: RemoteStore, name: str) -> bytes | None:
+async def _prepare_lock_key(store: Client, name: str) -> bytes | None:
     """Create the lock's key, which outlasts the command; return its value during the command.
 
     An empty key shows the name of the holder. A value that a user has stored is not changed.
     """
+    if not store.url.startswith("shoal:"):  # etcd's locks use only the keys under the name
+        return None
     entry = await store.get(name)
     if entry is None:
         with suppress(Conflict):
             await store.put(name, b"", if_revision=0)
     return store.name.encode() if entry is None or not entry.value else None
+
+
+async def export(store: Client, options: argparse.Namespace) -> int:
+    """Print keys as JSON."""
+    from shoal.command.kv import backup  # noqa: PLC0415 - the other commands start faster
+
+    return await backup.export(store, options)
+
+
+async def import_(store: Client, options: argparse.Namespace) -> int:
+    """Write the keys of an export."""
+    from shoal.command.kv import backup  # noqa: PLC0415 - the other commands start faster
+
+    return await backup.import_(store, options)
 
 
 #: The commands by name.

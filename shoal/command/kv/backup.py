@@ -4,6 +4,9 @@ A key that expires has one more field: `ttl`, in seconds, which starts again wit
 An import advances the store's revision, so that fencing tokens are above the exported cluster's.
 Sessions are not exported, and neither are the keys that they own. The import advances the counters
 of `Create(sequence="counter")` past the numbers in the imported names.
+
+etcd does not distinguish a session from a TTL, so a key with a lease is exported with the lease's
+`ttl`. etcd has neither flags nor counters, and a client cannot advance its revision.
 """
 
 from __future__ import annotations
@@ -14,12 +17,16 @@ import base64
 import json
 import re
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from pathlib import Path
 from reprlib import repr as shortened
+from typing import Any
+
+from attrs import evolve
 
 from kvstore.commands import Create, DeleteRange, Put, Txn
+from kvstore.entry import Entry
 from kvstore.refusals import Refusal
 from kvstore.results import PutOk, TxnOk
 from shoal.errors import Refused
@@ -27,7 +34,7 @@ from shoal.parsing.durations import milliseconds
 from shoal.parsing.text import decode_text, printable
 from shoal.process.run import report_if_slow
 from shoal.process.terminal import Progress
-from shoal.remote.shoal import RemoteStore
+from shoal.remote.client import Client
 
 #: How many keys are written at a time.
 AT_ONCE = 32
@@ -39,13 +46,17 @@ _STEP = 127
 #: The zero-padded number at the end of a name that `Create` generated.
 _NUMBER = re.compile(r"(?:0[0-9]{19}|0[0-9]{9}|(?<![0-9])0[0-9]{2,8})\Z")
 _REVISION_DIGITS = 20
+_JOB = re.compile(r"/jobs/[0-9]{20}")
+_BINARY = re.compile(r"[\ud800-\udfff]|(?<=.)\x00", re.DOTALL)
 
 
-async def export(store: RemoteStore, options: argparse.Namespace) -> int:
+async def export(store: Client, options: argparse.Namespace) -> int:
     """Print the keys at one revision."""
     with report_if_slow("waiting for the store"):
         entries = await store.list(options.name)
     rows: list[dict[str, object]] = []
+    if _is_etcd(store):
+        entries = await _with_ttls(store, entries)
     _warn("owned by a session, not exported", [entry.key for entry in entries if entry.owner])
     entries = [entry for entry in entries if not entry.owner]
     locked = [entry.key for entry in entries if entry.lock_session]
@@ -57,6 +68,30 @@ async def export(store: RemoteStore, options: argparse.Namespace) -> int:
             rows[-1]["ttl"] = entry.ttl / 1000
     print(json.dumps(rows, indent="\t"))
     return 0
+
+
+def _is_etcd(store: Client) -> bool:
+    return store.url.startswith("etcd")
+
+
+def _backend(store: Client) -> Any:
+    return store._backend  # noqa: SLF001 - these operations are not part of the public API
+
+
+async def _with_ttls(store: Client, entries: Sequence[Entry]) -> list[Entry]:
+    """Replace the lease of each key by its TTL, and leave out the keys that have expired."""
+    ttls: dict[str, float | None] = {}
+    leases = iter({entry.owner for entry in entries if entry.owner})
+    while some := list(islice(leases, AT_ONCE)):
+        ttls.update(
+            zip(some, await asyncio.gather(*map(_backend(store).lease_ttl, some)), strict=True)
+        )
+    kept = [entry for entry in entries if not entry.owner or ttls[entry.owner]]
+    _warn("attached to a lease, exported with its ttl", [each.key for each in kept if each.owner])
+    return [
+        entry._replace(owner="", ttl=round(1000 * ttl)) if (ttl := ttls.get(entry.owner)) else entry
+        for entry in kept
+    ]
 
 
 def read_backup(name: str | None) -> list[Put]:
@@ -88,10 +123,16 @@ def _put(row: Mapping[str, object]) -> Put:
     raise ValueError(f"not a key with its value: {shortened(row)}")
 
 
-async def import_(store: RemoteStore, options: argparse.Namespace) -> int:
+async def import_(store: Client, options: argparse.Namespace) -> int:
     """Write the keys of the file; other keys are not changed."""
-    with report_if_slow("waiting for the store"):
-        blocking = await store.skip_lost_revisions()
+    blocking: list[str] = []
+    if _is_etcd(store):
+        _warn("etcd has no flags, imported without them", [p.key for p in options.puts if p.flags])
+        options.puts = [evolve(put, flags=0) for put in options.puts]
+    else:
+        _check_keys(options.puts)
+        with report_if_slow("waiting for the store"):
+            blocking = await _backend(store).run(_backend(store).skip_lost_revisions())
     if blocking:
         print(
             f"warning: {', '.join(blocking)} cannot be reached or must be upgraded, so revisions"
@@ -107,12 +148,26 @@ async def import_(store: RemoteStore, options: argparse.Namespace) -> int:
             count += 1
         progress.tell(f"{count} of {len(options.puts)} keys")
     progress.end()
-    await _advance_counters(store, (put.key for put in options.puts))
+    keys = [put.key for put in options.puts]
+    if _is_etcd(store):
+        jobs = [key for key in keys if _JOB.search(key)]
+        _warn("new jobs of a queue may be taken before these imported ones", jobs)
+    else:
+        await _advance_counters(store, keys)
     print(f"imported {count} key{'' if count == 1 else 's'}")
     return 0
 
 
-async def _advance_counters(store: RemoteStore, keys: Iterable[str]) -> None:
+def _check_keys(puts: Iterable[Put]) -> None:
+    """Reject the binary keys of an export from etcd, before anything is written."""
+    for put in puts:
+        if _BINARY.search(put.key):
+            raise Refused(
+                f"nothing was imported: the key {put.key!r} is not UTF-8 text without NUL"
+            )
+
+
+async def _advance_counters(store: Client, keys: Iterable[str]) -> None:
     """Make new sequential keys sort after the imported ones, or warn where that is impossible."""
     highest: dict[str, int] = {}
     unordered = []
@@ -137,7 +192,7 @@ async def _advance_counters(store: RemoteStore, keys: Iterable[str]) -> None:
     _warn("new sequential keys may sort before these imported ones", unordered)
 
 
-async def _consume_numbers(store: RemoteStore, directory: str, count: int) -> int:
+async def _consume_numbers(store: Client, directory: str, count: int) -> int:
     """Advance a directory's counter without changing any key; return the last number used."""
     prefix = f"{directory}\x7fimport-"
     creates = (Create(prefix, sequence="counter"),) * count

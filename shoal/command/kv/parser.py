@@ -6,10 +6,12 @@ import argparse
 import os
 import sys
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from shoal.process.arguments import Parser, add_place, natural, seconds, utf8
+from shoal.net.addresses import format_address
+from shoal.process.arguments import Parser, address, natural, seconds, secret, utf8
 from shoal.process.menu import choose
+from shoal.remote.url import parse_url
 
 
 def main(arguments: Sequence[str], program: str) -> int:
@@ -25,7 +27,7 @@ def main(arguments: Sequence[str], program: str) -> int:
         if command.takes_key:
             parser.add_argument("name", type=utf8, metavar="KEY")
         command.add(parser)
-        add_place(parser)
+        add_store(parser)
         # Intermixed, so that flags may stand between the key and the value.
         options, unknown = parser.parse_known_intermixed_args(rest[:cut])
         if unknown:
@@ -33,15 +35,73 @@ def main(arguments: Sequence[str], program: str) -> int:
             parser.error(f"unrecognized arguments: {' '.join(unknown)}{advice}")
         options.line = [*getattr(options, "line", ()), *rest[cut + 1 :]]
         try:
+            options.credentials = read_credentials(options)
             command.read(options)
+            # Imported here so that `--help` and usage errors do not wait for asyncio.
+            from shoal.command.kv.actions import work  # noqa: PLC0415
+
+            return work(name, options)
         except argparse.ArgumentTypeError as error:
             parser.error(str(error))
-        # Imported here so that `--help` and usage errors do not wait for asyncio.
-        from shoal.command.kv.actions import work  # noqa: PLC0415
-
-        return work(name, options)
 
     return choose(arguments, program, about, stories, call)
+
+
+# --- the store -------------------------------------------------------------------------------
+
+
+def add_store(parser: Parser) -> None:
+    """Add the flags for the store's address and the credentials."""
+    add = parser.add_argument
+    add(
+        "--at",
+        type=store_url,
+        default=os.environ.get("SHOAL_AT") or "127.0.0.1:7946",
+        metavar="ADDRESS",
+        help="HOST:PORT of any member, or a URL: shoal://, etcd:// or etcds://HOST:PORT,... "
+        "(default: $SHOAL_AT, or 127.0.0.1:7946)",
+    )
+    about = "the encryption key of a Shoal cluster (default: $SHOAL_KEY)"
+    add("--key", type=secret, metavar="BASE64", help=about)
+    add("--user", metavar="NAME:PASSWORD", help="the user of etcd (default: $SHOAL_USER)")
+    add("--tls-ca-file", metavar="PEM", help="the certificate authority of the servers")
+    add("--tls-cert-file", metavar="PEM", help="the client's certificate")
+    add("--tls-key-file", metavar="PEM", help="the client's private key")
+
+
+def store_url(text: str) -> str:
+    """Read a URL, or the address of a member."""
+    if "://" not in text:
+        return f"shoal://{format_address(address(text))}"
+    try:
+        parse_url(text)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+    return text
+
+
+def read_credentials(options: argparse.Namespace) -> dict[str, Any]:
+    """Return the arguments of `connect`. A variable is used only by the store that it is for."""
+    url, key, login = parse_url(options.at), options.key, options.user
+    if url.scheme == "shoal" and key is None and (text := os.environ.get("SHOAL_KEY")):
+        try:
+            key = secret(text)
+        except argparse.ArgumentTypeError as error:
+            raise argparse.ArgumentTypeError(f"argument --key: {error}") from None
+    if url.scheme != "shoal" and login is None and url.user is None:
+        login = os.environ.get("SHOAL_USER") or None
+    user, colon, password = (login or "").partition(":")
+    files = options.tls_ca_file, options.tls_cert_file, options.tls_key_file
+    if None in files and (any(files[1:]) or (files[0] and url.scheme == "shoal")):
+        raise argparse.ArgumentTypeError(
+            "--tls-ca-file, --tls-cert-file and --tls-key-file go together"
+        )
+    return {
+        "key": key,
+        "tls": files if all(files) else files[0],
+        "user": None if login is None else user,
+        "password": password if colon else None,
+    }
 
 
 # --- get, put, delete ------------------------------------------------------------------------

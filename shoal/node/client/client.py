@@ -239,7 +239,7 @@ class StoreClient:
             text = f"the request has {len(request)} bytes, and at most {self._size_max} are allowed"
             raise StoreRefused(text)
 
-    async def close(self) -> None:
+    async def close(self, why: str = "the node has left") -> None:
         """Close the session, if the leader answers at once, and all connections."""
         session, self._session = self._session, None
         if session is not None and self._leader_tracker.leader and not self._over:
@@ -247,7 +247,7 @@ class StoreClient:
             with suppress(OSError):  # it expires by itself
                 async with asyncio.timeout(0.5):
                     await self._attempt(self._leader_tracker.leader, RequestKind.WRITE, request)
-        self.end("the node has left")
+        self.end(why)
 
     def end(self, why: str) -> None:
         """End all requests, with `why` as their error."""

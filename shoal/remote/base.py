@@ -1,0 +1,72 @@
+"""What the backends of a remote client have in common: a life on the background thread."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import abstractmethod
+from collections.abc import Coroutine
+from os import PathLike
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+
+from shoal.coordination.store import Store
+from shoal.errors import NotRunning
+
+if TYPE_CHECKING:
+    import ssl
+
+    from shoal.engine.backend import Engine
+
+File: TypeAlias = str | PathLike[str]
+Tls: TypeAlias = "ssl.SSLContext | File | tuple[File, File, File] | None"
+
+CLOSED: Final = "the client is closed"
+
+_T = TypeVar("_T")
+
+
+class RemoteStore(Store):
+    """A store that a `Client` opens and closes.
+
+    Attributes:
+        engine: Runs the recipes; None unless the client is running.
+        stopped: Why calls fail; "" while the client is running.
+    """
+
+    engine: Engine | None = None
+    stopped = "the client was not started: use it in `async with`, or call `start`"
+
+    @abstractmethod
+    async def open(self) -> None:
+        """Connect to the store; called on the engine.
+
+        Raises:
+            Unreachable: No server responded.
+        """
+
+    @abstractmethod
+    async def disconnect(self) -> None:
+        """Close all connections; called on the engine, also after `open` has failed."""
+
+    async def close(self) -> None:
+        """Lose all holds, stop the background tasks, and disconnect."""
+        self.stopped = CLOSED
+        tasks = tuple(self._tasks)
+        self.end(CLOSED)
+        await self.disconnect()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
+        """Run a coroutine on the background thread."""
+        if (engine := self.engine) is not None:
+            return await engine.run(work)
+        if self.stopped == CLOSED:  # a hold can still be released, and reports its loss
+            return await work
+        work.close()
+        raise NotRunning(self.stopped)
+
+    def check_running(self) -> None:
+        """Raise `NotRunning` unless the client is running in this process."""
+        if self.stopped:
+            raise NotRunning(self.stopped)
+        if self.engine is not None and self.engine.is_forked:
+            raise NotRunning("the client belongs to the parent process: connect after the fork")

@@ -1,0 +1,159 @@
+"""`shoal.connect`: a client of Shoal's servers or of etcd."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from math import isfinite
+from typing import NoReturn, Self
+
+from shoal.coordination.api import CoordinationAPI
+from shoal.coordination.arguments import check_name
+from shoal.engine import backend
+from shoal.engine.public import PublicObject
+from shoal.errors import NotRunning, Refused
+from shoal.parsing.arguments import check_request_timeout, read_key
+from shoal.remote.base import CLOSED, RemoteStore, Tls
+from shoal.remote.url import Url, parse_url
+
+#: Seconds after which a request fails, by default.
+REQUEST_TIMEOUT = 30.0
+
+
+class Client(CoordinationAPI, PublicObject):
+    """A client with the keys, watches, locks and recipes of `Node`: see `connect`."""
+
+    _backend: RemoteStore
+
+    def __init__(self, url: Url, store: RemoteStore) -> None:
+        self._url = url
+        self._backend = store
+
+    def __repr__(self) -> str:
+        return f"<Client {self.name!r} of {self._url}>"
+
+    @property
+    def name(self) -> str:
+        """The client's name, for logs and as the default value of an election."""
+        return self._backend.name
+
+    @property
+    def url(self) -> str:
+        """The URL of the store, without a user or a password."""
+        return str(self._url)
+
+    async def __aenter__(self) -> Self:
+        await self.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop()
+
+    async def start(self) -> None:
+        """Connect without an `async with` block.
+
+        Raises:
+            Unreachable: No server responded; the message has the cause for each address.
+            Refused: The server rejected the user or the password.
+            NotRunning: The client is closed.
+            RuntimeError: The client is running already.
+        """
+        store = self._backend
+        if store.stopped == CLOSED:
+            raise NotRunning(f"{CLOSED}: call `connect` again")
+        if store.engine is not None:
+            raise RuntimeError("this client was started already")
+        store.engine = backend.acquire()
+        before, store.stopped = store.stopped, ""
+        try:
+            await store.run(store.open())
+        except BaseException:
+            await self.stop()
+            store.stopped = before  # it may be started again
+            raise
+
+    async def stop(self) -> None:
+        """Close the client. Its holds are lost, and the store frees them after their `ttl`."""
+        store = self._backend
+        engine = store.engine
+        if engine is None or engine.is_forked or store.stopped:
+            return
+        store.stopped = CLOSED
+
+        async def close() -> None:
+            try:
+                await engine.run(store.close())
+            finally:
+                store.engine = None
+                await backend.release(engine)
+
+        await asyncio.shield(close())
+
+    def replicated(self, name: str, kind: type[object] | None = None) -> NoReturn:
+        """Raise `Refused`: replicated objects need a `Node`."""
+        del kind
+        raise Refused(
+            f"the replicated object {name!r} is not available through {self._url.scheme}://:"
+            " use a shoal.Node that joins Shoal's servers"
+        )
+
+
+def connect(
+    url: str,
+    *,
+    name: str | None = None,
+    timeout: float = REQUEST_TIMEOUT,
+    key: str | bytes | None = None,
+    tls: Tls = None,
+    user: str | None = None,
+    password: str | None = None,
+) -> Client:
+    """Return a client of a store, for `async with`. The client listens on no port.
+
+    Args:
+        url: `shoal://HOST:PORT,...` with the gossip addresses of any members of a Shoal cluster,
+            or `etcd://HOST:PORT,...` with the client addresses of etcd; `etcds://` for TLS.
+        name: The client's name; by default the host name and the process ID.
+        timeout: Seconds after which a request fails.
+        key: For `shoal://`: the cluster's encryption key.
+        tls: Three PEM files: the certificate authority, the client's certificate, and its private
+            key. For `etcds://`, the file of the certificate authority alone is also accepted; the
+            default is gRPC's list of public authorities. For `shoal://`, so is an `ssl.SSLContext`.
+        user: For etcd: the user's name. The URL may contain it instead: `etcd://USER:PASSWORD@...`.
+        password: For etcd: the user's password.
+
+    Raises:
+        ValueError: The URL is invalid, or an argument does not apply to its scheme.
+    """
+    target = parse_url(url)
+    if not isfinite(check_request_timeout(timeout)):
+        raise ValueError(f"timeout must be a finite number of seconds, not {timeout}")
+    name = f"{socket.gethostname()}-{os.getpid()}" if name is None else check_name("client", name)
+    login = _login(target, user, password)
+    # Each backend takes longer to load than a short command takes to run.
+    if target.scheme == "shoal":
+        if login is not None:
+            raise ValueError("user and password apply to etcd: shoal:// takes key= or tls=")
+        from shoal.remote.shoal import ShoalServers  # noqa: PLC0415
+
+        return Client(target, backend.core(ShoalServers)(name, target, timeout, read_key(key), tls))
+    if key is not None:
+        raise ValueError("key= applies to shoal://: etcd takes tls=, user= and password=")
+    from shoal.remote.etcd import make_store  # noqa: PLC0415
+
+    return Client(target, make_store(name, target, timeout, tls, login))
+
+
+def _login(url: Url, user: str | None, password: str | None) -> tuple[str, str] | None:
+    """Return the user and the password, from the arguments or the URL."""
+    if (user is not None and url.user is not None) or None not in (password, url.password):
+        raise ValueError("pass the user and the password in the URL or as arguments, not both")
+    user, password = url.user or user, password if url.password is None else url.password
+    if user is None and password is None:
+        return None
+    if not user or password is None:
+        raise ValueError("a user needs a password, and a password needs a user")
+    if not isinstance(user, str) or not isinstance(password, str):
+        raise TypeError("user and password must be strings")
+    return user, password

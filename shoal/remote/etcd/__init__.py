@@ -1,0 +1,34 @@
+"""The backend for `etcd://` and `etcds://`.
+
+| module | contents |
+|---|---|
+| store.py | `EtcdStore`: reads, writes and leases |
+| requests.py, results.py | between the commands of `kvstore` and etcd's messages |
+| watches.py | all watches of a client, on one stream |
+| endpoints.py | failover, authentication, and which requests may be repeated |
+| transport.py, grpc_channel.py | the interface to the network, and its implementation |
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from shoal.engine import backend
+from shoal.remote.etcd.transport import Dialer, needs_extra
+
+if TYPE_CHECKING:
+    from shoal.remote.base import RemoteStore, Tls
+    from shoal.remote.url import Url
+
+
+def make_store(
+    name: str, url: Url, timeout: float, tls: Tls, login: tuple[str, str] | None
+) -> RemoteStore:
+    """Return the backend for a URL; see `connect` for the arguments."""
+    if tls is not None and url.scheme != "etcds":
+        raise ValueError(f"tls= needs the scheme etcds://, but the URL is {url}")
+    with needs_extra():
+        from shoal.remote.etcd.store import EtcdStore  # noqa: PLC0415
+
+    dialer = backend.core(Dialer)(tls, is_encrypted=url.scheme == "etcds")
+    return EtcdStore(name, url, dialer, dialer.limit(timeout), login)

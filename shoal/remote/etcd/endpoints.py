@@ -1,0 +1,278 @@
+"""The endpoints of an etcd cluster: failover, authentication, and repetition of requests.
+
+Requests go to one endpoint, which has completed a linearizable read since it last failed. A write
+is sent again only after an error that proves that etcd has not proposed it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from random import SystemRandom
+from typing import Any, Final, NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from memberlist.node import Address
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown
+from shoal.errors import Refused
+from shoal.etcd_api import pb
+from shoal.net.addresses import format_address
+from shoal.remote.base import RemoteStore
+from shoal.remote.etcd.transport import Channel, Dialer, Metadata, RpcError
+
+LOGGER = logging.getLogger("shoal.remote")
+
+#: Seconds for the first attempt of a request that may be repeated; later attempts get more.
+ATTEMPT_TIME: Final = 1.0
+
+#: Seconds for a write. By default etcd reports a timeout after 7.
+WRITE_TIME: Final = 10.0
+
+#: Seconds for the verification of a password.
+LOGIN_TIME: Final = 5.0
+
+#: Seconds between two rounds over all endpoints.
+RETRY_PAUSE: Final = 0.1
+
+
+class Method(NamedTuple):
+    """A method of etcd, and the class of its responses."""
+
+    path: str
+    response: Any
+
+
+RANGE: Final = Method("/etcdserverpb.KV/Range", pb.RangeResponse)
+PUT: Final = Method("/etcdserverpb.KV/Put", pb.PutResponse)
+TXN: Final = Method("/etcdserverpb.KV/Txn", pb.TxnResponse)
+GRANT: Final = Method("/etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantResponse)
+KEEP_ALIVE: Final = Method("/etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse)
+TIME_TO_LIVE: Final = Method("/etcdserverpb.Lease/LeaseTimeToLive", pb.LeaseTimeToLiveResponse)
+AUTHENTICATE: Final = Method("/etcdserverpb.Auth/Authenticate", pb.AuthenticateResponse)
+
+#: A linearizable read that costs little.
+PROBE: Final[bytes] = pb.RangeRequest(key=b"shoal", count_only=True).SerializeToString()
+
+#: Makes a member without a leader reject requests and end watches.
+_REQUIRE_LEADER: Final[Metadata] = (("hasleader", "true"),)
+
+#: The status codes with which etcd rejects a request for what it contains.
+_REJECTIONS: Final = frozenset(
+    {"INVALID_ARGUMENT", "NOT_FOUND", "OUT_OF_RANGE", "PERMISSION_DENIED", "FAILED_PRECONDITION"}
+)
+
+#: Errors that etcd returns before it proposes a write.
+_NOT_PROPOSED: Final = (
+    "etcdserver: no leader",
+    "etcdserver: too many requests",
+    "etcdserver: rpc not supported for learner",
+    "raft proposal dropped",
+)
+
+
+def is_token_error(text: str) -> bool:
+    """Return whether an error means that the client must authenticate again."""
+    causes = "invalid auth token", "revision of auth store is old", "user name is empty"
+    return any(cause in text for cause in causes)
+
+
+def _is_rejection(error: RpcError) -> bool:
+    if error.text.startswith(_NOT_PROPOSED):
+        return False
+    is_limit = "space exceeded" in error.text or "received message larger" in error.text
+    return error.code in _REJECTIONS or is_limit
+
+
+class Link:
+    """An endpoint that is believed to work.
+
+    Attributes:
+        address: The endpoint's address.
+        channel: The connection.
+        metadata: The headers of each request, with the authentication token.
+    """
+
+    def __init__(self, address: Address, channel: Channel) -> None:
+        self.address = address
+        self.channel = channel
+        self.metadata = _REQUIRE_LEADER
+
+    async def call(self, method: Method, request: bytes, timeout: float) -> Any:
+        """Call a method once."""
+        response = await self.channel.call(method.path, request, self.metadata, timeout)
+        try:
+            return method.response.FromString(response)
+        except DecodeError:
+            raise RpcError("INTERNAL", "the response is not a message of etcd") from None
+
+
+class Endpoints:
+    """Sends requests to an endpoint that works, from any event loop.
+
+    Attributes:
+        link: The current endpoint; None after a failure.
+        timeout: Seconds after which a request fails.
+        responses: The number of successful requests.
+    """
+
+    def __init__(
+        self,
+        store: RemoteStore,
+        addresses: tuple[Address, ...],
+        dialer: Dialer,
+        timeout: float,
+        login: tuple[str, str] | None,
+    ) -> None:
+        self.link: Link | None = None
+        self.timeout = timeout
+        self.responses = 0
+        self._store = store
+        self._addresses = addresses
+        self._dialer = dialer
+        self._login = login
+        self._channels: dict[Address, Channel] = {}
+        self._errors: dict[Address, str] = {}
+        self._next = SystemRandom().randrange(len(addresses))
+        self._search: asyncio.Task[Refused | None] | None = None
+        self._probe_time = ATTEMPT_TIME
+        self._now: Callable[[], float] = lambda: asyncio.get_running_loop().time()
+
+    def describe_errors(self) -> str:
+        """Return the last error of each endpoint."""
+        return "; ".join(
+            f"{format_address(each)}: {self._errors.get(each, 'no response')}"
+            for each in self._addresses
+        )
+
+    async def call(self, method: Method, request: bytes, *, is_repeatable: bool) -> Any:
+        """Return the response to a request.
+
+        Raises:
+            RpcError: etcd has rejected the request.
+            NoAnswer: The request was not applied.
+            OutcomeUnknown: The request is not repeatable, and may have been applied.
+        """
+        now = asyncio.get_running_loop().time
+        until, is_sent = now() + self.timeout, False
+        limit = ATTEMPT_TIME if is_repeatable else WRITE_TIME
+        while (left := until - now()) > 0:
+            self._store.check_running()
+            if (link := self.link) is None:
+                await self._store.run(self.connect(left))
+                continue
+            try:
+                response = await link.call(method, request, min(left, limit))
+            except RpcError as error:
+                is_expired = self._login is not None and is_token_error(error.text)
+                if not is_expired and _is_rejection(error):
+                    raise
+                self.fail(link, error)
+                if error.is_sent and not is_expired and not error.text.startswith(_NOT_PROPOSED):
+                    is_sent = True
+                    if not is_repeatable:
+                        where = format_address(link.address)
+                        text = f"the write may or may not have been applied: {where}: {error.text}"
+                        raise OutcomeUnknown(text) from None
+                if error.code == "DEADLINE_EXCEEDED":
+                    limit *= 2
+                else:
+                    await asyncio.sleep(RETRY_PAUSE / 10)
+            else:
+                self.responses += 1
+                return response
+        raise NoAnswer(self.describe_errors(), sent=is_sent)
+
+    def fail(self, link: Link, error: RpcError) -> None:
+        """Stop using a link. The next request renews the token or chooses another endpoint."""
+        if self.link is link:
+            self.link = None
+            self._errors[link.address] = error.text
+            if not is_token_error(error.text):
+                self._next += 1
+                LOGGER.info("%s: %s: %s", self._store.name, format_address(link.address), error)
+
+    async def connect(self, timeout: float) -> Link | None:
+        """Wait for an endpoint that works; return None after `timeout`. Call this on the engine.
+
+        Raises:
+            Refused: etcd has rejected the user or the password.
+        """
+        until = self._now() + timeout
+        while self.link is None and (left := until - self._now()) > 0:
+            self._store.check_running()
+            if self._search is None or self._search.done():
+                self._search = self._store.spawn(self._try_all())
+            search = self._search
+            await asyncio.wait([search], timeout=left)
+            if (
+                search.done()
+                and not search.cancelled()
+                and (refusal := search.result()) is not None
+            ):
+                raise Refused(*refusal.args)
+        return self.link
+
+    async def _try_all(self) -> Refused | None:
+        """Try each endpoint once, until one works."""
+        for _ in self._addresses:
+            address = self._addresses[self._next % len(self._addresses)]
+            if address not in self._channels:
+                self._channels[address] = self._dialer.open(address)
+            link = Link(address, self._channels[address])
+            try:
+                await self._verify(link)
+            except RpcError as error:
+                self._errors[address] = error.text
+                self._next += 1
+                if error.code == "DEADLINE_EXCEEDED":
+                    self._errors[address] = "no response in time, or the member has no quorum"
+                    self._probe_time = min(1.25 * self._probe_time, LOGIN_TIME)
+            except Refused as refusal:
+                return refusal
+            else:
+                self.link, self._probe_time = link, ATTEMPT_TIME
+                return None
+        await asyncio.sleep(RETRY_PAUSE)
+        return None
+
+    async def _verify(self, link: Link) -> None:
+        """Check that an endpoint has a quorum, and authenticate."""
+        where = format_address(link.address)
+        try:
+            await link.call(RANGE, PROBE, self._probe_time)
+        except RpcError as error:
+            if self._login is None and is_token_error(error.text):
+                raise Refused(f"etcd at {where} requires a user and a password") from None
+            if not _is_rejection(error):
+                raise
+        if self._login is None:
+            return
+        user, password = self._login
+        request = pb.AuthenticateRequest(name=user, password=password).SerializeToString()
+        try:
+            token = (await link.call(AUTHENTICATE, request, LOGIN_TIME)).token
+        except RpcError as error:
+            if "authentication is not enabled" in error.text:
+                text = "%s: etcd at %s has authentication disabled, so the user %r is not checked"
+                LOGGER.warning(text, self._store.name, where, user)
+                return
+            if _is_rejection(error):
+                raise Refused(f"etcd at {where} rejects the user {user!r}: {error}") from None
+            raise
+        if not token.isascii() or not token.isprintable():
+            raise RpcError("INTERNAL", "the authentication token is invalid")
+        link.metadata = (*_REQUIRE_LEADER, ("token", token))
+
+    async def check(self) -> None:
+        """Probe the current endpoint, and replace it if it fails."""
+        with suppress(RpcError, NoAnswer, Refused):
+            await self.call(RANGE, PROBE, is_repeatable=True)
+
+    def close(self) -> None:
+        """Close all connections."""
+        self.link = None
+        while self._channels:
+            self._channels.popitem()[1].close()

@@ -1,0 +1,146 @@
+"""A `Channel` on `grpcio`.
+
+It uses the threaded API, because `grpc.aio` does not support several event loops in one process,
+and the application has its own loop in addition to Shoal's.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from queue import SimpleQueue
+from typing import Any, Final
+
+import grpc
+
+from memberlist.node import Address
+from shoal.engine.mailbox import resolve
+from shoal.net.addresses import format_address
+from shoal.remote.etcd.transport import Metadata, RpcError, Stream
+
+#: Bytes of a response. Listings are paged, but a watch response has up to 1,000 revisions.
+RESPONSE_MAX: Final = 2**31 - 1
+
+#: Messages of a stream that may wait for the event loop.
+BACKLOG: Final = 64
+
+_OPTIONS: Final = (
+    ("grpc.max_receive_message_length", RESPONSE_MAX),
+    ("grpc.initial_reconnect_backoff_ms", 100),
+    ("grpc.max_reconnect_backoff_ms", 1000),
+    ("grpc.use_local_subchannel_pool", 1),
+    ("grpc.service_config_disable_resolution", 1),
+    ("grpc.enable_http_proxy", 0),
+    ("grpc.enable_retries", 0),
+    ("grpc.keepalive_time_ms", 10_000),  # etcd tolerates a ping every 5 seconds
+    ("grpc.keepalive_timeout_ms", 10_000),
+)
+
+#: How gRPC's messages begin if a call has never had a connection.
+_UNSENT: Final = ("failed to connect to all addresses", "DNS resolution failed", "errors resolving")
+
+
+def _error(error: Any) -> RpcError:
+    code, text = error.code().name, error.details() or error.code().name
+    if code == "UNAVAILABLE" and text.startswith(_UNSENT):
+        return RpcError(code, text.rpartition("last error: ")[2], is_sent=False)
+    return RpcError(code, text)
+
+
+class GrpcChannel:
+    """A connection to one endpoint.
+
+    Args:
+        address: The endpoint.
+        pem: The certificate authority, certificate and private key for TLS; None without TLS.
+    """
+
+    def __init__(self, address: Address, pem: tuple[bytes | None, ...] | None) -> None:
+        target = f"dns:///{format_address(address)}"
+        if pem is None:
+            self._channel = grpc.insecure_channel(target, _OPTIONS)
+        else:
+            credentials = grpc.ssl_channel_credentials(pem[0], pem[2], pem[1])
+            self._channel = grpc.secure_channel(target, credentials, _OPTIONS)
+        self._methods: dict[str, Any] = {}
+
+    def _method(self, path: str) -> Any:
+        if (method := self._methods.get(path)) is None:
+            method = self._methods[path] = self._channel.unary_unary(path)
+        return method
+
+    async def call(self, path: str, request: bytes, metadata: Metadata, timeout: float) -> bytes:
+        """Call a method; see `Channel.call`."""
+        loop = asyncio.get_running_loop()
+        done: asyncio.Future[None] = loop.create_future()
+
+        def wake(_: object) -> None:
+            with suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(resolve, done)
+
+        try:
+            call = self._method(path).future(request, timeout, metadata)
+        except ValueError as error:
+            raise RpcError("CANCELLED", "the channel is closed", is_sent=False) from error
+        call.add_done_callback(wake)
+        try:
+            await done
+        except asyncio.CancelledError:
+            call.cancel()
+            raise
+        try:
+            response: bytes = call.result()
+        except grpc.RpcError as error:
+            raise _error(error) from None
+        except grpc.FutureCancelledError:
+            raise RpcError("CANCELLED", "the channel is closed") from None
+        return response
+
+    def stream(
+        self, path: str, metadata: Metadata, receive: Callable[[bytes | RpcError], None]
+    ) -> Stream:
+        """Open a stream; see `Channel.stream`."""
+        return _Stream(self._channel.stream_stream(path), metadata, receive)
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._channel.close()
+
+
+class _Stream:
+    """A stream whose responses a thread reads."""
+
+    def __init__(
+        self, method: Any, metadata: Metadata, receive: Callable[[bytes | RpcError], None]
+    ) -> None:
+        self._requests: SimpleQueue[bytes | None] = SimpleQueue()
+        self._loop = asyncio.get_running_loop()
+        self._receive = receive
+        self._room = threading.Semaphore(BACKLOG)
+        self._call = method(iter(self._requests.get, None), metadata=metadata)
+        threading.Thread(target=self._read, name="shoal-etcd-watch", daemon=True).start()
+
+    def send(self, message: bytes) -> None:
+        self._requests.put(message)
+
+    def close(self) -> None:
+        self._call.cancel()
+        self._requests.put(None)
+        self._room.release(BACKLOG)
+
+    def _read(self) -> None:
+        end = RpcError("UNAVAILABLE", "the server has closed the stream")
+        with suppress(RuntimeError):  # the loop is closed
+            try:
+                for message in self._call:
+                    self._room.acquire()
+                    self._loop.call_soon_threadsafe(self._deliver, message)
+            except grpc.RpcError as error:
+                end = _error(error)
+            self._loop.call_soon_threadsafe(self._receive, end)
+
+    def _deliver(self, message: bytes) -> None:
+        self._room.release()
+        self._receive(message)

@@ -1,0 +1,244 @@
+"""Turns the commands of `kvstore` into etcd's requests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from kvstore.commands import Check, Count, Delete, DeleteRange, Get, Keep, Put, Range, Txn
+from shoal.errors import Refused
+from shoal.etcd_api import pb
+
+#: As a `key`, the first of all keys; as a `range_end`, no end.
+EDGE: Final = b"\0"
+
+_SORTS: Final = {"key": 0, "version": 1, "create": 2, "mod": 3, "value": 4}
+_RESULTS: Final = {"=": 0, ">": 1, "<": 2, "!=": 3}
+_TARGETS: Final = {
+    "version": (0, "version"),
+    "create": (1, "create_revision"),
+    "mod": (2, "mod_revision"),
+    "value": (3, "value"),
+    "owner": (4, "lease"),
+}
+
+
+def unsupported(what: str) -> Refused:
+    """Return the error for a feature that etcd lacks."""
+    return Refused(f"etcd does not support {what}")
+
+
+def encode_key(key: str) -> bytes:
+    """Return a key in UTF-8. Surrogate escapes stand for the bytes of a binary key."""
+    if not isinstance(key, str):
+        raise TypeError(f"a key must be text, not {type(key).__name__}")
+    return key.encode(errors="surrogateescape")
+
+
+def lease_of(session: str) -> int | None:
+    """Return the lease of a session ID; 0 for no session, and None for an ID that is no lease."""
+    if len(session) != 16 or session.strip("0123456789abcdef"):
+        return None if session else 0
+    return int.from_bytes(bytes.fromhex(session), signed=True)
+
+
+def session_of(lease: int) -> str:
+    """Return a lease's ID as `etcdctl` prints it; "" for no lease."""
+    return f"{lease & (2**64 - 1):016x}" if lease else ""
+
+
+def bounds(selection: Range | Count | DeleteRange | Check) -> tuple[bytes, bytes]:
+    """Return the `key` and the `range_end` of a selection."""
+    if selection.prefix is not None:
+        if selection.start is not None or selection.end is not None:
+            raise ValueError("a selection has either a prefix, or a start and an end")
+        key = encode_key(selection.prefix)
+        stem = key.rstrip(b"\xff")
+        return key or EDGE, stem[:-1] + bytes([stem[-1] + 1]) if stem else EDGE
+    if selection.start is None:
+        raise ValueError("a selection needs a prefix or a start")
+    key = encode_key(selection.start)
+    if selection.end is None:
+        return key or EDGE, EDGE
+    end = encode_key(selection.end)
+    if end <= (key or EDGE):
+        return key or b"\1", key or b"\1"  # empty
+    return key or EDGE, b"" if end == key + b"\0" else end
+
+
+def range_request(read: Get | Range | Count, *, stale: bool = False) -> Any:
+    """Return the request for a read."""
+    if isinstance(read, Get):
+        return pb.RangeRequest(key=encode_key(read.key), revision=read.revision, serializable=stale)
+    key, end = bounds(read)
+    if isinstance(read, Count):
+        return pb.RangeRequest(
+            key=key, range_end=end, revision=read.revision, serializable=stale, count_only=True
+        )
+    if read.include_deleted_since is not None:
+        raise unsupported("Range(include_deleted_since=)")
+    if read.after is not None:
+        after, end = encode_key(read.after), end or key + b"\0"
+        if read.descending:
+            end = after if end == EDGE else min(end, after)
+        else:
+            key = max(key, after + b"\0")
+    is_sorted = read.descending or read.sort != "key"
+    return pb.RangeRequest(
+        key=key,
+        range_end=end,
+        limit=read.limit,
+        revision=read.revision,
+        sort_order=1 + read.descending if is_sorted else 0,
+        sort_target=_SORTS[read.sort],
+        serializable=stale,
+        keys_only=read.keys_only,
+        min_mod_revision=read.min_mod_revision,
+        max_mod_revision=read.max_mod_revision,
+        min_create_revision=read.min_create_revision,
+        max_create_revision=read.max_create_revision,
+    )
+
+
+def put_request(put: Put, leases: Mapping[int, int]) -> Any:
+    """Return the request for a write; `leases` has a lease for each TTL in milliseconds."""
+    if put.flags not in {0, Keep.KEEP}:
+        raise unsupported("flags on a key")
+    lease = 0
+    if isinstance(put.owner, str):
+        if isinstance(put.ttl, int):
+            raise unsupported("a key with both an owner and a ttl")
+        lease = lease_of(put.owner) or -1  # etcd reports that it does not exist
+    elif isinstance(put.ttl, int):
+        lease = leases[put.ttl]
+    return pb.PutRequest(
+        key=encode_key(put.key),
+        value=b"" if put.keep_value else put.value,
+        lease=lease,
+        prev_kv=True,  # the new entry's version and creation revision follow from it
+        ignore_value=put.keep_value,
+        ignore_lease=put.keep_value and put.owner is put.ttl is Keep.KEEP,
+    )
+
+
+def compare(check: Check) -> Any:
+    """Return the comparison for a condition."""
+    key, end = bounds(check) if check.key is None else (encode_key(check.key), b"")
+    target: str = check.target
+    operator: str = check.operator
+    operand: object = check.operand
+    if target == "exists" and operator in {"=", "!="}:
+        target, operator, operand = "version", ">" if operand == (operator == "=") else "=", 0
+    elif target == "owner" and operator in {"=", "!="} and isinstance(operand, str):
+        if (operand := lease_of(operand)) is None:  # no key has that owner
+            target, operator, operand = "version", "<" if operator == "=" else "!=", -1
+    elif operator in {"<=", ">="} and type(operand) is int:
+        operator, operand = operator[0], operand + (1 if operator == "<=" else -1)
+    if target not in _TARGETS or operator not in _RESULTS:
+        raise unsupported(f"the condition {check.target!r} with {check.operator!r}")
+    number, field = _TARGETS[target]
+    return pb.Compare(
+        key=key, range_end=end, target=number, result=_RESULTS[operator], **{field: operand}
+    )
+
+
+def walk(command: object) -> Iterator[object]:
+    """Yield a command's operations at all levels."""
+    if isinstance(command, Txn):
+        for operation in (*command.then, *command.otherwise):
+            yield from walk(operation)
+    else:
+        yield command
+
+
+def conditions(operation: object) -> Iterator[Check]:
+    """Yield the conditions of an operation, whose failure refuses the whole transaction."""
+    if isinstance(operation, Check):
+        yield operation
+    elif isinstance(operation, Put | Delete):
+        if operation.cas is not None:
+            yield Check(operation.key, "mod", "=", operation.cas)
+        if operation.if_version is not None:
+            yield Check(operation.key, "version", "=", operation.if_version)
+
+
+def guarded(operations: Sequence[object]) -> list[int]:
+    """Return the positions of the operations that have conditions."""
+    return [at for at, each in enumerate(operations) if next(conditions(each), None) is not None]
+
+
+class TxnBuilder:
+    """Builds the request for a transaction.
+
+    etcd has no conditions on single operations. A branch that has some becomes a nested
+    transaction, which runs the branch if they all hold, and otherwise reads the keys.
+
+    Attributes:
+        leases: A lease for each TTL in milliseconds.
+        absent: Keys with a conditional deletion that are expected to be absent, which satisfies it.
+    """
+
+    def __init__(self) -> None:
+        self.leases: dict[int, int] = {}
+        self.absent: set[str] = set()
+
+    def build(self, txn: Txn) -> Any:
+        """Return the request."""
+        return pb.TxnRequest(
+            compare=[compare(each) for each in txn.when],
+            success=self._branch(txn.then),
+            failure=self._branch(txn.otherwise),
+        )
+
+    def _branch(self, operations: Sequence[Any]) -> list[Any]:
+        requests = [self._operation(each) for each in operations if not isinstance(each, Check)]
+        if not (positions := guarded(operations)):
+            return requests
+        compares, reports = [], []
+        for at in positions:
+            operation = operations[at]
+            _check_order(operation, operations[:at])
+            checks = list(conditions(operation))
+            if isinstance(operation, Delete) and operation.key in self.absent:
+                checks = [Check(operation.key, operand=False)]
+            own = [compare(each) for each in checks]
+            compares += own
+            read = pb.RequestOp(request_range=pb.RangeRequest(key=own[0].key))
+            reports.append(pb.RequestOp(request_txn=pb.TxnRequest(compare=own, failure=[read])))
+        inner = pb.TxnRequest(compare=compares, success=requests, failure=reports)
+        return [pb.RequestOp(request_txn=inner)]
+
+    def _operation(self, operation: object) -> Any:
+        match operation:
+            case Put():
+                return pb.RequestOp(request_put=put_request(operation, self.leases))
+            case Get() | Range() | Count():
+                return pb.RequestOp(request_range=range_request(operation))
+            case Delete():
+                key, end = encode_key(operation.key), b""
+            case DeleteRange() if operation.limit is None:
+                key, end = bounds(operation)
+            case DeleteRange():
+                raise unsupported("DeleteRange(limit=)")
+            case Txn():
+                if guarded(operation.then) or guarded(operation.otherwise):
+                    raise unsupported("conditional operations in a nested transaction: use `when`")
+                return pb.RequestOp(request_txn=self.build(operation))
+            case _:
+                raise unsupported(f"the command {type(operation).__name__}")
+        request = pb.DeleteRangeRequest(key=key, range_end=end, prev_kv=operation.want_previous)
+        return pb.RequestOp(request_delete_range=request)
+
+
+def _check_order(operation: Put | Delete | Check, earlier: Sequence[object]) -> None:
+    """Reject a condition on a key that the transaction may have changed: etcd checks it first."""
+    for each in walk(Txn(then=tuple(earlier))):  # type: ignore[arg-type]
+        if isinstance(each, DeleteRange) and operation.key is not None:
+            key, end = bounds(each)
+            wanted = encode_key(operation.key)
+            overlaps = key <= wanted and (end == EDGE or wanted < (end or key + b"\0"))
+        else:
+            writes = isinstance(each, Put | Delete | DeleteRange)
+            overlaps = writes and operation.key in {None, getattr(each, "key", None)}
+        if overlaps:
+            raise unsupported("a condition on a key that the same transaction has changed")

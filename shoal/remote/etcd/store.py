@@ -1,0 +1,402 @@
+"""`EtcdStore`: the store interface of `shoal.coordination`, on etcd's version 3 API."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from attrs import evolve
+
+from kvstore.change import Event
+from kvstore.commands import Check, Command, Count, Get, Keys, Operation, Put, Range, Txn
+from kvstore.entry import Entry
+from kvstore.refusals import Compacted, Future, Malformed, TxnFailed
+from kvstore.results import GetOk, KeysOk, RangeOk, Result
+from shoal.coordination.errors import NoAnswer, StoreRefused, WatchLost
+from shoal.coordination.store import Position, expect
+from shoal.errors import Unreachable
+from shoal.etcd_api import pb
+from shoal.remote.base import CLOSED, RemoteStore
+from shoal.remote.etcd import endpoints, requests, results
+from shoal.remote.etcd.endpoints import Endpoints, Method
+from shoal.remote.etcd.transport import Dialer, RpcError
+from shoal.remote.etcd.watches import Subscription, WatchStream
+from shoal.remote.url import Url
+
+#: Maximum seconds for which `open` tries the endpoints.
+CONNECT_TIME = 10.0
+
+#: Seconds between two checks of the current endpoint and of the watches.
+CHECK_INTERVAL: Final = 2.0
+
+#: Keys in the first page of a listing, and the bytes that later pages aim at.
+FIRST_PAGE, PAGE_BYTES = 256, 4 << 20
+
+#: Attempts of a request that starts again after a concurrent change or a compaction.
+ATTEMPTS: Final = 10
+
+_REPLACED: Final = "the store was replaced by another one, with another history"
+
+#: A transaction that needs no permission and changes nothing, but passes through the log.
+_EMPTY: Final[bytes] = pb.TxnRequest(success=[{"request_txn": {}}]).SerializeToString()
+
+
+class EtcdStore(RemoteStore):
+    """An etcd cluster; see `connect` for the arguments. A session is a lease."""
+
+    resolves_writes = False
+
+    def __init__(
+        self, name: str, url: Url, dialer: Dialer, timeout: float, login: tuple[str, str] | None
+    ) -> None:
+        super().__init__(name)
+        self._url = url
+        self._is_direct = dialer.is_thread_safe
+        self._endpoints = Endpoints(self, url.addresses, dialer, timeout, login)
+        self._stream: WatchStream | None = None
+
+    async def open(self) -> None:
+        """Wait for an endpoint that has a quorum."""
+        if await self._endpoints.connect(min(self._endpoints.timeout, CONNECT_TIME)) is None:
+            advice = "does it use TLS (etcds://)?"
+            errors = self._endpoints.describe_errors()
+            is_plain = self._url.scheme == "etcd" and ("closed" in errors or "reset" in errors)
+            raise Unreachable(f"cannot reach etcd: {errors}{f'; {advice}' if is_plain else ''}")
+        self._current_stream()
+        self.spawn(self._monitor())
+
+    async def disconnect(self) -> None:
+        """Close the watches and the connections."""
+        if self._stream is not None:
+            self._stream.close(RpcError("CANCELLED", CLOSED))
+        self._endpoints.close()
+
+    async def _monitor(self) -> None:
+        """Detect an endpoint that fails silently, which a watch would never notice."""
+        while True:
+            responses = self._endpoints.responses
+            await asyncio.sleep(CHECK_INTERVAL)
+            if self._endpoints.responses == responses:
+                await self._endpoints.check()
+            if (stream := self._current_stream()) is not None:
+                stream.maintain()
+
+    async def _call(self, method: Method, request: Any, *, is_repeatable: bool = True) -> Any:
+        data = request if isinstance(request, bytes) else request.SerializeToString()
+        return await self._endpoints.call(method, data, is_repeatable=is_repeatable)
+
+    # --- reads and writes
+
+    async def read(
+        self, command: Operation, *, stale: bool = False, actor: str | None = None
+    ) -> Result:
+        """Execute a read; see `Store.read`."""
+        if not isinstance(command, Get) and not _only_reads(command):
+            return Malformed("command", f"{type(command).__name__} is not a read")
+        work = self._execute(command, stale, actor)
+        return await (work if self._is_direct else self.run(work))
+
+    async def write(self, command: Command, *, actor: str | None = None) -> Result:
+        """Apply a command at most once; see `Store.write`."""
+        work = self._execute(command, False, actor)
+        return await (work if self._is_direct else self.run(work))
+
+    async def _execute(self, command: Any, stale: bool, actor: str | None) -> Result:
+        if actor is not None:
+            raise requests.unsupported("actor=: pass user= and password= to `connect`")
+        try:
+            if isinstance(command, Get | Range | Count):
+                request = requests.range_request(command, stale=stale)
+                response = await self._call(endpoints.RANGE, request)
+                return results.read_result(command, response, response.header.revision)
+            if isinstance(command, Put) and _is_plain(command):
+                request = requests.put_request(command, {})
+                response = await self._call(endpoints.PUT, request, is_repeatable=False)
+                return results.put_result(command, 0, response, response.header.revision)
+            if isinstance(command, Keys):
+                return await self._keys(command, stale)
+            if isinstance(command, Txn):
+                return await self._transact(command)
+            done = await self._transact(Txn(then=(command,)))
+            return done.errors[0].refusal if isinstance(done, TxnFailed) else done.results[0]
+        except RpcError as error:
+            return results.refusal(command, error)
+
+    async def _transact(self, txn: Txn) -> Any:
+        builder = requests.TxnBuilder()
+        puts = [each for each in requests.walk(txn) if isinstance(each, Put)]
+        builder.leases = {put.ttl: 0 for put in puts if isinstance(put.ttl, int)}
+        request = builder.build(txn)  # raises before a lease is granted
+        if builder.leases:
+            for ttl in builder.leases:
+                builder.leases[ttl] = await self._grant(ttl)
+            request = builder.build(txn)
+        for _ in range(ATTEMPTS):
+            response = await self._call(endpoints.TXN, request, is_repeatable=_only_reads(txn))
+            reader = results.TxnReader(builder.leases, response.header.revision)
+            if (result := reader.read(txn, response)) is not None:
+                return result
+            builder.absent = reader.absent | (builder.absent - reader.present)
+            request = builder.build(txn)
+        raise NoAnswer("the keys of the conditional deletions keep changing", sent=True)
+
+    async def _keys(self, command: Keys, stale: bool) -> Result:
+        """List names. All keys are read, because etcd cannot skip those inside a directory."""
+        selection = Range(
+            command.prefix, after=command.after, revision=command.revision, keys_only=True
+        )
+        prefix, separator, after = command.prefix, command.separator, command.after
+        names: dict[str, None] = {}
+        while True:
+            found = await self._execute(evolve(selection, limit=1001), stale, None)
+            if not isinstance(found, RangeOk):
+                return found
+            for key in found.keys:
+                head, cut, _ = (
+                    key[len(prefix) :].partition(separator) if separator else ("", "", "")
+                )
+                if (name := prefix + head + cut if cut else key) != after:
+                    names[name] = None
+            is_cut = command.limit is not None and len(names) > command.limit
+            if is_cut or found.next is None:
+                page = tuple(names)[: command.limit]
+                return KeysOk(page, page[-1] if is_cut else None, found.revision, found.revision)
+            selection = evolve(selection, after=found.next, revision=found.revision)
+
+    async def select(self, selection: Range, *, stale: bool = False) -> tuple[Sequence[Entry], int]:
+        """Read a selection in pages, all at one revision; start again after a compaction."""
+        if selection.sort != "key" or selection.max_bytes is not None:
+            return await super().select(selection, stale=stale)
+        for _ in range(ATTEMPTS - 1):
+            try:
+                return await self._select(selection, stale)
+            except StoreRefused as error:
+                if selection.revision or not isinstance(error.refusal, Compacted | Future):
+                    raise
+        return await self._select(selection, stale)
+
+    async def _select(self, selection: Range, stale: bool) -> tuple[Sequence[Entry], int]:
+        entries: list[Entry] = []
+        size, limit = FIRST_PAGE, selection.limit
+        while True:
+            page = evolve(
+                selection, limit=size if limit is None else min(size, limit - len(entries))
+            )
+            found = expect(await self.read(page, stale=stale), RangeOk)
+            entries += found.entries
+            if found.next is None or len(entries) == limit:
+                return entries, found.revision
+            # etcd counts the remaining keys for each page, so small pages would be quadratic.
+            used = sum(len(each[0]) + len(each[1]) + 32 for each in found.records)
+            size = max(1, min(8 * size, size * PAGE_BYTES // used))
+            selection = evolve(selection, after=found.next, revision=found.revision)
+
+    async def revision(self) -> int:
+        """Return the current revision, whichever keys the user may read."""
+        return int((await self._header()).revision)
+
+    async def _header(self) -> Any:
+        """Return the header of a linearizable response."""
+        with suppress(RpcError):
+            return (await self._call(endpoints.RANGE, endpoints.PROBE)).header
+        return (await self._checked(endpoints.TXN, _EMPTY)).header
+
+    async def _checked(self, method: Method, request: Any) -> Any:
+        try:
+            return await self._call(method, request)
+        except RpcError as error:
+            raise StoreRefused(error.text, results.refusal(None, error)) from None
+
+    def line_prefix(self, kind: str, name: str) -> str:
+        """Return the prefix of etcd's own recipe for a lock or an election."""
+        if kind in {"semaphore", "barrier"}:
+            return f"{name}.{kind}/"
+        return f"{name}/"
+
+    # --- leases
+
+    async def _grant(self, milliseconds: int) -> int:
+        """Grant a lease. A repetition is harmless, because an unused lease expires."""
+        request = pb.LeaseGrantRequest(TTL=-(-milliseconds // 1000))
+        return int((await self._checked(endpoints.GRANT, request)).ID)
+
+    async def open_session(self, ttl: float, name: str) -> str:
+        """Grant a lease of whole seconds; etcd has no name for it."""
+        del name
+        return requests.session_of(await self._grant(round(ttl * 1000)))
+
+    async def renew_session(self, session: str) -> bool:
+        """Renew a lease; return whether it exists."""
+        request = pb.LeaseKeepAliveRequest(ID=requests.lease_of(session))
+        for _ in range(ATTEMPTS):
+            response = await self._checked(endpoints.KEEP_ALIVE, request)
+            if response.TTL <= 0:
+                return False
+            # A leader renews a lease without a quorum, so it may have been deposed already.
+            if (await self._header()).raft_term <= response.header.raft_term:
+                return True
+        raise NoAnswer("the leader keeps changing", sent=True)
+
+    async def lease_ttl(self, session: str) -> float | None:
+        """Return the seconds for which a lease was granted; None if it has expired."""
+        request = pb.LeaseTimeToLiveRequest(ID=requests.lease_of(session))
+        response = await self._checked(endpoints.TIME_TO_LIVE, request)
+        return None if response.TTL < 0 else float(response.grantedTTL)
+
+    # --- watches
+
+    def _current_stream(self) -> WatchStream | None:
+        """Return the stream to the current endpoint; None while there is no endpoint."""
+        stream, link = self._stream, self._endpoints.link
+        if link is not None and (stream is None or stream.end or stream.link is not link):
+            if stream is not None:
+                stream.close(RpcError("CANCELLED", "the endpoint has changed"))
+            self._stream = WatchStream(link)
+        return None if link is None else self._stream
+
+    async def _subscribe(
+        self, selection: tuple[bytes, bytes], after: int | None
+    ) -> tuple[WatchStream, Subscription]:
+        """Return a subscription that etcd has confirmed.
+
+        Raises:
+            NoAnswer: The endpoint has failed.
+            StoreRefused: The user may not read the keys.
+        """
+        self.check_running()
+        await self._endpoints.connect(self._endpoints.timeout)
+        if (stream := self._current_stream()) is None:
+            raise NoAnswer(self._endpoints.describe_errors(), sent=False)
+        subscription = stream.subscribe(selection, after)
+        try:
+            await subscription.wait(endpoints.WRITE_TIME)
+            if subscription.id is not None:
+                return stream, subscription
+        except BaseException:
+            stream.cancel(subscription)
+            raise
+        error = subscription.end or RpcError("DEADLINE_EXCEEDED", "no response in time")
+        stream.cancel(subscription)
+        if subscription.header is not None and not endpoints.is_token_error(error.text):
+            # etcd 3.4 also reports an expired token as a missing permission.
+            read = pb.RangeRequest(key=selection[0], range_end=selection[1], count_only=True)
+            await self._checked(endpoints.RANGE, read)
+            if self._endpoints.link is stream.link:
+                raise StoreRefused(f"etcd rejects the watch: {error}", results.Rejected(error.text))
+        elif error.code != "CANCELLED":
+            self._endpoints.fail(stream.link, error)
+        await asyncio.sleep(endpoints.RETRY_PAUSE)
+        raise NoAnswer(error.text, sent=True)
+
+    async def changes(
+        self, selection: Range, after: Position, timeout: float
+    ) -> tuple[Sequence[Event], Position]:
+        """Wait for changes; see `Store.changes`."""
+        return await self.run(self._changes(requests.bounds(selection), after, timeout))
+
+    async def _changes(
+        self, selection: tuple[bytes, bytes], after: Position, timeout: float
+    ) -> tuple[Sequence[Event], Position]:
+        self.check_running()
+        stream = self._stream
+        subscription = None if stream is None else stream.resume(selection, after.revision)
+        if stream is None or subscription is None:
+            stream, subscription = await self._subscribe(selection, after.revision)
+            try:
+                await self._check_history(subscription, after)
+            except BaseException:
+                stream.cancel(subscription)
+                raise
+        position = after.revision
+        try:
+            if not subscription.events and subscription.end is None:
+                await subscription.wait(timeout)
+            events, position = subscription.take(), subscription.revision
+        finally:
+            if subscription.end is None:
+                stream.park(subscription, position)
+        if not events and subscription.is_compacted:
+            raise WatchLost(f"changes after revision {after.revision} are compacted")
+        if not events and subscription.end is not None:
+            await asyncio.sleep(endpoints.RETRY_PAUSE / 10)
+        return events, Position(position, frozenset({f"{subscription.header.cluster_id:x}"}))
+
+    async def _check_history(self, subscription: Subscription, after: Position) -> None:
+        """Raise `WatchLost` unless a new subscription will get every change after a position."""
+        header = subscription.header
+        if after.origin and f"{header.cluster_id:x}" not in after.origin:
+            raise WatchLost(_REPLACED)
+        if header.revision < after.revision and await self.revision() < after.revision:
+            raise WatchLost(_REPLACED)
+        if header.revision > after.revision > 0:
+            # etcd accepts a watch that starts at the compacted revision, but loses its deletions.
+            read = pb.RangeRequest(
+                key=subscription.selection[0], revision=after.revision, serializable=True
+            )
+            try:
+                await self._call(endpoints.RANGE, read)
+            except RpcError as error:
+                if isinstance(results.refusal(None, error), Compacted):
+                    text = f"changes after revision {after.revision} are compacted"
+                    raise WatchLost(text) from None
+
+    async def wait_for_change(
+        self,
+        selection: Range,
+        after: int,
+        timeout: float,
+        matches: Callable[[Event], bool] | None = None,
+    ) -> int | None:
+        """Wait for a change; see `Store.wait_for_change`.
+
+        etcd serves a watch that starts in the past only every 100 ms, which would delay each
+        handoff of a lock. A single key is therefore watched from now on, and read for the past.
+        """
+        bounds = requests.bounds(selection)
+        if matches is not None or bounds[1] or selection.start is None:
+            return await super().wait_for_change(
+                selection, after, timeout, matches or (lambda _: True)
+            )
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                stream, subscription = await self._subscribe(bounds, None)
+                try:
+                    return await self._next_change(subscription, selection, after, timeout)
+                finally:
+                    stream.cancel(subscription)
+        return None
+
+    async def _next_change(
+        self, subscription: Subscription, selection: Range, after: int, timeout: float
+    ) -> int | None:
+        assert selection.start is not None
+        if subscription.header.revision > after:
+            now = expect(await self.read(Get(selection.start), stale=True), GetOk)
+            if now.revision < subscription.header.revision:
+                return None
+            if now.entry is None:
+                before = await self.read(Get(selection.start, after), stale=True)
+                if not isinstance(before, GetOk) or before.entry is not None:
+                    return now.revision
+                return await super().wait_for_change(selection, after, timeout)
+            if now.entry.mod_revision > after:
+                return now.entry.mod_revision
+        while True:
+            for each in subscription.take():
+                if each.revision > after:
+                    return each.revision
+            if subscription.end is not None:
+                return None
+            await subscription.wait(timeout)
+
+
+def _is_plain(put: Put) -> bool:
+    return put.cas is None and put.if_version is None and not isinstance(put.ttl, int)
+
+
+def _only_reads(command: object) -> bool:
+    return all(
+        isinstance(each, Get | Range | Count | Keys | Check) for each in requests.walk(command)
+    )

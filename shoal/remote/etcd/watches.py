@@ -1,0 +1,204 @@
+"""All watches of a client, on one stream to the current endpoint.
+
+`Store.changes` is a request for the next changes after a position. A `Subscription` outlives that
+request for a few seconds, so that the next request from the same position continues it. Whenever a
+subscription fails, the next request creates another one from its position.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from typing import Any, Final
+
+from google.protobuf.message import DecodeError
+
+from kvstore.change import Event
+from shoal.engine.mailbox import resolve
+from shoal.etcd_api import pb
+from shoal.remote.etcd.endpoints import Link
+from shoal.remote.etcd.results import event
+from shoal.remote.etcd.transport import RpcError
+
+WATCH: Final = "/etcdserverpb.Watch/Watch"
+
+#: Seconds for which a subscription without a reader is kept.
+IDLE_TIME: Final = 5.0
+
+#: Bytes of events that a subscription buffers. A slower reader continues from etcd's history.
+BUFFER_MAX: Final = 16 << 20
+
+_PROGRESS: Final[bytes] = pb.WatchRequest(progress_request={}).SerializeToString()
+
+
+class Subscription:
+    """One watcher in etcd.
+
+    Attributes:
+        selection: Its `key` and `range_end`.
+        revision: The revision up to which all events were received.
+        header: The header of the response that confirmed it; None before.
+        events: The events that were received and not yet taken.
+        end: Why no more events will arrive; None while some may.
+        is_compacted: Whether it ended because etcd no longer has the events.
+    """
+
+    def __init__(self, selection: tuple[bytes, bytes], revision: int) -> None:
+        self.selection = selection
+        self.revision = revision
+        self.header: Any = None
+        self.events: list[Event] = []
+        self.end: RpcError | None = None
+        self.is_compacted = False
+        self.id: int | None = None
+        self.size = 0
+        self.progress = 0  # a revision that etcd has reported, and that is not yet trusted
+        self._waiter: asyncio.Future[None] | None = None
+
+    async def wait(self, timeout: float) -> None:
+        """Wait for the next response, for at most `timeout` seconds."""
+        loop = asyncio.get_running_loop()
+        self._waiter = loop.create_future()
+        timer = loop.call_later(timeout, self.wake)
+        try:
+            await self._waiter
+        finally:
+            timer.cancel()
+
+    def wake(self) -> None:
+        """End `wait`."""
+        if self._waiter is not None:
+            resolve(self._waiter)
+
+    def take(self) -> list[Event]:
+        """Return and forget the buffered events."""
+        events, self.events, self.size = self.events, [], 0
+        return events
+
+
+class WatchStream:
+    """The subscriptions at one endpoint; used on the engine only.
+
+    Attributes:
+        link: The endpoint.
+        end: Why the stream has ended; None while it is open.
+    """
+
+    def __init__(self, link: Link) -> None:
+        self.link = link
+        self.end: RpcError | None = None
+        self._creating: deque[Subscription] = deque()  # etcd confirms them in order
+        self._active: dict[int, Subscription] = {}
+        self._idle: dict[tuple[tuple[bytes, bytes], int], list[tuple[Subscription, float]]] = {}
+        self._loop = asyncio.get_running_loop()
+        self._progress_at = 0.0
+        self._stream = link.channel.stream(WATCH, link.metadata, self._receive)
+
+    def subscribe(self, selection: tuple[bytes, bytes], after: int | None) -> Subscription:
+        """Create a subscription to the changes after a revision; None for the current one."""
+        subscription = Subscription(selection, after or 0)
+        start = 0 if after is None else after + 1
+        create = pb.WatchCreateRequest(
+            key=selection[0], range_end=selection[1], start_revision=start
+        )
+        self._creating.append(subscription)
+        self._stream.send(pb.WatchRequest(create_request=create).SerializeToString())
+        return subscription
+
+    def park(self, subscription: Subscription, position: int) -> None:
+        """Keep a subscription whose reader has received all events up to `position`."""
+        idle = self._idle.setdefault((subscription.selection, position), [])
+        idle.append((subscription, self._loop.time() + IDLE_TIME))
+
+    def resume(self, selection: tuple[bytes, bytes], position: int) -> Subscription | None:
+        """Return a parked subscription that continues after `position`."""
+        if not (idle := self._idle.get((selection, position))):
+            return None
+        subscription = idle.pop()[0]
+        if not idle:
+            del self._idle[selection, position]
+        return subscription
+
+    def cancel(self, subscription: Subscription) -> None:
+        """End a subscription; its buffered events stay."""
+        subscription.end = subscription.end or RpcError("CANCELLED", "the watch was cancelled")
+        if subscription.id is not None and self._active.pop(subscription.id, None) is not None:
+            cancel = pb.WatchRequest(cancel_request={"watch_id": subscription.id})
+            self._stream.send(cancel.SerializeToString())
+
+    def maintain(self) -> None:
+        """End the subscriptions that have no reader, and request the progress of the others."""
+        now = self._loop.time()
+        for key, idle in tuple(self._idle.items()):
+            while idle and idle[0][1] <= now:
+                self.cancel(idle.pop(0)[0])
+            if not idle:
+                del self._idle[key]
+        if self._active:
+            self._stream.send(_PROGRESS)
+
+    def close(self, reason: RpcError) -> None:
+        """End the stream and all subscriptions."""
+        if self.end is None:
+            self.end = reason
+            self._stream.close()
+            for subscription in (*self._creating, *self._active.values()):
+                subscription.end = subscription.end or reason
+                subscription.wake()
+            self._creating.clear()
+            self._active.clear()
+
+    def _receive(self, message: bytes | RpcError) -> None:
+        if self.end is not None:
+            return
+        if isinstance(message, RpcError):
+            self.close(message)
+            return
+        try:
+            response = pb.WatchResponse.FromString(message)
+        except DecodeError:
+            self.close(RpcError("INTERNAL", "the response is not a message of etcd"))
+            return
+        if response.created and self._creating:
+            self._confirm(self._creating.popleft(), response)
+        elif response.watch_id == -1:
+            self._advance(response.header.revision)
+        elif (subscription := self._active.get(response.watch_id)) is not None:
+            self._deliver(subscription, response, len(message))
+
+    def _confirm(self, subscription: Subscription, response: Any) -> None:
+        subscription.header = response.header
+        if response.canceled:
+            subscription.end = RpcError("PERMISSION_DENIED", response.cancel_reason)
+        else:
+            subscription.id = response.watch_id
+            self._active[response.watch_id] = subscription
+            if subscription.end is not None:
+                self.cancel(subscription)
+        subscription.wake()
+
+    def _deliver(self, subscription: Subscription, response: Any, size: int) -> None:
+        subscription.progress = 0
+        if response.events:
+            subscription.events += map(event, response.events)
+            subscription.revision = max(subscription.revision, subscription.events[-1].revision)
+            subscription.size += size
+        if response.compact_revision or response.canceled:
+            subscription.is_compacted = bool(response.compact_revision)
+            subscription.end = RpcError("CANCELLED", response.cancel_reason)
+        if subscription.end is not None or subscription.size > BUFFER_MAX:
+            self.cancel(subscription)
+        subscription.wake()
+
+    def _advance(self, revision: int) -> None:
+        """Handle a progress report.
+
+        Before 3.4.31 and 3.5.13, a report can overtake events. A subscription therefore trusts a
+        report only when a later one arrives, a second or more afterwards, with no event in between.
+        """
+        now = self._loop.time()
+        if now >= self._progress_at + 1.0:
+            self._progress_at = now
+            for subscription in self._active.values():
+                subscription.revision = max(subscription.revision, subscription.progress)
+                subscription.progress = revision

@@ -1,0 +1,66 @@
+"""The URL of a store: `SCHEME://[USER:PASSWORD@]HOST[:PORT][,HOST[:PORT]...]`."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+from urllib.parse import unquote
+
+from memberlist.node import Address, parse_address
+from shoal.net.addresses import format_address
+
+#: The default port of each scheme.
+PORTS: Final = {"shoal": 7946, "etcd": 2379, "etcds": 2379}
+
+_ADVICE: Final = {"http": "for etcd, write etcd://", "https": "for etcd with TLS, write etcds://"}
+
+
+class Url(NamedTuple):
+    """A parsed URL. Its text never contains the user or the password."""
+
+    scheme: str
+    addresses: tuple[Address, ...]
+    user: str | None = None
+    password: str | None = None
+
+    def __str__(self) -> str:
+        return f"{self.scheme}://{','.join(map(format_address, self.addresses))}"
+
+    __repr__ = __str__
+
+
+def parse_url(text: str) -> Url:
+    """Parse the URL of a store.
+
+    >>> parse_url("etcd://root:secret@db1,[::1]:4001/")
+    etcd://db1:2379,[::1]:4001
+    """
+    if not isinstance(text, str):
+        raise TypeError(
+            f"url must be a string such as 'etcd://db1:2379', not {type(text).__name__}"
+        )
+    scheme, separator, rest = text.strip().partition("://")
+    if not separator:
+        scheme, rest = "", scheme
+    credentials, _, hosts = rest.rpartition("@")
+    shown = f"{scheme}{separator}{hosts}"
+    scheme = scheme.lower()
+    if scheme not in PORTS:
+        advice = _ADVICE.get(scheme, "the URL must begin with shoal://, etcd:// or etcds://")
+        raise ValueError(f"{shown!r} has {'an unknown' if scheme else 'no'} scheme: {advice}")
+    addresses = []
+    for part in hosts.split(","):
+        host = re.sub(f"(?i)^{scheme}://", "", part.strip()).removesuffix("/")
+        try:
+            if not re.fullmatch(r"[\w.:%\[\]-]+", host):
+                raise ValueError(f"expected HOST or HOST:PORT, not {host!r}")  # noqa: TRY301
+            addresses.append(parse_address(host, PORTS[scheme]))
+        except ValueError as error:
+            raise ValueError(f"invalid URL {shown!r}: {error}") from None
+    user, colon, password = credentials.partition(":")
+    return Url(
+        scheme,
+        tuple(dict.fromkeys(addresses)),
+        unquote(user) if credentials else None,
+        unquote(password) if colon else None,
+    )

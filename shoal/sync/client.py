@@ -1,0 +1,48 @@
+"""`shoal.connect` for programs without asyncio."""
+
+from __future__ import annotations
+
+from typing import NoReturn
+
+from shoal.remote import client
+from shoal.remote.base import Tls
+from shoal.sync.store import StoreMethods
+
+
+class Client(StoreMethods[client.Client]):
+    """A client with the keys, watches, locks and recipes of `shoal.sync.Node`: see `connect`."""
+
+    @property
+    def name(self) -> str:
+        """The client's name, for logs and as the default value of an election."""
+        return self._original.name
+
+    @property
+    def url(self) -> str:
+        """The URL of the store, without a user or a password."""
+        return self._original.url
+
+    def replicated(self, name: str, kind: type[object] | None = None) -> NoReturn:
+        """Raise `Refused`: replicated objects need a `Node`."""
+        self._original.replicated(name, kind)
+
+
+def connect(
+    url: str,
+    *,
+    name: str | None = None,
+    timeout: float = client.REQUEST_TIMEOUT,
+    key: str | bytes | None = None,
+    tls: Tls = None,
+    user: str | None = None,
+    password: str | None = None,
+) -> Client:
+    """Return a blocking client of a store, for `with`; the arguments are those of `shoal.connect`.
+
+    Any thread may use the client. In a server that forks, connect after the fork.
+    """
+    return Client(
+        client.connect(
+            url, name=name, timeout=timeout, key=key, tls=tls, user=user, password=password
+        )
+    )
