@@ -27,7 +27,7 @@ Source: Raft paper figure 2 and figure 13; dissertation 3.10, 6.4 and 9.6; etcd-
 from __future__ import annotations
 
 from enum import Enum
-from typing import TypeAlias, get_args
+from typing import Any, TypeAlias, get_args
 
 import attrs
 
@@ -35,6 +35,9 @@ from raft.entries import NO_ENTRIES, Entries
 from raft.errors import Drop
 from raft.membership.configuration import Configuration
 from raft.values import Value
+
+# Typed as `Any`, like its field: with `str`, mypyc rejects the object that `attrs.field` returns.
+_NO_CLUSTER_ID: Any = ""
 
 
 class Refusal(Enum):
@@ -61,7 +64,7 @@ class _Message:
     to: str
     source: str
     term: int
-    cluster_id: str = attrs.field(default="", kw_only=True, eq=False, repr=False)
+    cluster_id: Any = attrs.field(default=_NO_CLUSTER_ID, kw_only=True, eq=False, repr=False)
 
 
 class AppendEntries(Value):

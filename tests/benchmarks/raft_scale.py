@@ -16,7 +16,7 @@ from random import Random
 from zlib import crc32
 
 from raft import Config
-from raft.statemachine import InlineStateMachine, RequestCompleted, pump
+from raft.statemachine import InlineStateMachine, RequestCompleted, Settings, pump
 from raft.wal import StreamingStorage
 from shoal.disk import Directory, LogDirectory
 from tests.raft.group_hosts import Hosts
@@ -89,12 +89,14 @@ def serve(name, folder, size, peer, results):
         now=time.monotonic(),
         stored=storage.stored,
         snapshots=storage.snapshots,
+        settings=Settings(membership_timeout=3600.0),
         initial=["a"] if name == "a" else (),
         snapshot_due=lambda entries, _size, _last: entries >= size,
     )
 
     def step():
-        if peer.poll(0.01):
+        peer.poll(0.01)
+        while peer.poll():
             server.receive(peer.recv_bytes(), time.monotonic())
         return pump(server, time.monotonic(), lambda _, data: peer.send_bytes(data), storage)
 
