@@ -45,7 +45,7 @@ CASES = (
         "orders lines by the writers' clocks",
         "ohdearquant/khive#780",
         [("{len(lines):04}", "{time.time():.3f}")],
-        seed=12,
+        seed=8,
     ),
     Case(
         leaders.jobs,
@@ -53,7 +53,7 @@ CASES = (
         "does a job before it is noted",
         "apache/curator#1122",
         moved=("print(job)", 'await node.put("done"'),
-        seed=2,
+        seed=3,
     ),
     Case(
         leaders.invoices,
@@ -61,7 +61,7 @@ CASES = (
         "believes that a lock guards its writes",
         "etcd-io/etcd#10811",
         [(", if_revision=revision(last)", "")],
-        seed=12,
+        seed=2,
     ),
     Case(
         leaders.heir,
@@ -100,7 +100,7 @@ CASES = (
             ("until = time.monotonic()", "until = time.time()"),
             ("while time.monotonic()", "while time.time()"),
         ],
-        seed=32,
+        seed=23,
     ),
     Case(
         leaders.primary,
@@ -108,7 +108,7 @@ CASES = (
         "removes the key of its successor",
         "tikv/pd#10635",
         [(", if_revision=ours.mod_revision", "")],
-        seed=6,
+        seed=15,
     ),
     Case(
         leaders.reports,
@@ -132,7 +132,7 @@ CASES = (
         "takes a task off before it is done",
         "python-zk/kazoo#59",
         moved=("await node.delete(task.key)", "await asyncio.sleep(5"),
-        seed=7,
+        seed=2,
     ),
     Case(
         work_queue.main,
@@ -141,7 +141,7 @@ CASES = (
         "kubereboot/kured#137",
         [(", ttl=10.0", "")],
         part=work_queue.work,
-        seed=47,
+        seed=14,
     ),
     Case(
         work.mailer,
@@ -200,7 +200,7 @@ CASES = (
             ("await asyncio.sleep(0.5 * random())  # opens connections", "pass"),
             ("print(name,", "asyncio.get_running_loop().call_later(random(), print, name,"),
         ],
-        seed=3,
+        seed=10,
     ),
     Case(
         copies.registry,
@@ -303,7 +303,7 @@ CASES = (
         "has its work go on when the lock is lost",
         "cofin/litestar-queues#117",
         [("await export(slot)", "await asyncio.shield(export(slot))")],
-        seed=11,
+        seed=5,
     ),
     Case(
         copies.flags,

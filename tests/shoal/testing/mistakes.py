@@ -33,7 +33,7 @@ class Case:
         moved: A line that comes too early in the wrong one, and the line that it should follow;
             both by how they begin.
         part: The function that has the mistake, if it isn't the program itself.
-        seed: The first seed that found it when this was written.
+        seed: A seed that found the mistake when this was written.
     """
 
     program: Program
