@@ -1,0 +1,268 @@
+"""Calls of replicated objects, on real sockets, files and threads."""
+
+import asyncio
+import logging
+import threading
+import time
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, field
+
+import pytest
+
+import raft
+import shoal
+import shoal.sync
+from shoal.node.core import NodeCore
+from shoal.node.objects import handle, messages, replica
+from shoal.node.objects.service import ObjectService
+from shoal.node.wire.messages import RequestKind
+from tests.shoal.objects.shop import (
+    NewShop,
+    Order,
+    OutOfStock,
+    Shop,
+    eventually,
+    server,
+    start_servers,
+    until,
+)
+from tests.shoal.test_node import leads, node, play, where
+
+pytestmark = pytest.mark.slow
+
+#: Long enough that a loaded host alone causes no election.
+STEADY = raft.Config(election_timeout=2.0, heartbeat_interval=0.1)
+
+
+def snapshot_of(server):
+    return server.machine.store.raft.snapshot
+
+
+def test_results_and_exceptions_reach_a_node_without_a_directory(tmp_path):
+    async def story():
+        async with server("n1", tmp_path) as one, node("client", join=[where(one)]) as client:
+            shop = client.replicated("shop", Shop)
+            assert await eventually(shop.call, Shop.add, "pen") == 1
+            assert await shop.call(Shop.fill, orders=[Order("pen", 2)]) == [Order("pen", 3)]
+            assert await shop.call(Shop.stock, "pen") == 3
+            assert await shop.stale.call(Shop.stock, item="pen") == 3
+
+            async def failure(kind, expected, method=Shop.fail):
+                with pytest.raises(expected) as caught:
+                    await shop.call(method, kind)
+                assert caught.type is expected
+                return caught.value
+
+            assert (await failure("builtin", KeyError)).args == (("pen", 2),)
+            assert (await failure("file", FileNotFoundError)).filename == "a.txt"
+            error = await failure("declared", OutOfStock)
+            assert (str(error), error.item, error.sizes) == ("no pen left", "pen", (1, 2))
+            error = await failure("undeclared", shoal.MethodFailed)
+            assert str(error) == "tests.shoal.objects.shop.Undeclared: surprise"
+            assert (await failure("exit", shoal.MethodFailed)).type_name == "SystemExit"
+            await failure("stop", shoal.MethodFailed)
+            assert await shop.call(Shop.stock, "failures") == 6  # no rollback
+            await failure("type", shoal.MethodFailed, Shop.misreport)
+            await failure("object", shoal.MethodFailed, Shop.misreport)
+            await failure("size", shoal.ResponseTooLarge, Shop.misreport)
+            assert not await client.keys("")  # the manifests are hidden
+
+    play(story)
+
+
+def test_the_blocking_api_has_the_same_calls_and_ends_its_thread(tmp_path):
+    options = {"directory": tmp_path, "bind": "127.0.0.1:0", "replicated": {"blocking": Shop}}
+    with shoal.sync.Node("n1", **options) as one:
+        shop = one.replicated("blocking", Shop)
+        assert shop.call(Shop.add, "pen", 5) == 5
+        assert shop.call(Shop.stock, "pen") == shop.stale.call(Shop.stock, "pen") == 5
+        with pytest.raises(OutOfStock):
+            shop.call(Shop.fail, "declared")
+        (thread,) = [each for each in threading.enumerate() if each.name.endswith("-blocking")]
+
+    thread.join(30)
+    assert not thread.is_alive()
+
+
+def test_malformed_and_unadmitted_requests_change_nothing(tmp_path, monkeypatch):
+    async def story():
+        async with server("n1", tmp_path) as one:
+            shop, send = one.replicated("shop", Shop), one._backend.send_write
+            await eventually(shop.call, Shop.add, "pen")
+            _, call = shop._caller.encode(Shop.add, ("pen",), {}, stale=False)
+            for request in (messages.PREFIX, call[:-1], messages.stamp(call, 0.0, 0)):
+                with pytest.raises(shoal.StoreRefused):
+                    await send(request)
+            wrong = messages.encode(messages.CALL, messages.Body("shop", "add", ("item",), b"\x01"))
+            assert b"does not accept the arguments" in await send(wrong)
+            await one._backend.send_read(messages.QUERY + b"?", RequestKind.READ)
+            monkeypatch.setattr(handle, "PAUSES", ())
+            with pytest.raises(shoal.NotDeployed, match="n1 lacks 'other' in `replicated=`"):
+                await one.replicated("other", Shop).call(Shop.add, "pen")
+            with pytest.raises(shoal.NotDeployed, match="not in `replicated=`"):
+                await one.replicated("other", Shop).call(Shop.stock, "pen")
+            assert await shop.call(Shop.add, "pen") == 2
+
+    play(story)
+
+
+def test_a_slow_command_delays_neither_raft_nor_the_store(tmp_path):
+    async def story():
+        async with AsyncExitStack() as stack:
+            nodes = await start_servers(stack, tmp_path, [Shop] * 3, consensus=STEADY)
+            stack.callback(Shop.gate.set)
+            shop = nodes[1].replicated("shop", Shop)
+            await eventually(shop.call, Shop.add, "pen")
+            term = nodes[0].machine.store.raft.term
+            Shop.gate.clear()
+            slow = asyncio.create_task(shop.call(Shop.block))
+            end = time.monotonic() + 2.2 * STEADY.election_timeout
+            while time.monotonic() < end:
+                await nodes[2].put("alive", b"")
+                await asyncio.sleep(0.2)
+            assert not slow.done()
+            Shop.gate.set()
+            await slow
+            assert [each.machine.store.raft.term for each in nodes] == [term] * 3
+
+    play(story)
+
+
+def test_a_large_snapshot_reaches_a_new_server_without_an_election(tmp_path, monkeypatch):
+    monkeypatch.setattr(NodeCore, "compact_every", 20)
+    monkeypatch.setattr(replica, "GROWTH_BYTES", 500)
+    consensus = raft.Config(election_timeout=2.0, heartbeat_interval=0.1, trailing_entries=0)
+
+    async def story():
+        async with AsyncExitStack() as stack:
+            nodes = await start_servers(stack, tmp_path, [Shop] * 2, consensus=consensus)
+            shop = nodes[0].replicated("shop", Shop)
+            await eventually(shop.call, Shop.grow, 100_000, 100)
+            leader = next(filter(leads, nodes))
+            term = leader.machine.store.raft.term
+            while not snapshot_of(leader) or snapshot_of(leader).size < 10_000_000:
+                await shop.call(Shop.add, "pen")
+            late = server("n3", tmp_path, Shop, leader, consensus=consensus)
+            await stack.enter_async_context(late)
+            await until(lambda: len(leader.machine.store.raft.configuration.voters) == 3)
+            assert await late.replicated("shop", Shop).call(Shop.size) == 10_000_000
+            assert leader.machine.store.raft.term == term
+
+    play(story)
+
+
+def test_snapshots_without_objects_keep_their_format(tmp_path):
+    async def story():
+        async with server("n1", tmp_path) as one:
+            shop = one.replicated("shop", Shop)
+            assert await shop.call(Shop.stock, "pen") == 0
+            assert one.inspect(lambda core: core.machine.store.replica.snapshot())[0] == 0
+            await eventually(shop.call, Shop.add, "pen")
+            await until(lambda: snapshot_of(one))
+            assert snapshot_of(one).data[0] == 1
+
+    play(story)
+
+
+def test_a_call_is_refused_until_all_voters_have_the_method(tmp_path, monkeypatch):
+    monkeypatch.setattr(handle, "PAUSES", ())
+
+    async def story():
+        async with AsyncExitStack() as stack:
+            one, _, old = await start_servers(stack, tmp_path, [NewShop, NewShop, Shop])
+            shop = one.replicated("shop", NewShop)
+            assert await eventually(shop.call, NewShop.add, "pen", 2) == 2
+            assert await old.replicated("shop", NewShop).call(NewShop.total) == 2
+            with pytest.raises(shoal.NotDeployed, match="server n3 lacks the method"):
+                await shop.call(NewShop.double, "pen")
+            await old.close()
+            assert await shop.call(NewShop.add, "pen") == 3  # a voter that is down is no obstacle
+            with pytest.raises(shoal.NotDeployed, match="server n3 lacks the method"):
+                await shop.call(NewShop.double, "pen")
+            async with server("n3", tmp_path, NewShop, one, expect=3) as new:
+                assert await eventually(shop.call, NewShop.double, "pen") == 6
+                assert await new.replicated("shop", NewShop).call(NewShop.total) == 6
+
+    play(story)
+
+
+@pytest.mark.parametrize("older", [Shop, None])
+def test_a_server_with_older_code_keeps_the_commands_for_later(tmp_path, monkeypatch, older):
+    async def story():
+        async with server("n1", tmp_path, NewShop) as one:
+            shop = one.replicated("shop", NewShop)
+            await eventually(shop.call, NewShop.add, "pen", 2)
+            await until(lambda: snapshot_of(one))
+            await shop.call(NewShop.double, "pen")
+            await shop.call(NewShop.add, "pen")
+        with monkeypatch.context() as patch:
+            patch.setattr(handle, "PAUSES", ())
+            patch.setattr(NodeCore, "compact_every", 1)
+            async with server("n1", tmp_path, older) as one:
+                with pytest.raises(shoal.NotDeployed, match=r"`double`|not in `replicated=`"):
+                    await one.replicated("shop", Shop).call(Shop.stock, "pen")
+                assert "shoal_objects_blocked 1" in one.metrics()
+                await one.put("key", b"")
+                index = one.machine.store.raft.last_index
+                while snapshot_of(one).index < index:
+                    await one.put("key", b"")
+        async with server("n1", tmp_path, NewShop) as one:
+            assert await one.replicated("shop", NewShop).call(NewShop.stock, "pen") == 5
+
+    play(story)
+
+
+def test_a_server_without_the_class_gets_no_vote(tmp_path):
+    async def story():
+        async with server("n1", tmp_path) as one:
+            shop, state = one.replicated("shop", Shop), one.machine.store.raft
+            await eventually(shop.call, Shop.add, "pen")
+            async with server("n2", tmp_path, None, one) as two:
+                await until(lambda: two.machine.store.replica.in_use)
+                assert await two.replicated("shop", Shop).call(Shop.stock, "pen") == 1
+                await asyncio.sleep(1.5)
+                assert await shop.call(Shop.add, "pen") == 2
+                assert len(state.configuration.voters) == len(state.configuration.learners) == 1
+            async with server("n2", tmp_path, Shop, one) as two:
+                await until(lambda: len(state.configuration.voters) == 2)
+                assert await two.replicated("shop", Shop).call(Shop.stock, "pen") == 2
+
+    play(story)
+
+
+@dataclass
+class Defective:
+    values: list[int] = field(default_factory=list)
+
+    @shoal.writes
+    def diverge(self) -> None:
+        self.values.append(id(self))
+
+    @shoal.writes
+    def violate_annotation(self) -> None:
+        self.values.append("text")
+
+
+def test_divergence_is_logged_and_counted(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(ObjectService, "check_interval", 0.0)
+
+    async def story():
+        async with AsyncExitStack() as stack:
+            nodes = await start_servers(stack, tmp_path, [Defective] * 2, consensus=STEADY)
+            await eventually(nodes[0].replicated("shop", Defective).call, Defective.diverge)
+            await until(lambda: "'shop' has diverged from the leader's copy" in caplog.text)
+            assert sum("shoal_objects_diverged 1" in each.metrics() for each in nodes) == 1
+
+    with caplog.at_level(logging.ERROR):
+        play(story)
+
+
+def test_a_state_that_could_not_be_read_back_never_replaces_the_log(tmp_path, caplog):
+    async def story():
+        async with server("n1", tmp_path, Defective) as one:
+            await eventually(one.replicated("shop", Defective).call, Defective.violate_annotation)
+            await until(lambda: "Defective.values does not match its annotation" in caplog.text)
+            await one.put("key", b"")
+            assert snapshot_of(one) is None
+
+    play(story)

@@ -1,0 +1,243 @@
+"""What a replicated class may look like, and how its state is encoded."""
+
+import os
+import subprocess
+import sys
+import time
+from collections import Counter, defaultdict, deque
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import shoal
+from shoal.node.objects import instance, messages, state_codec
+from shoal.node.objects.definition import ServerDefinition
+from shoal.node.objects.handle import Caller
+from shoal.node.objects.instance import Entry, Instance
+from shoal.node.objects.manifests import find_obstacle
+from shoal.node.objects.replica import ObjectReplica
+from shoal.node.objects.state_codec import StateCodec
+from shoal.node.state.replica import CannotRestore
+from tests.shoal.objects.shop import Order, Shop
+
+ROOT = Path(__file__).parents[3]
+
+
+def copy(value, cls=None):
+    codec = StateCodec(type(value))
+    data = memoryview(b"".join(codec.encode(value)))
+    return StateCodec(cls or type(value)).decode(codec.version, data)
+
+
+@dataclass(frozen=True)
+class Point:
+    x: int
+    tags: frozenset[str] = frozenset()
+
+
+@dataclass(slots=True)
+class Rich:
+    orders: dict[tuple[str, int], Order] = field(default_factory=dict)
+    groups: defaultdict[str, list[int]] = field(default_factory=lambda: defaultdict(list))
+    counts: Counter[str] = field(default_factory=Counter)
+    recent: deque[float] = field(default_factory=lambda: deque(maxlen=2))
+    points: set[Point] = field(default_factory=set)
+    nested: list[set[int]] = field(default_factory=list)
+    optional: dict[int, Decimal] | None = None
+    when: datetime | None = None
+    anything: Any = None
+
+
+def rich():
+    value = Rich(when=datetime(2030, 1, 1, tzinfo=UTC), optional={2: Decimal("1.50")})
+    value.orders = {("z", 1): Order("pen", 1), ("a", 2): Order("ink", 2)}
+    value.groups["small"].append(1)
+    value.groups["large"].extend(range(5000))
+    value.counts.update("hello")
+    value.recent.extend([1.0, 2.0, 3.0])
+    value.points = {Point(number, frozenset("abcdef")) for number in range(5)}
+    value.nested = [{1}, set(range(3000)), {2}]
+    value.anything = {"a": [1, None]}
+    return value
+
+
+def test_a_snapshot_preserves_types_order_and_container_settings():
+    restored = copy(rich())
+
+    assert restored == rich()
+    assert list(restored.orders) == [("z", 1), ("a", 2)]
+    assert StateCodec(Rich).checksum(restored) == StateCodec(Rich).checksum(rich())
+    assert (restored.groups["new"], restored.counts["?"], restored.recent.maxlen) == ([], 0, 2)
+
+
+def test_a_large_state_is_encoded_in_small_steps():
+    value = Rich(nested=[set(range(100_000))])
+    value.groups.update({str(number): [number] * 10 for number in range(10_000)})
+
+    assert max(map(len, StateCodec(Rich).encode(value))) < state_codec.BATCH_BYTES
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda value: value.groups["large"].append(1),
+        lambda value: value.points.add(Point(9)),
+        lambda value: value.nested[1].remove(7),
+        lambda value: value.optional.update({3: Decimal(1)}),
+        lambda value: setattr(value.orders["z", 1], "count", 5),
+    ],
+)
+def test_the_checksum_notices_a_change(change):
+    value, codec = rich(), StateCodec(Rich)
+    change(value)
+    assert codec.checksum(value) != codec.checksum(rich())
+
+
+@pytest.mark.slow
+def test_the_checksum_does_not_depend_on_the_hash_seed():
+    source = f"from {__name__} import *; print(StateCodec(Rich).checksum(rich()))"
+    environment = os.environ | {"PYTHONHASHSEED": "12345"}
+    output = subprocess.check_output([sys.executable, "-c", source], cwd=ROOT, env=environment)
+    assert int(output) == StateCodec(Rich).checksum(rich())
+
+
+@dataclass
+class First:
+    names: list[str] = field(default_factory=list)
+
+
+@dataclass
+class Extended(First):
+    limit: int = 7
+
+
+class Second:
+    snapshot_version = 2
+
+    def __init__(self, names=()):
+        self.text = ",".join(names)
+
+    def to_snapshot(self) -> tuple[str, ...]:
+        return tuple(self.text.split(","))
+
+    @classmethod
+    def from_snapshot(cls, state):
+        return cls(state)
+
+    @staticmethod
+    def migrate_snapshot(version, state):
+        assert version == 1
+        return [name.upper() for name in state["names"]]
+
+
+def test_a_class_may_define_its_snapshot_and_its_migration():
+    assert copy(Second(["a", "b"])).text == "a,b"
+    assert copy(First(["a", "b"]), Second).text == "A,B"
+    assert copy(First(["a"]), Extended) == Extended(["a"], 7)
+
+
+@pytest.mark.parametrize(
+    ("value", "cls", "message"),
+    [
+        (Extended(), First, "the attribute `limit`, which the class lacks"),
+        (Second(), First, "the snapshot has version 2"),
+        (First(), type("Later", (First,), {"snapshot_version": 2}), "define `migrate_snapshot`"),
+    ],
+)
+def test_a_snapshot_is_never_loaded_in_part(value, cls, message):
+    with pytest.raises(ValueError, match=message):
+        copy(value, cls)
+
+
+@pytest.mark.parametrize(
+    ("body", "message"),
+    [
+        ("def f(self) -> None: ...", "no method with @shoal.writes"),
+        ("@writes\ndef f(self, a) -> None: ...", "`a` of C.f needs a type annotation"),
+        ("@writes\ndef f(self): ...", "the result of C.f needs a type annotation"),
+        ("@writes\ndef f(self, *a: int) -> None: ...", "passed by name"),
+        ("@writes\ndef f(self, a: 'Nowhere') -> None: ...", "cannot be resolved"),
+        ("@writes\ndef f(self, a: list[range]) -> None: ...", "range cannot be encoded"),
+        ("@writes\nasync def f(self) -> None: ...", "must be a plain method"),
+        ("@writes(raises=[int])\ndef f(self) -> None: ...", "subclasses of Exception"),
+        ("{f}\ndef __init__(self): self.a = 1", "C.a would be missing from snapshots"),
+        ("{f}\ndef __init__(self, a): ...", "must work without arguments"),
+        ("{f}\na: dict[str, range]", "the type of C.a is not supported"),
+        ("{f}\na: int = 'text'", "C.a does not match its annotation"),
+        ("{f}\nsnapshot_version = '2'", "positive integer"),
+        ("{f}\ndef to_snapshot(self) -> int: ...", "must define both"),
+    ],
+)
+def test_an_unsuitable_class_is_rejected_before_the_start(body, message):
+    lines = body.format(f="@writes\ndef f(self) -> None: ...").replace("\n", "\n ")
+    source = f"class C:\n {lines}\nNode('n1', replicated={{'c': C}})"
+    with pytest.raises(TypeError, match=message):
+        exec(source, {"writes": shoal.writes, "Node": shoal.Node})
+
+
+@pytest.mark.parametrize("replicated", [[Shop], {"shop": Shop()}, {5: Shop}, {"": Shop}])
+def test_the_argument_replicated_is_validated(replicated):
+    with pytest.raises((TypeError, ValueError), match="replicated"):
+        shoal.Node("n1", replicated=replicated)
+
+
+@pytest.mark.parametrize(
+    ("method", "args", "kwargs", "message"),
+    [
+        (Shop.add, (5,), {}, "Expected `str`, got `int`"),
+        (Shop.add, (), {}, "missing required field `item`"),
+        (Shop.add, ("pen", 1, 2), {}, "too many arguments"),
+        (Shop.add, ("pen",), {"item": "ink"}, "one argument twice"),
+        (Shop.add, ("pen",), {"colour": 1}, "unknown field `colour`"),
+        (Shop.add, ("pen", 1 << 70), {}, "invalid arguments"),
+        (Shop.unmarked, (), {}, "is not a method of Shop with"),
+        (Shop.add, ("pen",), {"stale": True}, "accepts only reads"),
+    ],
+)
+def test_an_invalid_call_is_rejected_before_it_is_sent(method, args, kwargs, message):
+    stale = kwargs.pop("stale", False)
+    with pytest.raises(TypeError, match=message):
+        Caller(None, "shop", Shop).encode(method, args, kwargs, stale=stale)
+
+
+def test_an_argument_that_a_voter_does_not_know_is_an_obstacle():
+    manifest = {"shop": {"add": ServerDefinition(Shop).methods["add"].signature}}
+
+    def obstacle(*parameters):
+        return find_obstacle(
+            manifest, "n1.a", messages.Body("shop", "add", parameters), writes=True
+        )
+
+    assert obstacle("item") == obstacle("item", "count") == ""
+    assert "other parameters" in obstacle("item", "colour")
+    assert "other parameters" in obstacle("count")
+
+
+def test_a_class_works_without_a_cluster():
+    assert Shop().add("pen", 2) == 2
+    assert abs(shoal.command_time() - time.time()) < 60
+    assert shoal.command_random().random() != shoal.command_random().random()
+
+
+def test_results_are_kept_across_a_snapshot_and_are_bounded(monkeypatch):
+    monkeypatch.setattr(instance, "RETAINED_BYTES_MAX", 4)
+    first, second = Instance(), Instance()
+    first.define(ServerDefinition(Shop))
+    _, call = Caller(None, "shop", Shop).encode(Shop.add, ("pen",), {}, stale=False)
+    for serial in (1, 2, 3):
+        first.apply(Entry(serial, (9, serial), messages.stamp(call, 0.0, 0)), messages.decode(call))
+    assert b"result expired" in first.response((9, 1))
+
+    header, pieces = first.save({(9, 3)})
+    second.restore(header, memoryview(b"".join(pieces)))
+
+    assert (second.response((9, 2)), second.response((9, 3))) == (b"", messages.RETURNED + b"\x03")
+
+
+def test_a_truncated_snapshot_is_rejected():
+    with pytest.raises(CannotRestore, match="ends too early"):
+        ObjectReplica().restore(b"\x01" + (1).to_bytes(8, "big") + (99).to_bytes(8, "big"))
