@@ -140,6 +140,12 @@ def is_default(item: pytest.Item) -> bool:
     return "smoke" in marks or marks.isdisjoint(LEFT_OUT)
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Mark tests of real peers as depending on real time."""
+    if item.get_closest_marker("interop"):
+        item.add_marker(pytest.mark.real_time)
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Leave out what takes long, unless it is asked for."""
     if is_short(config):
