@@ -62,7 +62,8 @@ class Node(Member, CoordinationAPI):
             bootstraps alone, and a node with `join` waits until it is added.
         store_port: The port that serves the store; 0 for a free port. Others learn it by gossip.
         timeout: Seconds after which a request to the store fails.
-        consensus: The configuration of Raft.
+        consensus: The configuration of Raft. `reuse_ids` is always on, because a server's ID names
+            its disk.
         bind: As for `Member`.
         advertise: As for `Member`.
         join: As for `Member`.
