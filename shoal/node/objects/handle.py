@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar
 
 import msgspec
@@ -27,12 +28,16 @@ PAUSES: Final = (0.05, 0.05, 0.1, 0.2, 0.4, 0.8, 1.4)
 _EXECUTED: Final = (messages.RETURNED, messages.RAISED, messages.TOO_LARGE)
 
 
+#: Applications may create a handle for each call.
+_define: Final = lru_cache(maxsize=64)(Definition)
+
+
 class Caller:
     """The three steps of a call, for the asyncio handle and the blocking handle."""
 
     def __init__(self, store: ShoalStore, name: str, cls: type) -> None:
         self.name = check_name(name)
-        self.definition = Definition(cls)
+        self.definition = _define(cls) if isinstance(cls, type) else Definition(cls)
         self._store = store
 
     def encode(

@@ -20,7 +20,7 @@ from shoal.node.objects.context import CURRENT, CommandContext
 from shoal.node.objects.definition import Method, ServerDefinition
 from shoal.node.objects.exceptions import encode_exception
 from shoal.node.objects.messages import Body
-from shoal.node.objects.state_codec import checksum
+from shoal.node.objects.state_codec import canonical
 
 #: Maximum size of the encoded result of a command, and of a read.
 RESULT_BYTES_MAX: Final = 4 << 20
@@ -29,7 +29,6 @@ READ_BYTES_MAX: Final = 32 << 20
 #: Maximum total size of the results that are kept for retries.
 RETAINED_BYTES_MAX: Final = 64 << 20
 
-_SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
 _LOST: Final = (
     "a server of version 0.1 wrote the snapshot and omitted the object: start this server with an"
     " empty directory"
@@ -90,9 +89,8 @@ class Instance:
         self.restore(Header(), memoryview(b""))
 
     def define(self, definition: ServerDefinition) -> None:
-        """Load the state with its class, and execute the entries that have waited for it."""
-        self.definition = definition
-        self._load()
+        """Set the class, before the object's thread starts. `load` must be the first task."""
+        self.definition, self.problem = definition, ""
 
     def restore(self, header: Header, state: memoryview) -> None:
         """Replace the copy with a snapshot."""
@@ -108,9 +106,10 @@ class Instance:
             self._retain(command, response)
         self._backlog = deque(header.backlog)
         self.digest = None
-        self._load()
+        self.load()
 
-    def _load(self) -> None:
+    def load(self) -> None:
+        """Decode the state with its class, and execute the entries that have waited for it."""
         definition = self.definition
         if definition is None or self._is_lost:
             self.problem = _LOST if self._is_lost else "the class is not in `replicated=`"
@@ -177,8 +176,7 @@ class Instance:
             return response, type(error).__name__.encode()
         try:
             data = encode(result)
-            is_plain = type(result) in _SCALARS or not method.writes
-            summary = data if is_plain else encode(checksum(result))
+            summary = canonical(method.result.decode(data)) if method.writes else b""
         except Exception as error:  # noqa: BLE001 - the result belongs to the application
             failure = msgspec.EncodeError(f"{method.title} ran, but its result is invalid: {error}")
             return messages.RAISED + encode_exception(failure, ()), b""

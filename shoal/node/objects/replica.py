@@ -18,6 +18,9 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
+from kvstore.codec.codec import encode_result, read_command
+from kvstore.config import TIME_MAX
+from kvstore.store import Store
 from raft.sessions import Execute, Outcome
 from shoal.node.objects import messages
 from shoal.node.objects.instance import CommandId, Entry, Header, Instance
@@ -27,6 +30,8 @@ from shoal.node.state.replica import CannotRestore, CannotSnapshot, Replica
 _VERSION: Final = b"\x01"
 _WORD: Final = 8
 _PIECE_BYTES: Final = 1 << 20
+_UNKNOWN: Final = read_command(messages.COMMAND)[0]
+_REJECTION: Final = encode_result(Store().apply(_UNKNOWN).result)
 _INTERNAL_KINDS: Final = (messages.CHECK, messages.VERIFY)
 
 #: Commands of this total size cause a snapshot, unless the objects are larger.
@@ -95,6 +100,14 @@ class ObjectReplica(Replica):
             self.unchecked.discard(name)
         self._growth += len(entry.payload)
         self.schedule(name, partial(self.instance(name).apply, entry, body))
+
+    def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
+        """Apply a command to the store; a shortcut for objects, with the same effect."""
+        if milliseconds is None or milliseconds > TIME_MAX or not data.startswith(messages.COMMAND):
+            return super()._change(index, data, milliseconds)
+        store = self.store
+        store.apply(_UNKNOWN, index=max(index, store.applied_index + 1), now=milliseconds)
+        return _REJECTION
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002
         """Deny a vote to a server that lacks an object which is in use on other servers."""

@@ -91,7 +91,9 @@ class ObjectService:
         self._reported: dict[tuple[str, str], object] = {}
         self._replica.tasks = {}
         for name, definition in definitions.items():
-            self._replica.schedule(name, partial(self._replica.instance(name).define, definition))
+            instance = self._replica.instance(name)
+            instance.define(definition)
+            self._replica.schedule(name, instance.load)
         self.flush()
 
     def close(self) -> None:

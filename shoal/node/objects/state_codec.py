@@ -20,7 +20,7 @@ from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from itertools import islice
 from types import GenericAlias
-from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
+from typing import Any, ClassVar, Final, NamedTuple, get_args, get_origin, get_type_hints
 from zlib import crc32
 
 import attrs
@@ -33,9 +33,6 @@ _FIELD, _WHOLE, _DICT, _LIST, _BATCH, _ITEM, _END = range(7)
 #: The intended size of a batch in bytes, and the maximum number of its items.
 BATCH_BYTES: Final = 1 << 18
 BATCH_ITEMS: Final = 2048
-
-#: A container with more items gets its own checksum.
-_SUMMARY_ITEMS: Final = 32
 
 _MAPPINGS: Final = (dict, OrderedDict, defaultdict, Counter)
 _SEQUENCES: Final = (list, set, deque)
@@ -168,15 +165,16 @@ class StateCodec:
         Raises:
             TypeError: A value does not match its annotation.
         """
-        pieces: list[bytes] = []
+        return [part.frame for part in self._parts(instance)]
+
+    def _parts(self, instance: object) -> Iterator[_Part]:
         for name, value in self._fields(instance).items():
             try:
-                pieces.append(_frame(_FIELD, name))
-                pieces.extend(_write(value, self._types[name]))
+                yield _part(_FIELD, name, str)
+                yield from _write(value, self._types[name])
             except (TypeError, OverflowError, msgspec.MsgspecError) as error:
                 subject = f"{self._cls.__name__}.{name or 'to_snapshot()'}"
                 raise TypeError(f"{subject} does not match its annotation: {error}") from None
-        return pieces
 
     def decode(self, version: int, data: memoryview) -> Any:
         """Return an instance with a state that `encode` has returned, migrated if it is older."""
@@ -205,16 +203,28 @@ class StateCodec:
         old = {_decoder(str).decode(raw): _read(frames, Any) for _, raw in frames}
         new = self._cls.migrate_snapshot(version, old.get("", old))
         for name, value in ({"": new} if self._is_custom else new).items():
-            for piece in (_frame(_FIELD, name), *_write(value, self._types.get(name, Any))):
-                yield from _frames(memoryview(piece))
+            yield _FIELD, Raw(encode(name))
+            for part in _write(value, self._types.get(name, Any)):
+                yield from _frames(memoryview(part.frame))
 
     def checksum(self, instance: object) -> int:
-        """Return a checksum of the state that does not depend on the order of sets."""
-        values = self._fields(instance).values()
-        return checksum([checksum(value, is_large=True) for value in values])
+        """Return a checksum of the state as a snapshot would restore it, where `0` may be `0.0`.
+
+        The checksum depends neither on the order of sets nor on the boundaries of batches.
+        """
+        total = 0
+        for kind, _, value in self._parts(instance):
+            if kind != _BATCH:
+                total = crc32(canonical((kind, value)), total)
+            elif isinstance(value, set):
+                total = (total + sum(map(crc32, map(canonical, value)))) & 0xFFFFFFFF
+            else:
+                items = value.items() if isinstance(value, dict) else value
+                total = crc32(b"".join(map(canonical, items)), total)
+        return total
 
 
-def _frame(kind: int, value: object = None) -> bytes:
+def _frame(kind: int, value: object) -> bytes:
     data = encode((kind, value))
     return len(data).to_bytes(_WORD, "big") + data
 
@@ -227,28 +237,29 @@ def _frames(data: memoryview) -> _Frames:
         yield _FRAME.decode(data[start:offset])
 
 
-def _checked_frame(kind: int, value: object, annotation: Any) -> bytes:
+class _Part(NamedTuple):
+    """A frame, and its value as a server that restores the snapshot will see it."""
+
+    kind: int
+    frame: bytes
+    value: Any = None
+
+
+def _part(kind: int, value: object = None, annotation: Any = None) -> _Part:
     data = encode(value)
-    _decoder(annotation).decode(data)
-    return _frame(kind, Raw(data))
+    decoded = _decoder(annotation).decode(data)
+    if decoded != value and len(encode(decoded)) < len(data):
+        raise TypeError("fields would be lost, as happens with an instance of a subclass")
+    return _Part(kind, _frame(kind, Raw(data)), decoded)
 
 
-def _is_large(value: Any) -> bool:
-    return type(value) in {dict, list, set} and len(value) > BATCH_ITEMS
-
-
-def _next_count(count: int, size: int) -> int:
-    """Return the number of items for the next batch, given the size of the last batch."""
-    return max(1, min(2 * count, BATCH_ITEMS, count * BATCH_BYTES // size))
-
-
-def _write(value: Any, annotation: Any) -> Iterator[bytes]:
+def _write(value: Any, annotation: Any) -> Iterator[_Part]:
     shape = _Shape(annotation)
     is_mapping = shape.is_mapping
     if shape.container is None or not isinstance(value, dict if is_mapping else _SEQUENCES):
-        yield _checked_frame(_WHOLE, value, annotation)
+        yield _part(_WHOLE, value, annotation)
         return
-    yield _frame(_DICT if is_mapping else _LIST)
+    yield _part(_DICT if is_mapping else _LIST)
     items: Iterator[Any] = iter(value.items() if isinstance(value, dict) else value)
     gather = dict if is_mapping else list
     may_nest, count = _Shape(shape.item).container is not None, 1
@@ -256,15 +267,15 @@ def _write(value: Any, annotation: Any) -> Iterator[bytes]:
         start = 0
         for position, item in enumerate(batch if may_nest else ()):
             key, inner = item if is_mapping else (None, item)
-            if _is_large(inner):
-                yield _checked_frame(_BATCH, gather(batch[start:position]), shape.batch)
-                yield _checked_frame(_ITEM, [key], shape.keys)
+            if isinstance(inner, _CONTAINERS) and len(inner) > BATCH_ITEMS:
+                yield _part(_BATCH, gather(batch[start:position]), shape.batch)
+                yield _part(_ITEM, [key], shape.keys)
                 yield from _write(inner, shape.item)
                 start = position + 1
-        piece = _checked_frame(_BATCH, gather(batch[start:]), shape.batch)
-        count = _next_count(count, len(piece))
-        yield piece
-    yield _frame(_END)
+        part = _part(_BATCH, gather(batch[start:]), shape.batch)
+        count = max(1, min(2 * count, BATCH_ITEMS, count * BATCH_BYTES // len(part.frame)))
+        yield part
+    yield _part(_END)
 
 
 def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:
@@ -296,29 +307,8 @@ def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:
     return value
 
 
-def checksum(value: Any, *, is_large: bool = False) -> int:
-    """Return a checksum that is equal for equal values in all processes."""
-    if not is_large or not isinstance(value, _CONTAINERS):
-        return crc32(_canonical(value))
-    if isinstance(value, set):
-        return sum(map(checksum, value)) & 0xFFFFFFFF
-    is_mapping = isinstance(value, dict)
-    items: Iterator[Any] = iter(value.items() if isinstance(value, dict) else value)
-    total, count = 0, 1
-    while batch := list(islice(items, count)):
-        keys, values = zip(*batch, strict=True) if is_mapping else ((), batch)
-        data = _canonical((keys, [_summary(item) for item in values]))
-        total, count = crc32(data, total), _next_count(count, len(data))
-    return total
-
-
-def _summary(value: Any) -> Any:
-    """Replace a container that may be large by its checksum."""
-    is_split = isinstance(value, _CONTAINERS) and len(value) > _SUMMARY_ITEMS
-    return checksum(value, is_large=True) if is_split else value
-
-
-def _canonical(value: Any) -> bytes:
+def canonical(value: Any) -> bytes:
+    """Return bytes that are equal for equal values in all processes."""
     try:
         return _SORTING.encode(value)
     except TypeError:  # keys or elements that msgspec cannot sort
@@ -326,7 +316,7 @@ def _canonical(value: Any) -> bytes:
     parts: Iterable[Any]
     if isinstance(value, (set, frozenset, dict)):
         parts = value.items() if isinstance(value, dict) else value
-        return encode(sorted(map(_canonical, parts)))
+        return encode(sorted(map(canonical, parts)))
     if isinstance(value, (list, tuple, deque)):
         parts = value
     elif isinstance(value, msgspec.Struct):
@@ -337,4 +327,4 @@ def _canonical(value: Any) -> bytes:
         parts = attrs.astuple(value, recurse=False)
     else:
         raise TypeError(f"{type(value).__name__} cannot be encoded")
-    return encode(list(map(_canonical, parts)))
+    return encode(list(map(canonical, parts)))

@@ -106,6 +106,30 @@ def test_the_checksum_does_not_depend_on_the_hash_seed():
 
 
 @dataclass
+class Account:
+    total: float = 0
+    rates: list[float] = field(default_factory=lambda: [1] * 5000)
+    fee: Decimal = 0
+    orders: list[Order] = field(default_factory=list)
+
+
+def test_a_restored_copy_has_the_checksum_of_the_original():
+    restored, codec = copy(Account()), StateCodec(Account)
+
+    assert type(restored.total) is float
+    assert codec.checksum(restored) == codec.checksum(Account())
+
+
+def test_a_snapshot_never_drops_the_fields_of_a_subclass():
+    @dataclass
+    class Gift(Order):
+        recipient: str
+
+    with pytest.raises(TypeError, match=r"Account\.orders .* fields would be lost"):
+        copy(Account(orders=[Gift("pen", 1, "n2")]))
+
+
+@dataclass
 class First:
     names: list[str] = field(default_factory=list)
 
@@ -227,6 +251,7 @@ def test_results_are_kept_across_a_snapshot_and_are_bounded(monkeypatch):
     monkeypatch.setattr(instance, "RETAINED_BYTES_MAX", 4)
     first, second = Instance(), Instance()
     first.define(ServerDefinition(Shop))
+    first.load()
     _, call = Caller(None, "shop", Shop).encode(Shop.add, ("pen",), {}, stale=False)
     for serial in (1, 2, 3):
         first.apply(Entry(serial, (9, serial), messages.stamp(call, 0.0, 0)), messages.decode(call))

@@ -40,6 +40,10 @@ class Journal:
     def gamble(self) -> None:
         self.stamps.append((0.0, random.random()))
 
+    @shoal.writes
+    def dawdle(self) -> None:
+        time.sleep(2)
+
     @shoal.reads
     def length(self) -> int:
         return len(self.tickets)
@@ -104,6 +108,21 @@ def first_failure(check):
         except Exception as error:  # noqa: BLE001 - the runner wraps the assertion
             return f"{error} {error.__cause__}"
     return ""
+
+
+def test_a_command_may_sleep():
+    async def sleeping(cluster):
+        async def main(name):
+            async with server(name) as node:
+                if name == "n1":
+                    await node.replicated("journal", Journal).call(Journal.dawdle)
+                    print("done")
+                await asyncio.sleep(600)
+
+        await cluster.run(main, virtual_minutes=0.3)
+        assert cluster.printed == ["done"]
+
+    play(sleeping, 1, HOSTS, kept=())
 
 
 def test_divergence_fails_the_simulation():

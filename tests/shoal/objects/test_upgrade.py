@@ -112,6 +112,7 @@ def test_a_snapshot_that_omits_an_object_is_detected(writer, expected):
     replica.restore(replay(writer()).snapshot())
     replica.restore(replica.snapshot())
     replica.instance("shop").define(ServerDefinition(Shop))
+    replica.instance("shop").load()
     _, query = handle.Caller(None, "shop", Shop).encode(Shop.stock, ("pen",), {}, stale=False)
 
     assert expected in replica.instance("shop").read(messages.decode(query))
