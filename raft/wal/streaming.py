@@ -8,7 +8,6 @@ log refers to a later snapshot; a crash therefore leaves at most unreferenced fi
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from copy import copy
 from itertools import count
 from typing import Final, Protocol
 from zlib import crc32
@@ -51,8 +50,9 @@ class SnapshotFiles:
 
     def scoped(self, prefix: str) -> SnapshotFiles:
         """Return a view whose file names begin with `prefix`, for one of many groups."""
-        view = copy(self)
-        view._prefix = prefix  # noqa: SLF001  # of this class
+        # The constructor would list the directory again for every group.
+        view = object.__new__(SnapshotFiles)
+        vars(view).update(vars(self), _prefix=prefix)
         return view
 
     def _name(self, name: str) -> str:
