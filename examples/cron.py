@@ -1,4 +1,4 @@
-"""A cron with one leader: each second's job runs once, whichever of its processes are killed.
+"""A cron with one leader: each second's job runs at most once, whichever processes are killed.
 
 python cron.py n1 127.0.0.1:7001 & python cron.py n2 127.0.0.1:7002 127.0.0.1:7001 & ...
 """
@@ -12,7 +12,7 @@ import shoal
 
 
 async def run_jobs(node: shoal.Node) -> None:
-    async with node.lock("cron", ttl=2.0):  # its holder leads; if we lose it we are cancelled
+    async with node.lock("cron", ttl=2.0):  # the block is cancelled if the lock is lost
         while True:
             last = await node.get("runs")
             slot, count = map(int, last.value.split()) if last else (0, 0)

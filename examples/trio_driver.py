@@ -3,7 +3,7 @@
     python examples/trio_driver.py ann 127.0.0.1:7946
     python examples/trio_driver.py bob 127.0.0.1:7947 127.0.0.1:7946
 
-`examples/README.md` lists what a driver has to do for each effect. Needs `trio`.
+`docs/how-to/driver.md` lists what a driver has to do for each effect. Needs `trio`.
 """
 
 from __future__ import annotations

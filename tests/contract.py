@@ -1,4 +1,4 @@
-"""The contract of the README as executable rules: one battery for every machine.
+"""The contract as executable rules: one battery for every machine.
 
 What it owns: the `Machine` protocol, logs of inputs (`Call`), their replay (`Battery.trace`), one
 checker for each rule that can be seen from outside, and the run under several hash seeds.
@@ -21,7 +21,7 @@ What it must never know: any package. A machine plugs in with a few lines:
     def test_it_is_the_same_under_any_hash_seed() -> None:
         assert_same_under_hash_seeds(trace)
 
-The ten rules of examples/README.md in seventeen, as they are cited here and in tests:
+The ten rules of docs/concepts/contract.md in seventeen, as they are cited here and in tests:
 
     C1  inputs take `now` last; queries change nothing    C10 effects may fail
     C2  `poll` only pops, whenever it is called           C11 nothing leaves before its precondition

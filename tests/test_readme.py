@@ -16,6 +16,7 @@ from tests.test_layout import PACKAGES
 ROOT = Path(__file__).resolve().parent.parent
 
 README = (ROOT / "README.md").read_text()
+TUTORIAL = ROOT / "docs" / "tutorial" / "3-leader.md"
 
 
 def blocks(language: str) -> list[str]:
@@ -59,8 +60,8 @@ def test_ci_runs_the_same_two_commands() -> None:
 # --- what it shows
 
 
-def test_the_first_program_is_the_one_that_ci_kills_sixty_times() -> None:
-    first, *_ = blocks("python")
+def test_the_tutorials_cron_is_the_one_that_ci_kills_sixty_times() -> None:
+    first, *_ = re.findall(r"```python\n(.*?)```", TUTORIAL.read_text(), re.DOTALL)
 
     assert (ROOT / "examples" / "cron.py").read_text().endswith(first)
 
@@ -72,7 +73,7 @@ def test_each_package_has_a_page_with_an_example_that_is_run(package: str) -> No
     assert re.search(rf"^>>> .*from {package}[. ]", page, re.MULTILINE)
 
 
-PAGES = sorted([*ROOT.glob("README.md"), *ROOT.glob("[!.]*/**/*.md")])
+PAGES = sorted({ROOT / "README.md", *ROOT.glob("[!.]*/**/*.md")} - {*ROOT.glob("build/**/*.md")})
 
 
 @pytest.mark.parametrize("page", PAGES, ids=[str(page.relative_to(ROOT)) for page in PAGES])

@@ -31,7 +31,7 @@ class Sample(NamedTuple):
     """
 
     value: float
-    labels: tuple[tuple[str, str], ...] = ()  # `Labels`, which pdoc doesn't find elsewhere
+    labels: tuple[tuple[str, str], ...] = ()
     suffix: str = ""
 
 

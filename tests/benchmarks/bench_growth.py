@@ -1,6 +1,6 @@
 """What ten times as many of a thing cost: processor time and memory at n and at 10 n.
 
-`python -m tests.benchmarks.bench_growth` prints the table of README.md; names of rows choose some.
+`python -m tests.benchmarks.bench_growth` prints the manual's table; names of rows choose some.
 Each figure is that of a process of its own, without sockets: the replicated state, the machine or
 the queue itself. Where the time for one grows with their number, the last column is far above 10.
 """

@@ -16,7 +16,7 @@ from tests.shoal.test_store_command import Process, serve
 
 pytestmark = pytest.mark.interop
 
-MANUAL = Path(__file__).parents[2] / "examples" / "production" / "README.md"
+MANUAL = Path(__file__).parents[2] / "docs" / "operations" / "security.md"
 
 OLD, NEW = (b64encode(bytes([number]) * 32).decode() for number in (1, 2))
 
@@ -24,8 +24,8 @@ OLD, NEW = (b64encode(bytes([number]) * 32).decode() for number in (1, 2))
 def test_members_and_servers_take_the_new_key_and_forget_the_old_one(
     serf: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    (row,) = re.findall(r"^\| change the key \| (.*) \|$", MANUAL.read_text(), re.MULTILINE)
-    agent, *steps = re.findall(r"`(?:shoal agent|serf) (\S+ .*?)`", row)
+    section = MANUAL.read_text().partition("### Rotate the key")[2].partition("\n## ")[0]
+    agent, *steps = re.findall(r"`(?:shoal agent|serf) (\S+ .*?)`", section)
     assert len(steps) == 3
     with ExitStack() as running:
         server = serve(tmp_path, "--name", "n1", "--key", OLD)

@@ -201,7 +201,7 @@ class ThreadsHost(Generic[M]):
 
 
 class TrioHost(Generic[M]):
-    """The driver that `examples/README.md` shows how to write, on a loop in a thread of its own."""
+    """The driver that docs/how-to/driver.md describes, on a loop in a thread of its own."""
 
     def __init__(self, make: Make[M], on_event: OnEvent, host: str, port: int) -> None:
         started: Future[trio_driver.Driver[M]] = Future()

@@ -125,7 +125,7 @@ def test_prometheus_finds_them_at_a_port_of_their_own() -> None:
 
 
 def test_the_page_is_true(tmp_path: Path) -> None:
-    page = (Path(shoal.__file__).parent / "metrics" / "README.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/operations/monitoring.md").read_text()
     found = re.search(r"```python\n(.*?)```\n\n```text\n(.*?)```", page, re.DOTALL)
     assert found is not None
     program = (
@@ -144,7 +144,7 @@ def test_the_page_is_true(tmp_path: Path) -> None:
 
 
 def test_the_page_names_all_metrics_of_nodes(tmp_path: Path) -> None:
-    page = (Path(shoal.__file__).parent / "metrics" / "README.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/operations/monitoring.md").read_text()
 
     with shoal.sync.Node("n1", bind="127.0.0.1:0", directory=tmp_path) as one:
         names = re.findall(r"^# TYPE (\w+)", one.metrics(), re.MULTILINE)

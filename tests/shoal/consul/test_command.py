@@ -15,11 +15,11 @@ from typing import Any
 
 import pytest
 
-import shoal.consul
 from shoal.consul.command import lock
 from shoal.consul.command.client import Client, RequestError, Target
 from shoal.consul.command.main import run
 from shoal.consul.testing import Server, server
+from tests.manual import page
 from tests.shoal.consul.recorded import RECORDS
 
 
@@ -52,7 +52,7 @@ def shell(
 
 
 def test_the_manual_shows_what_the_commands_print(consul: Server, shell: Shell) -> None:
-    manual = (Path(shoal.consul.__file__).parent / "README.md").read_text()
+    manual = page("servers/consul.md")
     shown = re.findall(
         r"^\$ shoal consul (?!agent)(.+)\n((?:(?!\$|```).+\n)+)", manual, re.MULTILINE
     )

@@ -16,11 +16,11 @@ from urllib.request import urlopen
 
 import pytest
 
-import shoal.consul
+from tests.manual import page
 
 pytestmark = pytest.mark.slow
 
-MANUAL = (Path(shoal.consul.__file__).parent / "README.md").read_text()
+MANUAL = page("servers/consul.md")
 
 
 def block(language: str) -> str:
@@ -55,8 +55,8 @@ def test_three_copied_lines_are_a_cluster(tmp_path: Path) -> None:
             time.sleep(0.1)
 
         (question,) = re.findall(r"`(dig .*?)`", MANUAL)
-        (page,) = re.findall(r"<(http://.*?/ui/)>", MANUAL)
-        with urlopen(elsewhere(page), timeout=60) as answer:
+        (ui,) = re.findall(r"<(http://.*?/ui/)>", MANUAL)
+        with urlopen(elsewhere(ui), timeout=60) as answer:
             assert b"<title>" in answer.read()
         if shutil.which("dig") is None:
             pytest.skip("`dig` is not installed (Debian: dnsutils)")

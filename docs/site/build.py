@@ -1,0 +1,158 @@
+"""Build the manual as a searchable site: `python docs/site/build.py [DIRECTORY]`.
+
+The site goes to `DIRECTORY/site`, by default `build/manual/site`. Any warning fails the build.
+
+Pages link to each other by their paths in the repository, so that they also work as plain
+Markdown. This script copies the pages and the files they link to into one folder, converts the
+links, adds the API reference and the navigation, and runs Zensical.
+"""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import yaml
+
+ROOT = Path(__file__).resolve().parents[2]
+
+#: The public modules. Each has a page in the API reference.
+MODULES = (
+    "shoal",
+    "shoal.sync",
+    "shoal.coordination.txn",
+    "shoal.testing",
+    "shoal.testing.strategies",
+    "shoal.metrics",
+    "shoal.visualise",
+    "shoal.disk",
+    "shoal.consul.testing",
+    "shoal.etcd.testing",
+    "shoal.zookeeper.testing",
+    "memberlist",
+    "memberlist.testing",
+    "memberlist.testing.strategies",
+    "serfevents",
+    "serfevents.testing",
+    "vivaldi",
+    "vivaldi.measured",
+    "vivaldi.testing",
+    "raft",
+    "raft.statemachine",
+    "raft.groups",
+    "raft.sessions",
+    "raft.codec",
+    "raft.wal",
+    "raft.testing",
+    "raft.testing.strategies",
+    "kvstore",
+    "kvstore.dialects.consul",
+    "kvstore.dialects.etcd",
+    "kvstore.dialects.zookeeper",
+    "kvstore.testing",
+    "kvstore.testing.strategies",
+)
+
+#: Public functions with the name of their submodule, which the generator takes for that module.
+SHADOWED = {
+    "shoal.visualise": "page",
+    "memberlist.testing": "describe",
+    "raft.testing": "describe",
+    "kvstore.testing": "picture",
+}
+
+#: The path of a relative link, without its anchor.
+LINK = re.compile(r"(?<=\]\()(?!\w+:)[^)#\s]+(?=[)#])")
+
+#: Linked files that the site offers unchanged. Other files are shown as pages.
+DOWNLOADS = frozenset({".json", ".png", ".svg"})
+
+
+def site_path(source: Path) -> str:
+    """Return the path in the site of a file in the repository."""
+    path = source.relative_to(ROOT).as_posix()
+    if source.suffix == ".md":
+        return path.removeprefix("docs/").replace("README.md", "index.md")
+    return f"source/{path}" if source.suffix in DOWNLOADS else f"source/{path}.md"
+
+
+def copy(source: Path, pages: Path) -> None:
+    """Copy a file into the folder `pages`, with every file that it links to."""
+    path = site_path(source)
+    if (pages / path).exists():
+        return
+    (pages / path).parent.mkdir(parents=True, exist_ok=True)
+    shutil.copyfile(source, pages / path)
+    if source.suffix in DOWNLOADS:
+        return
+
+    def convert(link: re.Match[str]) -> str:
+        target = Path(os.path.normpath(source.parent / link[0]))
+        if not target.is_relative_to(ROOT) or not target.is_file():
+            sys.exit(f"{source.relative_to(ROOT)}: the link {link[0]} does not point to a file")
+        copy(target, pages)
+        return posixpath.relpath(site_path(target), posixpath.dirname(path) or ".")
+
+    text = source.read_text(encoding="utf-8")
+    if source.suffix == ".md":
+        text = LINK.sub(convert, text)
+    else:
+        text = f"# {source.relative_to(ROOT)}\n\n`````{source.suffix[1:]}\n{text}\n`````\n"
+    (pages / path).write_text(text, encoding="utf-8")
+
+
+def expand(entries: list[object], pages: Path) -> list[object]:
+    """Replace each folder in the navigation by the pages in that folder."""
+    result: list[object] = []
+    for entry in entries:
+        if isinstance(entry, dict):
+            ((title, below),) = entry.items()
+            result.append({title: expand(below, pages) if isinstance(below, list) else below})
+        elif entry == "api/":
+            result += [{module: f"api/{module}.md"} for module in MODULES]
+        elif isinstance(entry, str) and entry.endswith("/"):
+            found = sorted(entry + page.name for page in (pages / entry).glob("*.md"))
+            result += [page for page in found if page not in entries]
+        else:
+            result.append(entry)
+    return result
+
+
+def prepare(directory: Path) -> Path:
+    """Write the generator's input into `directory`; return its configuration file."""
+    pages = directory / "pages"
+    shutil.rmtree(pages, ignore_errors=True)
+    for source in (ROOT / "README.md", *ROOT.glob("docs/**/*.md")):
+        copy(source, pages)
+    (pages / "api").mkdir()
+    for module in MODULES:
+        text = f"::: {module}\n"
+        if name := SHADOWED.get(module):
+            text += f"\n::: {module}.{name}.{name}\n"
+            text += "    options: {heading_level: 2, show_root_full_path: false}\n"
+        (pages / "api" / f"{module}.md").write_text(text, encoding="utf-8")
+
+    config = yaml.safe_load(Path(__file__).with_name("config.yml").read_text(encoding="utf-8"))
+    config["nav"] = expand(config["nav"], pages)
+    config["plugins"]["mkdocstrings"]["handlers"]["python"]["paths"] = [str(ROOT)]
+    (directory / "mkdocs.yml").write_text(yaml.safe_dump(config), encoding="utf-8")
+    return directory / "mkdocs.yml"
+
+
+def main(directory: Path) -> int:
+    """Build the site; return the exit code."""
+    config = prepare(directory)
+    command = [sys.executable, "-m", "zensical", "build", "--strict", "--clean", "-f", config.name]
+    done = subprocess.run(command, cwd=directory, stderr=subprocess.PIPE, text=True, check=False)
+    sys.stderr.write(done.stderr)
+    # `--strict` does not cover the warnings about docstrings, which go to standard error.
+    return done.returncode or int(bool(done.stderr.strip()))
+
+
+if __name__ == "__main__":
+    sys.exit(main(Path(sys.argv[1]) if sys.argv[1:] else ROOT / "build" / "manual"))

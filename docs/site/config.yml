@@ -1,0 +1,53 @@
+# Zensical's configuration, which build.py completes.
+site_name: Shoal
+site_description: Distributed systems in Python
+docs_dir: pages
+site_dir: site
+use_directory_urls: false
+
+# An entry that ends with a slash stands for the pages of that folder that are not listed by name.
+nav:
+  - Overview: index.md
+  - Tutorial: [tutorial/]
+  - How-to guides: [how-to/, examples/index.md]
+  - Operations: [operations/deploy.md, operations/]
+  - Servers: [servers/]
+  - Packages:
+      - memberlist/index.md
+      - serfevents/index.md
+      - vivaldi/index.md
+      - raft/index.md
+      - kvstore/index.md
+  - Concepts: [concepts/guarantees.md, concepts/, glossary.md]
+  - Reference: [reference/errors.md, reference/]
+  - API: [api/]
+  - Project: [project/]
+
+theme:
+  font: false
+  features: [content.code.copy, navigation.footer, navigation.prune, search.highlight]
+
+markdown_extensions:
+  - tables
+  - pycon # doctests in docstrings
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc: {permalink: true, toc_depth: 3}
+
+plugins:
+  search: {}
+  mkdocstrings:
+    handlers:
+      python:
+        options:
+          docstring_options: {warn_missing_types: false}
+          docstring_section_style: list
+          filters: ["!^_"]
+          heading_level: 1
+          inherited_members: true
+          merge_init_into_class: true
+          preload_modules: [memberlist, serfevents, vivaldi, raft, kvstore]
+          show_if_no_docstring: true
+          show_root_heading: true
+          show_signature_annotations: true
+          show_source: false

@@ -1,0 +1,194 @@
+"""The manual's programs and commands run as written, and its lists are complete."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from contextlib import ExitStack, suppress
+
+import pytest
+
+import shoal
+from shoal.command.main import COMMANDS
+from tests.manual import ROOT, blocks, page
+from tests.shoal.ports import free_place
+from tests.shoal.test_store_command import ENVIRONMENT, Process
+
+
+def run(command, directory, *, env=ENVIRONMENT, stdin=None):
+    return subprocess.run(
+        command,
+        input=stdin,
+        cwd=directory,
+        env=env,
+        capture_output=True,
+        text=True,
+        timeout=300,
+        check=False,
+    )
+
+
+class FreeAddresses(dict):
+    """Replaces each address in a text by a free one, the same in every text."""
+
+    def __missing__(self, written):
+        self[written] = free_place()
+        return self[written]
+
+    def __call__(self, text):
+        return re.sub(r"127\.0\.0\.1:7\d+|10\.0\.0\.\d", lambda found: self[found[0]], text)
+
+
+def shoal_commands(path):
+    return re.findall(r"^\$ shoal (.*)$", page(path), re.MULTILINE)
+
+
+def stop(server):
+    with suppress(ValueError):  # the test has stopped it already
+        server.end()
+
+
+def start_servers(stack, lines, directory):
+    servers = {}
+    for number, line in enumerate(lines, 1):
+        words = line.split()
+        words[words.index("--directory") + 1] = str(directory / str(number))
+        servers[f"n{number}"] = server = Process(*words, "--name", f"n{number}")
+        stack.callback(stop, server)
+    assert len(servers) == 3
+    for server in servers.values():
+        server.wait_for("the store is ready")
+    return servers
+
+
+# --- examples
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "path",
+    [
+        "../README.md",
+        "tutorial/1-store.md",
+        "tutorial/3-leader.md",
+        "tutorial/5-own-transport.md",
+        "how-to/membership.md",
+        "reference/errors.md",
+    ],
+)
+def test_programs_print_the_output_shown(path, tmp_path):
+    examples = re.findall(
+        r"```python\n((?:(?!```).)*)```\n\n```text\n(.*?)```", page(path), re.DOTALL
+    )
+    assert examples
+    for program, shown in examples:
+        source = program.replace('directory="data"', 'directory="data", bind="127.0.0.1:0"')
+
+        done = run([sys.executable, "-c", FreeAddresses()(source)], tmp_path)
+
+        assert (done.returncode, done.stderr, done.stdout) == (0, "", shown)
+
+
+@pytest.mark.slow
+def test_the_tutorials_cluster_survives_its_leader(tmp_path):
+    free = FreeAddresses()
+    *serve, get, members = map(free, shoal_commands("tutorial/2-cluster.md"))
+    (client,) = map(free, blocks("tutorial/2-cluster.md", "python"))
+    with ExitStack() as stack:
+        servers = start_servers(stack, serve, tmp_path)
+        first = run([sys.executable, "-c", client], tmp_path).stdout.split()
+        assert first[:3] == ["run", "1", "leader"]
+        assert run([sys.executable, "-m", "shoal", *get.split()], tmp_path).stdout.strip() == "1"
+        assert "n3" in run([sys.executable, "-m", "shoal", *members.split()], tmp_path).stdout
+
+        servers[first[3]].end()
+        second = run([sys.executable, "-c", client], tmp_path).stdout.split()
+
+        assert second[:3] == ["run", "2", "leader"]
+        assert second[3] in servers.keys() - {first[3]}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fixed", [False, True])
+def test_the_tutorials_test_fails_until_the_bug_is_fixed(fixed, tmp_path):
+    program, test, fix = blocks("tutorial/4-testing.md", "python")
+    (tmp_path / "invoices.py").write_text(fix if fixed else program)
+    (tmp_path / "test_invoices.py").write_text(test)
+
+    command = [sys.executable, "-m", "pytest", "test_invoices.py"]
+    done = run(command, tmp_path, env=ENVIRONMENT | {"SHOAL_SEEDS": "3"})
+
+    expected = ["1 passed"] if fixed else ["more than once", "Repeat it", "Faults", "What happened"]
+    assert [text for text in expected if text not in done.stdout] == [], done.stdout
+
+
+@pytest.mark.slow
+def test_the_commands_for_one_server_work_in_order(tmp_path):
+    program = tmp_path / "bin" / "shoal"
+    program.parent.mkdir()
+    program.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m shoal "$@"\n')
+    program.chmod(0o755)
+    (commands,) = blocks("reference/cli.md", "bash")
+    address = free_place()
+
+    done = run(
+        ["bash", "-e"],
+        tmp_path,
+        stdin=commands.replace("--directory data", f"--directory data --bind {address} 2>&1 >log"),
+        env=ENVIRONMENT | {"PATH": f"{program.parent}:{os.environ['PATH']}", "SHOAL_AT": address},
+    )
+
+    errors = [line for line in done.stderr.splitlines() if not line.startswith("waiting for ")]
+    assert (done.returncode, errors) == (0, [])  # on a busy host the server starts slowly
+    revision, value, *table = done.stdout.splitlines()
+    assert re.fullmatch(r"revision \d+", revision)
+    assert re.fullmatch(r"helloonly one of us runs, as number \d+", value)
+    assert table[0].split() == ["name", "address", "state", "store", "tags"]
+
+
+@pytest.mark.slow
+def test_the_deployment_commands_form_a_cluster(tmp_path):
+    lines = map(FreeAddresses(), shoal_commands("operations/deploy.md"))
+    with ExitStack() as stack:
+        servers = start_servers(stack, lines, tmp_path)
+
+        assert [server.end()[0] for server in servers.values()] == [0, 0, 0]
+
+
+# --- lists
+
+
+def test_every_example_program_is_listed():
+    listed = re.findall(r"\]\((\w+\.py)\)", page("../examples/README.md"))
+    programs = [path.name for path in (ROOT / "examples").glob("*.py")]
+
+    assert set(listed) == {name for name in programs if not name.startswith(("__", "test_"))}
+
+
+def test_every_command_is_listed():
+    section = page("reference/cli.md").partition("## Commands")[2].partition("\n## ")[0]
+    first_column = " ".join(re.findall(r"^\| (.*?) \|", section, re.MULTILINE))
+
+    assert sorted(re.findall(r"`(\w+)`", first_column)) == sorted(COMMANDS)
+
+
+def test_every_exception_is_in_the_tree_and_in_a_table():
+    text = page("reference/errors.md")
+    errors = {
+        name
+        for name in shoal.__all__
+        if isinstance(value := getattr(shoal, name), type) and issubclass(value, shoal.ShoalError)
+    } - {"ShoalError"}
+
+    assert errors <= set(re.findall(r"── (\w+)", text))
+    assert errors <= set(re.findall(r"^\| `(\w+)` \|", text, re.MULTILINE))
+
+
+def test_every_file_that_is_named_exists():
+    text = "".join(path.read_text(encoding="utf-8") for path in ROOT.glob("docs/**/*.md"))
+    named = set(re.findall(r"`((?:docs|shoal|tests)/[\w/]+(?:\.py|/))`", text))
+
+    assert named
+    assert [name for name in named if not (ROOT / name).exists()] == []
