@@ -6,7 +6,7 @@ import asyncio
 import os
 import socket
 from math import isfinite
-from typing import NoReturn, Self
+from typing import TYPE_CHECKING, Self, TypeVar
 
 from shoal.coordination.api import CoordinationAPI
 from shoal.coordination.arguments import check_name
@@ -16,6 +16,11 @@ from shoal.errors import NotRunning, Refused
 from shoal.parsing.arguments import check_request_timeout, read_key
 from shoal.remote.base import CLOSED, RemoteStore, Tls
 from shoal.remote.url import Url, parse_url
+
+if TYPE_CHECKING:
+    from shoal.node.objects.handle import Replicated
+
+_T = TypeVar("_T")
 
 #: Seconds after which a request fails, by default.
 REQUEST_TIMEOUT = 30.0
@@ -90,13 +95,19 @@ class Client(CoordinationAPI, PublicObject):
 
         await asyncio.shield(close())
 
-    def replicated(self, name: str, kind: type[object] | None = None) -> NoReturn:
-        """Raise `Refused`: replicated objects need a `Node`."""
-        del kind
-        raise Refused(
-            f"the replicated object {name!r} is not available through {self._url.scheme}://:"
-            " use a shoal.Node that joins Shoal's servers"
-        )
+    def replicated(self, name: str, cls: type[_T]) -> Replicated[_T]:
+        """Return a handle for the replicated object that Shoal's servers run under a name.
+
+        Raises:
+            Refused: The store is etcd.
+            TypeError: The class has no marked methods, or their annotations are not supported.
+        """
+        from shoal.node.client.store import ShoalStore  # noqa: PLC0415 - slow to load
+        from shoal.node.objects.handle import Caller, Replicated  # noqa: PLC0415
+
+        if not isinstance(self._backend, ShoalStore):
+            raise Refused(f"etcd cannot run the replicated object {name!r}: that needs shoal://")
+        return Replicated(Caller(self._backend, name, cls))
 
 
 def connect(

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from random import Random, SystemRandom
 
-from memberlist.node import Address, Node
+from memberlist.node import Address
 from serfevents.status import Status
 from shoal.errors import Unreachable
 from shoal.member.list_remote import list_remote_members
@@ -67,8 +67,11 @@ class ShoalServers(ShoalStore, RemoteStore):
             encrypt=self._encrypt,
         )
 
-    async def _list_members(self, address: Address) -> tuple[Node, ...]:
-        return await list_remote_members(address, key=self._key, patience=min(self._timeout, 5.0))
+    async def _fetch(self, address: Address) -> tuple[dict[str, ServerInfo], list[Address]]:
+        """Return the servers that a member knows, and the addresses of the live members."""
+        nodes = await list_remote_members(address, key=self._key, patience=min(self._timeout, 5.0))
+        members = [decode_member(node) for node in nodes]
+        return known_servers(members), [it.address for it in members if it.status is Status.ALIVE]
 
     async def open(self) -> None:
         """Find the servers. Retry for a while, because a script may have just started a member."""
@@ -136,10 +139,10 @@ class ShoalServers(ShoalStore, RemoteStore):
 
     async def _query(self, address: Address) -> Unreachable | None:
         try:
-            members = [decode_member(node) for node in await self._list_members(address)]
+            found, members = await self._fetch(address)
         except Unreachable as error:
             return error
-        if not (found := known_servers(members)):
+        if not found:
             return Unreachable(
                 f"no member that {format_address(address)} knows is a server of a store: "
                 "start one by `shoal serve`, or as a `shoal.Node` with a directory"
@@ -148,7 +151,7 @@ class ShoalServers(ShoalStore, RemoteStore):
         names = {known.name for known in found.values()}
         lost = {id_: known for id_, known in self._servers.items() if known.name not in names}
         self._servers = found | {id_: it._replace(status=Status.FAILED) for id_, it in lost.items()}
-        self._members = [member.address for member in members if member.status is Status.ALIVE]
+        self._members = members
         return None
 
     async def _refresh(self) -> None:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from typing import NoReturn
+from typing import TypeVar
 
 from shoal.remote import client
 from shoal.remote.base import Tls
+from shoal.sync.objects import Replicated
 from shoal.sync.store import StoreMethods
+
+_T = TypeVar("_T")
 
 
 class Client(StoreMethods[client.Client]):
@@ -22,9 +25,14 @@ class Client(StoreMethods[client.Client]):
         """The URL of the store, without a user or a password."""
         return self._original.url
 
-    def replicated(self, name: str, kind: type[object] | None = None) -> NoReturn:
-        """Raise `Refused`: replicated objects need a `Node`."""
-        self._original.replicated(name, kind)
+    def replicated(self, name: str, cls: type[_T]) -> Replicated[_T]:
+        """Return a handle for the replicated object that Shoal's servers run under a name.
+
+        Raises:
+            Refused: The store is etcd.
+            TypeError: The class has no marked methods, or their annotations are not supported.
+        """
+        return Replicated(self._original.replicated(name, cls)._caller, self._run)
 
 
 def connect(

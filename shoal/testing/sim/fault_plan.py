@@ -49,6 +49,8 @@ class Fault:
         """Inject the fault, and schedule its end."""
         world.record(FAULT, Kind.NOTE, str(self))
         kind, host = KINDS[self.kind], world.hosts[self.host]
+        for store in world.stores.values():
+            store.share_fault(self.kind, self.at, self.host, self.seconds)
         if kind.point is None:
             _inject(self.kind, world, host, self.seconds, start)
             return
@@ -245,8 +247,9 @@ def _cut(world: World, host: Host, seconds: float, _: Start) -> bool:
 
 def _cut_out(world: World, host: Host, seconds: float, _: Start) -> bool:
     own = dict.fromkeys([host.name, *host.members])
+    servers = [name for store in world.stores.values() for name in store.names]
     for name in own:
-        for other in dict.fromkeys([*world.hosts, *world.members]):
+        for other in dict.fromkeys([*world.hosts, *world.members, *servers]):
             if other not in own:
                 world.network.cut(name, other)
     world.later(seconds, world.network.heal)

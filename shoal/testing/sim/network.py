@@ -44,6 +44,8 @@ class Network(Cluster):
         )
         self._maker: Callable[[Address, float], Any]
         self._on_message = on_message
+        #: The hosts that connect to servers without being members.
+        self.clients: set[str] = set()
         self._usual_latency = self.latency
 
     def step(self, end: float) -> bool:
@@ -136,7 +138,7 @@ class Network(Cluster):
             self.at(self.now + RETRANSMISSION, self._again, source, to, arrive)
 
     def _again(self, source: str, to: str, arrive: Callable[[], object]) -> None:
-        if source in self.machines and to in self.machines:
+        if all(name in self.machines or name in self.clients for name in (source, to)):
             self.carry(source, to, arrive)
 
     def _arrive(self, name: str, arrive: Callable[[], object], _: None) -> None:

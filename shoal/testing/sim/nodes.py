@@ -314,7 +314,8 @@ class SimulatedRequests(StoreClient):
         known = self._servers().get(server)
         world = current().world
         to = None if known is None else world.network.owner(known.name)
-        if to is None or self._name not in world.members:  # a closing node ends its session late
+        is_running = self._name in world.members or self._name in world.network.clients
+        if to is None or not is_running:  # a closing node ends its session late
             raise Unsent("it can't be reached")
         answer: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
         request = world.request(self._name, to, kind, data, lambda found: resolve(answer, found))

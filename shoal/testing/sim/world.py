@@ -18,12 +18,16 @@ from shoal.member.core import MemberCore
 from shoal.node.core import NodeCore
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer
+from shoal.remote.etcd.transport import Dialer
+from shoal.remote.shoal import ShoalServers
+from shoal.testing.sim.dialer import SimulatedDialer
 from shoal.testing.sim.disk import Disk
 from shoal.testing.sim.host import Host
 from shoal.testing.sim.loop import Loop
 from shoal.testing.sim.network import Network
 from shoal.testing.sim.nodes import Member, SimulatedMember, SimulatedNode
 from shoal.testing.sim.process import HERE, Part, detached
+from shoal.testing.sim.remote import ExternalStore, SimulatedServers
 from shoal.testing.sim.sockets import Sockets
 from shoal.testing.sim.trace import Event, Kind, Trace
 
@@ -82,6 +86,7 @@ class World:
         loop: Runs the code of all hosts, and of the test.
         hosts: The hosts by their names.
         members: The members that run, by their names.
+        stores: The stores that `shoal.connect` has started, by their scheme.
         sockets: The sockets that the programs open themselves.
         trace: What has happened.
         ambushes: The faults that wait for the next program to reach a point such as `BEFORE`. Each
@@ -97,7 +102,12 @@ class World:
             lost if it returns True.
     """
 
-    cores = {MemberCore: SimulatedMember, NodeCore: SimulatedNode}  # noqa: RUF012 - never changed
+    cores = {  # noqa: RUF012 - never changed
+        MemberCore: SimulatedMember,
+        NodeCore: SimulatedNode,
+        ShoalServers: SimulatedServers,
+        Dialer: SimulatedDialer,
+    }
 
     def __init__(self, seed: int, names: tuple[str, ...]) -> None:
         rng = Random(seed)
@@ -109,6 +119,7 @@ class World:
             for number, name in enumerate(names, 1)
         }
         self.members: dict[str, Member] = {}
+        self.stores: dict[str, ExternalStore] = {}
         for name in names:
             self.network.add_host(name)
         self.trace = Trace()
@@ -187,6 +198,8 @@ class World:
     def copies(self) -> dict[str, tuple[int, int]]:
         """Return the index and the digest of each server's copy of the store."""
         stores = {name: self.network.machines[name].store for name in self.members}
+        if "etcd" in self.stores and not any(stores.values()):  # its members share one state
+            return {"etcd": (0, 0)}
         return {
             name: (store.replica.index, store.replica.digest)
             for name, store in stores.items()
@@ -195,6 +208,9 @@ class World:
 
     def keys(self) -> list[str]:
         """Return the keys of a server's copy of the store."""
+        for external in self.stores.values():
+            if (keys := external.keys()) is not None:
+                return keys
         for name in self.members:
             store = self.network.machines[name].store
             if store is not None:

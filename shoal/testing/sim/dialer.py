@@ -1,0 +1,32 @@
+"""Connects the etcd client to a simulated etcd. Only that etcd needs `protobuf`."""
+
+from __future__ import annotations
+
+from memberlist import Address
+from shoal.remote.etcd.transport import Channel, Dialer
+from shoal.testing.sim.host import current
+from shoal.testing.sim.nodes import PATIENCE
+
+
+class SimulatedDialer(Dialer):
+    """Opens simulated channels. Certificates are not read, and any password is accepted."""
+
+    is_thread_safe = False  # so that faults can strike between a call and its result
+
+    def __init__(self, tls: object, *, is_encrypted: bool) -> None:
+        del tls, is_encrypted
+        self._host = current()
+
+    def limit(self, timeout: float) -> float:
+        """Return a timeout that is short enough for faults to outlast it."""
+        return timeout if self._host.process.is_test else min(timeout, PATIENCE)
+
+    def open(self, address: Address) -> Channel:
+        """Return a channel to the server that an address stands for."""
+        from shoal.testing.sim.etcd import EtcdCluster, SimulatedChannel  # noqa: PLC0415
+
+        world = self._host.world
+        if "etcd" not in world.stores:
+            world.stores["etcd"] = EtcdCluster(world)
+        cluster = world.stores["etcd"]
+        return SimulatedChannel(cluster, self._host, cluster.server_at(address))

@@ -1,0 +1,169 @@
+"""The stores that `shoal.connect` reaches in a simulation.
+
+A store has three servers outside the program's hosts, and starts at the first connection. About
+half of the faults that crash, pause or partition a host also strike one of these servers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from typing import Any, Final, cast
+
+from memberlist import Address
+from shoal.errors import Unreachable
+from shoal.net.addresses import format_address
+from shoal.node.client.client import StoreClient
+from shoal.node.cluster.server_tag import ServerInfo
+from shoal.node.node import Node
+from shoal.remote.shoal import ShoalServers
+from shoal.testing.sim.host import Host, current
+from shoal.testing.sim.nodes import PATIENCE, SimulatedRequests
+from shoal.testing.sim.trace import Kind
+
+SERVERS: Final = 3
+
+#: What each kind of fault does to a server of the store.
+_EFFECTS: Final = {
+    **dict.fromkeys(("process", "power", "twice", "terminate"), "kill"),
+    **dict.fromkeys(("pause", "sleep"), "pause"),
+    **dict.fromkeys(("cut", "cut out"), "partition"),
+}
+
+_NOTES: Final = {"kill": "is killed", "pause": "is paused", "partition": "is partitioned"}
+
+
+class ExternalStore(ABC):
+    """Three simulated servers.
+
+    Attributes:
+        names: The names of the servers in the network and in reports.
+    """
+
+    def __init__(self, world: Any, kind: str) -> None:
+        self.world = world
+        self.names = tuple(f"{kind}{number + 1}" for number in range(SERVERS))
+        self._addresses: dict[Address, str] = {}
+        for name in self.names:
+            world.network.add_host(name)
+
+    def server_at(self, address: Address) -> str:
+        """Return the server of an address; addresses are assigned in the order of their use."""
+        return self._addresses.setdefault(address, self.names[len(self._addresses) % SERVERS])
+
+    def share_fault(self, kind: str, at: float, host: str, seconds: float) -> None:
+        """Let a fault strike servers too. Its time decides, so that a replay does the same."""
+        del host
+        number, is_spared = divmod(round(at * 1000), 2)
+        if kind == "all":
+            for name in self.names:
+                self.strike("kill", name, seconds)
+        elif kind in _EFFECTS and not is_spared:
+            self.strike(_EFFECTS[kind], self.names[number % SERVERS], seconds)
+
+    def strike(self, effect: str, name: str, seconds: float) -> None:
+        """Kill, pause or partition a server for some seconds."""
+        world = self.world
+        world.record(name, Kind.NOTE, f"{_NOTES[effect]} for {seconds:g} s")
+        world.healed = max(world.healed, world.network.now + seconds)
+        self._strike(effect, name, seconds)
+
+    @abstractmethod
+    def _strike(self, effect: str, name: str, seconds: float) -> None: ...
+
+    def keys(self) -> list[str] | None:
+        """Return the store's keys; None if its servers are among the world's members."""
+        return None
+
+
+class ShoalCluster(ExternalStore):
+    """Three `Node` servers on hosts that run no program."""
+
+    def __init__(self, world: Any) -> None:
+        super().__init__(world, "store")
+        disk = next(host for host in world.hosts.values() if host.process.is_test).disk
+        for name in self.names:
+            host = world.hosts[name] = Host(world, name, len(world.hosts) + 1, world.network.rng)
+            host.disk, host.process.is_test = disk, True
+        for name in self.names:
+            world.later(0.0, self._start, world.hosts[name])
+
+    def _start(self, host: Host) -> None:
+        world = self.world
+        join = [world.hosts[name].address for name in self.names if name != host.name]
+
+        async def serve() -> None:
+            async with Node(host.name, directory="/simulated/store", join=join, expect=SERVERS):
+                await asyncio.Event().wait()
+
+        process = host.begin()
+        process.is_test = True  # not a program: no supervisor, and no faults of its own
+
+        def begin() -> None:
+            process.main_task = world.loop.create_task(serve())
+
+        world.inside(host, begin)
+
+    def _strike(self, effect: str, name: str, seconds: float) -> None:
+        world, host = self.world, self.world.hosts[name]
+        process = host.process
+        if not host.runs:
+            return
+        if effect == "kill":
+            world.kill(host)
+            world.later(seconds, self._start, host)
+        elif effect == "pause":
+            host.pause()
+            world.later(seconds, lambda: process.is_dead or host.resume())
+        else:
+            for other in dict.fromkeys([*world.hosts, *world.members]):
+                if other != name:
+                    world.network.cut(name, other)
+                    world.network.cut(other, name)
+            world.later(seconds, world.network.heal)
+
+
+class SimulatedServers(ShoalServers):
+    """The client for `shoal://`, on the simulated network.
+
+    The address of a program's host reaches the member on that host. Any other address reaches a
+    `ShoalCluster`.
+    """
+
+    def __init__(self, name: str, url: Any, timeout: float, key: bytes | None, tls: Any) -> None:
+        del tls, key  # the simulated network is not encrypted
+        self._host = host = current()
+        host.world.network.clients.add(host.name)
+        limit = timeout if host.process.is_test else min(timeout, PATIENCE)
+        super().__init__(name, url, limit, None, None)
+
+    def _make_client(self) -> StoreClient:
+        return SimulatedRequests(
+            self._host.name, lambda: self._servers, None, rng=self._rng, timeout=self._timeout
+        )
+
+    def _host_at(self, address: Address) -> Host:
+        own, world = self._host, self._host.world
+        hosts: list[Host] = list(world.hosts.values())
+        if address[0] in {"localhost", "127.0.0.1", "::1"} and (own.members or own.directories):
+            return own
+        for host in hosts:
+            if address[0] == host.address or (address[0] == host.name and not host.process.is_test):
+                return host
+        if "shoal" not in world.stores:
+            world.stores["shoal"] = ShoalCluster(world)
+        return cast("Host", world.hosts[world.stores["shoal"].server_at(address)])
+
+    async def _fetch(self, address: Address) -> tuple[dict[str, ServerInfo], list[Address]]:
+        host, source = self._host_at(address), self._host.name
+        network, where = host.world.network, format_address(address)
+        await asyncio.sleep(2 * network.lag(source, host.name))
+        is_linked = network.reaches(source, host.name) and network.reaches(host.name, source)
+        if not is_linked or host.process.is_paused:
+            await asyncio.sleep(self._timeout)
+            raise Unreachable(f"no answer from {where} within {self._timeout:g} s")
+        for name in host.members:
+            if servers := getattr(network.machines.get(name), "servers", None):
+                others = (host.world.members.get(each.name) for each in servers.values())
+                return dict(servers), [(each.host.address, 7946) for each in others if each]
+        raise Unreachable(f"can't reach {where}: Connection refused") from ConnectionRefusedError()

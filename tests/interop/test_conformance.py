@@ -1,0 +1,34 @@
+"""One suite against `Node`, `shoal://`, a real etcd and `shoal etcd`, each with three servers."""
+
+import asyncio
+
+import pytest
+
+from tests.interop.conftest import required
+from tests.interop.servers import ETCD
+from tests.interop.stores import SHOAL, EtcdRig, NodeRig, ShoalRig
+from tests.shoal.remote.conformance import SCENARIOS
+
+pytestmark = pytest.mark.interop
+
+RIGS = {
+    "node": NodeRig,
+    "shoal": ShoalRig,
+    "etcd": lambda directory: EtcdRig(directory, [required(ETCD, "etcd", "etcd-server")]),
+    "shoal-etcd": lambda directory: EtcdRig(directory, [*SHOAL, "etcd"]),
+}
+
+
+@pytest.fixture(scope="module", params=RIGS)
+def rig(request, tmp_path_factory):
+    rig = RIGS[request.param](tmp_path_factory.mktemp(request.param))
+    try:
+        asyncio.run(rig.ready())
+        yield rig
+    finally:
+        rig.close()
+
+
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_conformance(rig, scenario):
+    asyncio.run(asyncio.wait_for(scenario(rig, f"{scenario.__name__}/"), 120))

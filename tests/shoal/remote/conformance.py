@@ -1,0 +1,293 @@
+"""What every backend must do. Each scenario gets a `Rig`, and a key prefix that is its own."""
+
+import asyncio
+import random
+from contextlib import AsyncExitStack, suppress
+
+import pytest
+
+import shoal
+from kvstore import CasMismatch, Count, Put, Range
+from kvstore.testing import CompareAndSet, Read, Recorder, Registers, Write, check
+from shoal import txn
+
+SCENARIOS = []
+
+
+def scenario(function):
+    SCENARIOS.append(function)
+    return function
+
+
+async def until(condition):
+    while not condition():  # noqa: ASYNC110 - the conditions have no events
+        await asyncio.sleep(0.02)
+
+
+@scenario
+async def keys_and_revisions(rig, p):
+    async with rig.connect() as store:
+        assert await store.get(f"{p}é") is None
+        first = await store.put(f"{p}é", b"\0\xff", if_revision=0)
+        second = await store.put(f"{p}é", b"")
+        assert first.create_revision == first.mod_revision == second.create_revision
+        assert second.mod_revision > first.mod_revision
+        assert (first.version, second.version) == (1, 2)
+        assert await store.get(f"{p}é") == second
+        with pytest.raises(shoal.Conflict) as conflict:
+            await store.put(f"{p}é", b"x", if_revision=first.mod_revision)
+        assert conflict.value.refusal == CasMismatch(f"{p}é", first.mod_revision, second)
+        with pytest.raises(shoal.Conflict):
+            await store.delete(f"{p}é", if_revision=first.mod_revision)
+        assert await store.delete(f"{p}é", if_revision=second.mod_revision)
+        assert not await store.delete(f"{p}é", if_revision=second.mod_revision)
+        assert not await store.delete(f"{p}é")
+
+
+@scenario
+async def misuse_raises_the_same_exceptions(rig, p):
+    async with rig.connect() as store:
+        with pytest.raises(TypeError):
+            await store.put(p, "text")
+        with pytest.raises(TypeError):
+            await store.get(b"bytes")
+        with pytest.raises(shoal.StoreRefused):
+            await store.put("", b"x")
+        with pytest.raises(shoal.StoreRefused):
+            await store.put(p, bytes(20 << 20))
+        with pytest.raises(shoal.StoreRefused):
+            await store.transact(*(txn.put(f"{p}{n}", b"") for n in range(200)))
+        assert not await store.read(Put(p, b"not a read"))
+        assert await store.list(p) == []
+    with pytest.raises(shoal.NotRunning):
+        await store.get(p)
+
+
+@scenario
+async def listings_are_paged(rig, p):
+    names = [f"{p}{n % 3}/{n:04}" for n in range(1200)]
+    async with rig.connect() as store:
+        for at in range(0, len(names), 100):
+            await store.transact(*(txn.put(name, b"v" * 600) for name in names[at : at + 100]))
+        await store.put(f"{p[:-1]}0", b"after the prefix")
+        assert [entry.key for entry in await store.list(p)] == sorted(names)
+        assert await store.keys(p) == sorted(names)
+        assert await store.keys(p, separator="/") == [f"{p}0/", f"{p}1/", f"{p}2/"]
+        newest, _ = await store.select(Range(p, descending=True, limit=300))
+        assert [entry.key for entry in newest] == sorted(names)[:-301:-1]
+        assert (await store.read(Count(p))).count == 1200
+        assert await store.delete_all(p) == 1200
+        assert await store.delete(f"{p[:-1]}0")
+
+
+@scenario
+async def transactions_are_atomic(rig, p):
+    a, b, c = f"{p}a", f"{p}b", f"{p}c"
+    async with rig.connect() as store:
+        entry = await store.put(a, b"1")
+        when = [txn.exists(a), txn.missing(b), txn.value_is(a, b"1")]
+        done = await store.transact(txn.put(b, b"2"), txn.get_all(p), txn.get(b), when=when)
+        assert [each.key for each in done.results[1].entries] == [a, b]
+        assert done.results[0].entry == done.results[2].entry
+        other = await store.transact(txn.delete(a), when=when, otherwise=[txn.get(b)])
+        assert not other
+        assert other.results[0].entry.value == b"2"
+        with pytest.raises(shoal.Conflict):
+            await store.transact(txn.put(c, b"3"), txn.delete(b, if_revision=entry.mod_revision))
+        assert await store.keys(p) == [a, b]
+        done = await store.transact(
+            txn.delete(c, if_revision=5), txn.delete(a, if_revision=entry.mod_revision)
+        )
+        assert [each.count for each in done.results] == [0, 1]
+
+
+@scenario
+async def a_key_expires_unless_it_is_written_again(rig, p):
+    async with rig.connect() as store:
+        await store.put(f"{p}stays", b"", ttl=1.0)
+        await store.put(f"{p}stays", b"forever")
+        entry = await store.put(f"{p}goes", b"", ttl=1.0)
+        event = await anext(store.watch(f"{p}goes", after=entry.mod_revision))
+        assert (event.kind, event.entry) == ("delete", None)
+        assert await store.keys(p) == [f"{p}stays"]
+
+
+@scenario
+async def watches_deliver_every_change_and_resume(rig, p):
+    async with rig.connect() as store:
+        await store.put(f"{p}a", b"0")
+        watch = store.watch_all(p)
+        assert (await anext(watch)).entry.value == b"0"
+        start = watch.revision
+        await store.transact(txn.put(f"{p}b", b"1"), txn.delete(f"{p}a"))
+        await store.put(f"{p}b", b"2")
+        events = [await anext(watch) for _ in range(3)]
+        assert {(it.kind, it.key) for it in events[:2]} == {("put", f"{p}b"), ("delete", f"{p}a")}
+        assert events[0].revision == events[1].revision < events[2].revision
+        again = store.watch_all(p, after=start)
+        assert [await anext(again) for _ in range(3)] == events
+        with pytest.raises(shoal.WatchLost):
+            await anext(store.watch(p, after=watch.revision + 10**6))
+
+
+@scenario
+async def a_compaction_ends_only_watches_that_are_behind(rig, p):
+    async with rig.connect() as store:
+        first = await store.put(f"{p}a", b"1")
+        live = store.watch_all(p)
+        await anext(live)
+        await store.delete(f"{p}a")
+        await anext(live)
+        last = await store.put(f"{p}b", b"2")
+        await anext(live)
+        await rig.compact(store, last.mod_revision)
+        with pytest.raises(shoal.WatchLost):
+            await anext(store.watch_all(p, after=first.mod_revision))
+        await store.put(f"{p}b", b"3")
+        assert (await anext(live)).entry.value == b"3"
+
+
+@scenario
+async def locks_exclude_and_fence(rig, p):
+    tokens, inside = [], []
+
+    async def work(store):
+        for _ in range(4):
+            async with store.lock(f"{p}lock", ttl=20) as hold:
+                inside.append(hold)
+                assert await store.transact(txn.put(f"{p}x", b""), when=[txn.holding(hold)])
+                assert inside == [hold]
+                tokens.append(inside.pop().fencing)
+
+    async with rig.connect() as one, rig.connect() as two:
+        await asyncio.gather(work(one), work(one), work(two))
+        async with one.lock(f"{p}lock", ttl=20, shared=True), two.lock(f"{p}lock", shared=True):
+            assert not await two.lock(f"{p}lock").acquire(timeout=0)
+            with pytest.raises(shoal.LockTimeout):
+                async with two.lock(f"{p}lock", timeout=0.1):
+                    pass
+    assert tokens == sorted(set(tokens))
+    assert len(tokens) == 12
+
+
+@scenario
+async def a_lost_lock_cancels_its_block(rig, p):
+    async def hold(store):
+        async with store.lock(f"{p}lock"):
+            await store.delete_all(f"{p}lock")
+            await asyncio.Event().wait()
+
+    async with rig.connect() as store:
+        with pytest.raises(shoal.LockLost):
+            await hold(store)
+
+
+@scenario
+async def elections_and_semaphores(rig, p):
+    async with rig.connect() as store:
+        election = store.election(f"{p}election", ttl=20)
+        leaders = election.observe()
+        assert await anext(leaders) is None
+        async with election.lead(b"one") as hold:
+            assert await anext(leaders) == shoal.Leader(b"one", hold.fencing)
+            second = election.lead(b"two")
+            waiting = asyncio.ensure_future(second.acquire())
+        assert await waiting
+        assert (await election.leader()).value == b"two"
+        await second.release()
+        semaphore = store.semaphore(f"{p}semaphore", 2, ttl=20)
+        async with semaphore, semaphore:
+            assert not await semaphore.acquire(timeout=0.1)
+        assert await semaphore.acquire(timeout=0)
+        await semaphore.release()
+
+
+@scenario
+async def queues_barriers_counters_and_views(rig, p):
+    async with rig.connect() as store:
+        queue = store.queue(f"{p}queue", ttl=20)
+        for value in (b"1", b"2"):
+            await queue.put(value)
+        with suppress(KeyError):
+            async with queue.take():
+                raise KeyError
+        for expected in ((b"1", 2), (b"2", 1)):
+            async with queue.take() as job:
+                assert (job.value, job.attempt) == expected
+        assert await queue.size() == 0
+        barrier = store.barrier(f"{p}barrier", 3, ttl=20)
+        with pytest.raises(TimeoutError):
+            await barrier.wait(0.1)
+        await asyncio.gather(*(barrier.wait() for _ in range(3)))
+        counts = await asyncio.gather(*(store.increment(f"{p}n") for _ in range(5)))
+        assert sorted(counts) == [1, 2, 3, 4, 5]
+        async with store.view(f"{p}up/", decode=bytes.decode) as view:
+            async with store.register(f"{p}up/a", b"here", ttl=20):
+                await until(lambda: view.get(f"{p}up/a") == "here")
+            await until(lambda: not view)
+
+
+async def _operate(store, key, recorder, rng, value):
+    """Run one random operation; one whose outcome is unknown stays open in the history."""
+    client = value  # a client with an open operation cannot start another one
+    with suppress(shoal.NoAnswer, shoal.OutcomeUnknown):
+        call = recorder.called(client, Read(key=key))
+        entry = await store.get(key)
+        seen = entry and int(entry.value)
+        recorder.returned(call, seen)
+        if entry is None or rng.random() < 0.5:
+            call = recorder.called(client, Write(value, key=key))
+            await store.put(key, b"%d" % value)
+            recorder.returned(call, None)
+        else:
+            call = recorder.called(client, CompareAndSet(seen, value, key=key))
+            when = [txn.value_is(key, entry.value)]
+            recorder.returned(
+                call, bool(await store.transact(txn.put(key, b"%d" % value), when=when))
+            )
+        return True
+    return False
+
+
+@scenario
+async def histories_are_linearizable_under_faults(rig, p):
+    key, recorder, rng = f"{p}x", Recorder(), random.Random(1)
+    values, done, seen = iter(range(10**9)), [0, 0, 0], []
+
+    async def work(number, store):
+        while not stop.is_set():
+            done[number] += await _operate(store, key, recorder, rng, next(values))
+            await asyncio.sleep(0.05)
+
+    async def follow(watch):
+        async for event in watch:
+            seen.append(event.entry)  # noqa: PERF401 - read while it grows
+
+    async def progress():
+        """Wait until each client and the watch have made progress."""
+        goals, count = [each + 3 for each in done], len(seen)
+        await until(lambda: all(map(int.__ge__, done, goals)) and len(seen) > count)
+
+    stop = asyncio.Event()
+    async with AsyncExitStack() as stack:
+        stores = [await stack.enter_async_context(rig.connect(timeout=4)) for _ in done]
+        watcher = await stack.enter_async_context(rig.connect())
+        watch = watcher.watch(key, after=(await watcher.put(p, b"")).mod_revision)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(follow(watch))
+            workers = [group.create_task(work(*each)) for each in enumerate(stores)]
+            await progress()
+            async with rig.leader_killed(watcher):
+                await progress()
+            await progress()
+            async with rig.endpoint_partitioned(watcher):
+                await progress()
+            stop.set()
+            await asyncio.wait(workers)
+            last = await watcher.get(key)
+            await until(lambda: last in seen)
+            watch.close()
+    report = check(Registers(), recorder.operations)
+    assert report, str(report)
+    assert [entry.version for entry in seen] == list(range(1, len(seen) + 1))
+    assert len({entry.value for entry in seen}) == len(seen), "a write was applied twice"

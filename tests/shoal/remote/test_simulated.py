@@ -1,0 +1,173 @@
+"""`shoal.connect` under `shoal.testing`."""
+
+import asyncio
+import itertools
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+
+import shoal
+from kvstore import Compact
+from shoal.testing.runner.decorator import Failed, play
+from shoal.testing.sim.fault_plan import Fault
+from tests.shoal.remote.conformance import SCENARIOS
+from tests.shoal.testing.support import simulate, story
+
+pytestmark = pytest.mark.slow
+
+URLS = ["etcd://a,b,c", "shoal://a,b,c"]
+
+
+class Rig:
+    def __init__(self, url, world):
+        self.url, self.world = url, world
+
+    @property
+    def servers(self):
+        return self.world.stores[self.url.partition(":")[0]]
+
+    def connect(self, **options):
+        return shoal.connect(self.url, **options)
+
+    async def compact(self, store, revision):
+        if self.url.startswith("etcd"):
+            self.servers.etcd.compact(revision)
+        else:
+            await store.execute(Compact(revision))
+
+    async def leader(self, store):
+        if self.url.startswith("etcd"):
+            return self.servers.leader
+        return (await store._backend.status(3.0)).leader
+
+    @asynccontextmanager
+    async def struck(self, effect, name):
+        end = self.world.network.now + 12
+        self.servers.strike(effect, name, 12)
+        yield
+        assert self.world.network.now < end, "the clients did not fail over"
+        await asyncio.sleep(end + 1 - self.world.network.now)
+
+    @asynccontextmanager
+    async def leader_killed(self, store):
+        async with self.struck("kill", await self.leader(store)):
+            yield
+
+    @asynccontextmanager
+    async def endpoint_partitioned(self, store):
+        if self.url.startswith("etcd"):
+            name = store._backend._endpoints.link.channel.server
+        else:
+            name = await self.leader(store)
+        async with self.struck("partition", name):
+            yield
+
+
+@pytest.mark.parametrize("url", URLS)
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_conformance(url, scenario):
+    async def idle():
+        await asyncio.Event().wait()
+
+    async def run(cluster):
+        async with asyncio.timeout(600):
+            await scenario(Rig(url, cluster._world), "test/")
+
+    simulate(idle, seconds=0, then=run)
+
+
+async def worker(name, url):
+    async with shoal.connect(url) as store:
+        for number in itertools.count():
+            async with store.lock("job") as hold:
+                key = f"done/{name}-{hold.fencing}-{number}"
+                when = [shoal.txn.holding(hold)]
+                if await store.transact(shoal.txn.put(key, b""), when=when):
+                    print("stores", key)
+                    print("token", hold.fencing)
+            await asyncio.sleep(2)
+
+
+def under_faults(program, url, seed, checks, minutes=1.5):
+    async def test(cluster):
+        await cluster.run(program, virtual_minutes=minutes, arguments=lambda host: (host.name, url))
+        await checks(cluster)
+
+    return play(test, seed, ["n1", "n2", "n3"])
+
+
+async def keeps_its_promises(cluster):
+    cluster.check_once(r"token (\d+)")
+    await cluster.check_progress("stores", every_host=True)
+    await cluster.check_kept(r"stores (\S+)")
+
+
+@pytest.mark.parametrize("url", URLS)
+@pytest.mark.simulation
+def test_a_correct_program_passes_and_runs_are_repeatable(url):
+    stories = [story(under_faults(worker, url, seed, keeps_its_promises)) for seed in (1, 2, 1)]
+
+    assert stories[0] == stories[2]
+    lines = [line for each in stories for line in each]
+    assert any(line.startswith(("etcd", "store")) and " for " in line for line in lines)
+
+
+async def repeats_blindly(name, url):
+    async with shoal.connect(url) as store:
+        for number in itertools.count():
+            while True:
+                with suppress(shoal.OutcomeUnknown):
+                    await store.queue("jobs").put(f"{name}-{number}".encode())
+                    break
+            async with store.queue("jobs").take() as job:
+                print("does", job.value.decode())
+            with suppress(shoal.LockTimeout):
+                async with store.queue("jobs").take(timeout=0) as job:
+                    print("does", job.value.decode())
+            await asyncio.sleep(1)
+
+
+def test_a_lost_response_exposes_a_blind_retry():
+    def run(*faults):
+        simulate(
+            repeats_blindly,
+            *faults,
+            arguments=lambda host: (host.name, URLS[0]),
+            then=lambda cluster: cluster.check_once(r"does (\S+)"),
+        )
+
+    run()
+    with pytest.raises(Failed) as failed:
+        run(*(Fault(at, "answer", "n1", 2.0) for at in (5.0, 9.3, 13.6)))
+    assert "more than once" in str(failed.value.__cause__)
+
+
+def blocking_watcher():
+    with shoal.sync.connect("etcds://db", user="u", password="p") as store:
+        watch = store.watch("x")
+        try:
+            for number in itertools.count():
+                store.put("x", b"%d" % number)
+                store.put("y", b"%d" % number)
+                next(watch)
+        except shoal.WatchLost:
+            print("lost")
+
+
+def test_a_blocking_program_loses_its_watch_to_a_compaction():
+    cluster = simulate(blocking_watcher, Fault(0.2, "watch", "n1", 3.0), seconds=5)
+
+    assert cluster.printed == ["lost"]
+
+
+async def server_or_client(name):
+    if name == "n1":
+        async with shoal.Node(name, directory="data") as node:
+            print((await anext(node.watch("greeting"))).entry.value.decode())
+            await asyncio.Event().wait()
+    async with shoal.connect("shoal://n1") as store:
+        await store.put("greeting", b"hello")
+
+
+def test_the_name_of_a_host_reaches_the_programs_own_server():
+    assert simulate(server_or_client, hosts=2, seconds=10).printed == ["hello"]
