@@ -164,7 +164,7 @@ CASES = (
         "removes a question before it has answered",
         "leo-project/leofs#624",
         moved=("await node.delete(event.key)", 'await node.put(f"answers/'),
-        seed=4,
+        seed=15,
     ),
     Case(
         work.shards,
