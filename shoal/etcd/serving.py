@@ -45,8 +45,8 @@ from shoal.net.sockets import unix_listener
 
 LOGGER = logging.getLogger("shoal.etcd")
 
-#: Seconds after which a request fails that gets no answer from the cluster; as etcd's.
-PATIENCE: Final = 7.0
+#: A request times out after this many seconds and two election timeouts, as in etcd.
+REQUEST_TIMEOUT: Final = 5.0
 
 #: How far the port for the log is above that of gossip, if that is below the second number: the
 #: ports above are the system's to give, and those of tests.
@@ -194,7 +194,7 @@ class Server(FrontendServer):
             },
             key=key,
             tls=settings.peer_tls,
-            timeout=PATIENCE,
+            timeout=REQUEST_TIMEOUT + 2 * settings.election_timeout / 1000,
             profile=settings.profile,
             consensus=raft.Config(
                 election_timeout=settings.election_timeout / 1000,

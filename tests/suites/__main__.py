@@ -7,10 +7,10 @@ import tempfile
 from argparse import ArgumentParser
 from pathlib import Path
 
-from tests.suites import zookeeper
+from tests.suites import etcd, zookeeper
 from tests.suites.suite import Unavailable, compare
 
-SUITES = {suite.name: suite for suite in [*zookeeper.SUITES]}
+SUITES = {suite.name: suite for suite in [*etcd.SUITES, *zookeeper.SUITES]}
 
 
 def main() -> int:

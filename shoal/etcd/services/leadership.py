@@ -1,6 +1,7 @@
-"""The metadata `hasleader`, by which a client asks to be refused while there is no leader.
+"""Calls that a server refuses so that the client goes to another server.
 
-The client can then go to another server instead of waiting, or of watching a stale copy.
+A client that sends the metadata `hasleader` is refused while there is no leader, instead of waiting
+or watching a stale copy. A learner serves only its status, snapshots and serializable reads.
 
 Source: etcd server/etcdserver/api/v3rpc/interceptor.go.
 """
@@ -12,16 +13,20 @@ from collections.abc import Awaitable
 from typing import Final
 
 from kvstore.dialects.etcd.messages import Code
-from shoal.etcd.services.backend import Backend
+from shoal.etcd.messages import pb
+from shoal.etcd.services.backend import Backend, parsed
 from shoal.etcd.state.users import refused
 from shoal.etcd.web.calls import Caller, Exchange, Method
 
 #: Election timeouts without a leader after which streams end.
 LEADERLESS: Final = 3
 
+#: The methods of etcd that a learner always serves.
+_FOR_LEARNERS: Final = ("/Status", "/Snapshot")
+
 
 class LeaderGuard:
-    """Refuses calls and ends streams that require a leader.
+    """Refuses calls without a leader or at a learner, and ends streams that require a leader.
 
     Args:
         backend: The state.
@@ -33,15 +38,24 @@ class LeaderGuard:
 
     def guarded(self, method: Method) -> Method:
         """Return the method with the check."""
-        respond, stream = method.respond, method.stream
+        respond, stream, backend = method.respond, method.stream, self._backend
+        is_for_learners = method.path.startswith("/grpc.") or method.path.endswith(_FOR_LEARNERS)
+
+        def check_learner(message: bytes) -> None:
+            if backend.member_id in backend.copy.state.learners and not is_for_learners:
+                is_range = method.path.endswith("/Range")
+                if not (is_range and parsed(pb.RangeRequest, message).serializable):
+                    raise refused("rpc not supported for learner", Code.UNAVAILABLE)
 
         def guarded_respond(message: bytes, caller: Caller) -> Awaitable[bytes]:
             assert respond is not None
+            check_learner(message)
             self._requires_leader(caller)
             return respond(message, caller)
 
         async def guarded_stream(call: Exchange) -> None:
             assert stream is not None
+            check_learner(b"")
             scope = asyncio.timeout(None)
             try:
                 async with scope:

@@ -113,6 +113,8 @@ def test_a_learner_gets_its_vote_by_promotion(cluster: Cluster) -> None:
         time.sleep(0.1)
     (line,) = [each for each in cluster.ctl("member", "list").splitlines() if id_ in each]
     assert line.endswith(", true")
+    cluster.ctl("get", "a", "--consistency=s", at=number)
+    assert "not supported for learner" in cluster.run("put", "a", "b", at=number).stderr
     cluster.ctl("member", "promote", id_)
 
     assert ", true" not in cluster.ctl("member", "list")
