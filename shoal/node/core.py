@@ -17,14 +17,14 @@ from ipaddress import ip_address
 from os import PathLike
 from pathlib import Path
 from random import Random, SystemRandom
-from typing import cast
+from typing import Final, cast
 
 import memberlist
 import raft
 import serfevents
 import vivaldi
 from memberlist import Address
-from raft import Persist, RaftError, SendMessage
+from raft import LeaderChanged, Persist, RaftError, RoleChanged, SendMessage
 from serfevents import Member as Peer
 from serfevents import MembersChanged
 from shoal.coordination.api import CoordinationAPI
@@ -79,6 +79,9 @@ _PORT_ERRORS = {errno.EADDRINUSE, errno.EACCES}
 #: The errors of a full disk, and seconds between two attempts to start again after one.
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
 ROOM_INTERVAL = 2.0
+
+#: The outputs that the store's server handles, also when a timer of the driver has caused them.
+_FOR_SERVICE: Final = SendMessage, Persist, Answered, SaveBootstrapState, RoleChanged, LeaderChanged
 
 
 class NodeCore(CoordinationAPI, MemberCore):
@@ -459,7 +462,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     def _on_output(self, output: object) -> None:
         """Pass the store's effects to the service at once; queue everything else."""
-        if isinstance(output, (SendMessage, Persist, Answered, SaveBootstrapState)):
+        if isinstance(output, _FOR_SERVICE):
             if self._service is not None:  # None while the node closes
                 self._service.take(output)
         else:
