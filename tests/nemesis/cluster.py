@@ -7,7 +7,8 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from random import Random
 
@@ -97,6 +98,16 @@ class Cluster:
     def set_voting(self, name: str, *, votes: bool) -> None:
         """Take a server's vote or give it back, where the operator decides who votes."""
 
+    def remove_member(self, name: str) -> None:
+        """Remove a server from the cluster, where there is a command for that."""
+
+    def add_member(self, name: str) -> None:
+        """Announce a server that is about to start, where there is a command for that."""
+
+    def renewing_leases(self) -> AbstractContextManager[object]:
+        """Renew many leases during the block, where there are leases."""
+        return nullcontext()
+
     def leader(self) -> str:
         """Return the server that leads in the highest term, by what it said."""
         terms = {
@@ -128,6 +139,38 @@ class Cluster:
 class EtcdCluster(Cluster):
     """Servers of `shoal etcd`, and clients beside each."""
 
+    added: frozenset[str] = frozenset()
+
+    def remove_member(self, name: str) -> None:
+        """See `Cluster`."""
+        for line in self._member(name, "list").splitlines():
+            if line.split(", ")[2] == name:
+                self._member(name, "remove", line.split(", ")[0])
+
+    def add_member(self, name: str) -> None:
+        """See `Cluster`."""
+        self._member(name, "add", name, f"--peer-urls=http://{self.hosts.address[name]}:2380")
+        self.added |= {name}
+
+    def _member(self, subject: str, *words: str) -> str:
+        other = next(server for server in self.servers if server != subject)
+        at = f"{self.hosts.address[other]}:2379"
+        return self.ask("etcdctl", "--endpoints", at, "--command-timeout=30s", "member", *words)
+
+    @contextmanager
+    def renewing_leases(self) -> Iterator[None]:
+        """See `Cluster`."""
+        line = [
+            *self.hosts.inside(self.clients[0]),
+            sys.executable,
+            "-m",
+            "tests.nemesis.etcd_leases",
+        ]
+        line += [f"{self.hosts.address[self.leader()]}:2379", str(self.folder)]
+        with subprocess.Popen(line) as client:
+            yield
+        assert client.returncode == 0
+
     def lines(self, name: str) -> list[list[str]]:
         """See `Cluster`."""
         address = self.hosts.address
@@ -145,6 +188,7 @@ class EtcdCluster(Cluster):
         server += ["--advertise-client-urls", f"{ours}:2379"]
         server += ["--listen-peer-urls", f"{ours}:2380"]
         server += ["--initial-advertise-peer-urls", f"{ours}:2380", "--initial-cluster", cluster]
+        server += ["--initial-cluster-state", "existing" if name in self.added else "new"]
         return [server, clients]
 
     def keys(self, prefix: str) -> list[str]:

@@ -9,9 +9,14 @@ from __future__ import annotations
 import os
 import pickle
 import threading
+import time
 from pathlib import Path
 from random import Random
 from typing import Any, BinaryIO
+
+#: Seconds that each sync takes while the file `SLOW` exists beside the journal.
+SLOW_SYNC = 0.05
+SLOW = "slow-disks"
 
 
 def record(journal: Path) -> None:
@@ -42,6 +47,8 @@ def _noted(sync: Any, guard: threading.Lock, file: BinaryIO) -> Any:
         path = str(Path(f"/proc/self/fd/{number}").readlink())
         with guard:  # what is written while it syncs may be lost
             pickle.dump(("begin", path), file)
+        if Path(file.name).with_name(SLOW).exists():
+            time.sleep(SLOW_SYNC)
         sync(number)
         with guard:
             pickle.dump(("synced", path), file)

@@ -10,6 +10,7 @@ from random import Random
 from typing import TypeAlias
 
 from tests.nemesis.cluster import Cluster
+from tests.nemesis.disk import SLOW, SLOW_SYNC
 
 Fault: TypeAlias = Callable[[Cluster, Random], AbstractContextManager[str]]
 """Returns what was done."""
@@ -87,6 +88,27 @@ def demote(cluster: Cluster, rng: Random) -> Iterator[str]:
 
 
 @contextmanager
+def slow(cluster: Cluster, rng: Random) -> Iterator[str]:
+    """All disks sync slowly, while a client renews many leases."""
+    (cluster.folder / SLOW).touch()
+    with cluster.renewing_leases():
+        yield f"each sync takes {SLOW_SYNC} s"
+    (cluster.folder / SLOW).unlink()
+
+
+@contextmanager
+def replace(cluster: Cluster, rng: Random) -> Iterator[str]:
+    """The operator removes the leader from the cluster, and later adds it with an empty disk."""
+    leader = cluster.leader()
+    cluster.remove_member(leader)
+    cluster.kill(leader)
+    shutil.rmtree(cluster.directory(leader))
+    yield f"{leader} replaced"
+    cluster.add_member(leader)
+    cluster.start(leader)
+
+
+@contextmanager
 def power(cluster: Cluster, rng: Random) -> Iterator[str]:
     """All servers lose power at once, and what they had not synced."""
     cluster.kill(*cluster.servers)
@@ -108,5 +130,18 @@ def disk(cluster: Cluster, rng: Random) -> Iterator[str]:
 
 FAULTS: dict[str, Fault] = {
     fault.__name__: fault
-    for fault in (halves, mute, blackout, loss, kill, pause, stall, demote, power, disk)
+    for fault in (
+        halves,
+        mute,
+        blackout,
+        loss,
+        kill,
+        pause,
+        stall,
+        demote,
+        slow,
+        replace,
+        power,
+        disk,
+    )
 }

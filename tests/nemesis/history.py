@@ -82,6 +82,7 @@ class History:
         lost_watches: Which clients were told that they had missed changes.
         writes: When each write that was acknowledged began, and when its answer came.
         orders: The numbers of one session's writes, in the order in which they were applied.
+        expired_leases: For each client that renewed its leases in time, how many expired.
     """
 
     registers: tuple[Operation, ...] = ()
@@ -93,6 +94,7 @@ class History:
     lost_watches: tuple[str, ...] = ()
     writes: tuple[tuple[float, float], ...] = field(default=(), repr=False)
     orders: tuple[tuple[int, ...], ...] = field(default=(), repr=False)
+    expired_leases: tuple[int, ...] = ()
 
 
 def read_notes(folder: Path) -> Iterator[Note]:

@@ -65,6 +65,7 @@ def gather(notes: Sequence[Note], final: Sequence[str], read: float = inf) -> Hi
         lost_watches=tuple(note.client for note in notes if note.what == "watch lost"),
         writes=tuple(sorted(writes)),
         orders=tuple(tuple(note.details["numbers"]) for note in notes if note.what == "order"),
+        expired_leases=tuple(note.details["expired"] for note in notes if note.what == "leases"),
     )
 
 
@@ -104,6 +105,7 @@ def judge(history: History) -> list[str]:
         *_locks(history),
         *_watches(history),
         *_orders(history),
+        *(f"{count} renewed leases expired" for count in history.expired_leases if count),
     ]
 
 

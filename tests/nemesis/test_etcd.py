@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.nemesis.history import History
 from tests.nemesis.hosts import missing
 from tests.nemesis.judge import judge
 from tests.nemesis.run import run
@@ -13,7 +14,14 @@ from tests.nemesis.run import run
 def test_no_fault_makes_our_etcd_forget_contradict_itself_or_lock_twice() -> None:
     if reason := missing():
         pytest.skip(reason)
-    _, history = run(["halves", "power", "pause"], 1, kind="etcd", tag="shoal-etcd")
+    _, history = run(
+        ["slow", "halves", "replace", "power", "pause"], 1, kind="etcd", tag="shoal-etcd"
+    )
 
     assert judge(history) == []
     assert min(len(history.held), len(history.watches), len(history.added)) > 0
+    assert history.expired_leases == (0,)
+
+
+def test_the_judge_finds_a_renewed_lease_that_expired() -> None:
+    assert judge(History(expired_leases=(0, 2))) == ["2 renewed leases expired"]

@@ -97,7 +97,8 @@ def test_the_judge_sees_a_wrong_answer(plant: Callable[[History], History]) -> N
 def test_no_fault_makes_a_cluster_forget_contradict_itself_or_lock_twice() -> None:
     if reason := missing():
         pytest.skip(reason)
-    faults = [name for name in FAULTS if name not in {"stall", "demote"}]  # see test_zookeeper
+    elsewhere = {"stall", "demote", "slow", "replace"}  # see test_zookeeper and test_etcd
+    faults = [name for name in FAULTS if name not in elsewhere]
     rows, history = run(faults, seed=1, lasting=LASTING)
 
     assert judge(history) == []
