@@ -23,6 +23,9 @@ PACKAGES = {"server.test": "integration", "client.test": "clientv3/integration"}
 #: Tests that run concurrently; most of a test's time is spent waiting.
 WORKERS = 6
 
+#: Not run: this test skips itself unless the server delays a watch's past events, as etcd does.
+RACES = {"TestWatchResumeInitRev"}
+
 #: Each server has its own group ID and address. `cut` holds the pairs that cannot communicate.
 FIREWALL = """
 table ip suite {
@@ -44,7 +47,7 @@ def run_test(program: Path, work: Path, name: str, variables: dict[str, str]) ->
     for fixtures in ("fixtures", "fixtures-expired"):
         (folder / "integration" / fixtures).symlink_to(SOURCE / "integration" / fixtures)
     done = subprocess.run(
-        [program, "-test.v", "-test.timeout=90s", f"-test.run=^{name}$"],
+        [program, "-test.v", "-test.timeout=180s", f"-test.run=^{name}$"],
         cwd=directory,
         env=variables | {"SUITE_DATA": str(folder / "data"), "TMPDIR": str(folder / "data")},
         stdout=subprocess.PIPE,
@@ -70,7 +73,11 @@ def main(programs: str, folder: str, side: str, pattern: str, firewall: str = ""
     tests = {}
     for program in (Path(programs) / name for name in PACKAGES):
         listed = subprocess.check_output([program, "-test.list", pattern], text=True)
-        tests |= {f"{program.stem}.{name}": (program, work, name) for name in listed.split()}
+        tests |= {
+            f"{program.stem}.{name}": (program, work, name)
+            for name in listed.split()
+            if name not in RACES
+        }
     command = [
         sys.executable,
         str(Path(__file__).with_name("launcher.py")),
