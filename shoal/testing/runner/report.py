@@ -155,9 +155,9 @@ def _words(value: object) -> list[str]:
 
 def moment(cluster: Cluster) -> float:
     """Return the time of a failure, as far as the trace shows it."""
-    trace = cluster._world.trace  # noqa: SLF001
-    events = trace.marked or [event for event in trace.events if _is_notable(event)]
-    return max((event.at for event in events), default=cluster.now)
+    world = cluster._world  # noqa: SLF001
+    events = world.trace.marked or [event for event in world.trace.events if _is_notable(event)]
+    return max((event.at for event in events), default=world.duration)
 
 
 def first_difference(one: World, other: World) -> str:
