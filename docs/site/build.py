@@ -139,7 +139,9 @@ def prepare(directory: Path) -> Path:
 
     config = yaml.safe_load(Path(__file__).with_name("config.yml").read_text(encoding="utf-8"))
     config["nav"] = expand(config["nav"], pages)
-    config["plugins"]["mkdocstrings"]["handlers"]["python"]["paths"] = [str(ROOT)]
+    handler = config["plugins"]["mkdocstrings"]["handlers"]["python"]
+    handler["paths"] = [str(ROOT)]
+    handler["options"]["extensions"] = [str(Path(__file__).resolve().with_name("doctests.py"))]
     (directory / "mkdocs.yml").write_text(yaml.safe_dump(config), encoding="utf-8")
     return directory / "mkdocs.yml"
 

@@ -29,7 +29,6 @@ theme:
 
 markdown_extensions:
   - tables
-  - pycon # doctests in docstrings
   - pymdownx.highlight
   - pymdownx.superfences
   - toc: {permalink: true, toc_depth: 3}
