@@ -1,5 +1,8 @@
 """A cron with one leader: each second's job runs at most once, whichever processes are killed.
 
+The leader claims a second in the store before it runs the job. The job is skipped if the leader
+dies between those two steps, or if there is no leader during that second.
+
 python cron.py n1 127.0.0.1:7001 & python cron.py n2 127.0.0.1:7002 127.0.0.1:7001 & ...
 """
 

@@ -1,4 +1,4 @@
-"""Settings that each server has in memory, and that any of them may change.
+"""Settings that every server caches in a view, and that any server may change.
 
 python live_settings.py n1 127.0.0.1:7001 &
 python live_settings.py n2 127.0.0.1:7002 127.0.0.1:7001 & ...
@@ -13,19 +13,18 @@ from random import random, randrange
 import shoal
 
 
-async def follow(node: shoal.Node, settings: dict[str, str]) -> None:
-    """Keep a copy: first of what is there, then of each change."""
-    async for event in node.watch_all("settings/"):
-        name = event.key.removeprefix("settings/")
-        if event.entry is None:
-            settings.pop(name, None)
-        else:
-            settings[name] = event.entry.value.decode()
-        print(node.name, "has", json.dumps(settings, sort_keys=True), flush=True)
+async def follow(node: shoal.Node) -> None:
+    """Print the settings at the start and after each change. Reading a view needs no request."""
+    async with node.view("settings/", decode=bytes.decode) as settings:
+        while True:
+            revision = settings.revision  # read before the data, so that no change is missed
+            current = dict(settings.snapshot())
+            print(node.name, "has", json.dumps(current, sort_keys=True), flush=True)
+            await settings.changed(after=revision)
 
 
 async def change(node: shoal.Node) -> None:
-    """Set the limits of ten customers; `shoal kv put settings/customer7 100` does it, too."""
+    """Set the limits of ten customers, as `shoal kv put settings/customer7 100` would."""
     for _ in range(10):
         limit = b"%d" % randrange(1000)
         await node.put(f"settings/customer{randrange(100)}", limit)
@@ -34,9 +33,8 @@ async def change(node: shoal.Node) -> None:
 
 async def main(name: str, address: str, *others: str) -> None:
     """Run one of three servers."""
-    settings: dict[str, str] = {}
     async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
-        await asyncio.gather(follow(node, settings), change(node))
+        await asyncio.gather(follow(node), change(node))
 
 
 if __name__ == "__main__":

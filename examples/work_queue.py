@@ -1,4 +1,4 @@
-"""A queue that all servers work on: no task is lost, whichever of them fail.
+"""A work queue that all servers share. Each task is done at least once, whichever server fails.
 
 python work_queue.py n1 127.0.0.1:7001 & python work_queue.py n2 127.0.0.1:7002 127.0.0.1:7001 & ...
 """
@@ -10,32 +10,26 @@ from random import random
 from uuid import uuid4
 
 import shoal
-from kvstore.commands import Delete
 
 
 async def order(node: shoal.Node) -> None:
-    """Put ten tasks into the queue; `shoal kv put tasks/mine now` adds another."""
+    """Put ten tasks into the queue."""
+    queue = node.queue("tasks")
     for _ in range(10):
-        task = f"tasks/{uuid4().hex[:8]}"
-        await node.put(task, b"")
+        task = uuid4().hex[:8]
+        await queue.put(task.encode())
         print("new", task, flush=True)
         await asyncio.sleep(2 * random())
 
 
 async def work(node: shoal.Node) -> None:
-    """Do the tasks that nobody else is at."""
+    """Do one task after another. The task of a dead worker returns to the queue after `ttl`."""
+    queue = node.queue("tasks", ttl=5.0)
     while True:
-        for task in await node.list("tasks/"):
-            claim = f"claims/{task.key}"
-            try:  # if we fail, the claim ends by itself
-                await node.put(claim, node.name.encode(), if_revision=0, ttl=10.0)
-            except shoal.Conflict:
-                continue
-            if await node.get(task.key) is not None:  # or another has done it meanwhile
-                await asyncio.sleep(random())  # the work
-                print("done", task.key, "by", node.name, flush=True)
-            await node.transact(Delete(task.key), Delete(claim))
-        await asyncio.sleep(1.0)
+        with suppress(shoal.LockLost):  # the claim expired, so the task is delivered again
+            async with queue.take() as job:
+                await asyncio.sleep(random())  # the work, which must be idempotent
+                print("done", job.value.decode(), "by", node.name, flush=True)
 
 
 async def main(name: str, address: str, *others: str) -> None:

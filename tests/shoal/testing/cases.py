@@ -139,9 +139,8 @@ CASES = (
         promises.all_done_in_the_end,
         "claims a task for ever",
         "kubereboot/kured#137",
-        [(", ttl=10.0", "")],
+        [("ttl=5.0", "ttl=3600.0")],
         part=work_queue.work,
-        seed=14,
     ),
     Case(
         work.mailer,
@@ -180,12 +179,10 @@ CASES = (
         "abronan/libkv#15",
         [
             (
-                'async for event in node.watch_all("settings/"):',
+                "await settings.changed(after=revision)",
                 (
-                    'for entry in await node.list("settings/"):\n'
-                    '    settings[entry.key.removeprefix("settings/")] = entry.value.decode()\n'
-                    'now = await node.put(f"readers/{node.name}", uuid4().bytes)\n'
-                    'async for event in node.watch_all("settings/", after=now.mod_revision):'
+                    "await asyncio.sleep(1.0)  # applies the settings\n"
+                    "await settings.changed(after=settings.revision)"
                 ),
             ),
         ],
