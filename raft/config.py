@@ -77,6 +77,7 @@ class Config:
             server returns with its disk intact. Use the same value on all servers.
         disk_timeout: A leader steps down if its disk finishes no write for this long while the
             followers commit entries without it; 0 stands for four times `election_timeout`.
+            While the leader writes a snapshot, the timeout is one second longer for each 10 MB.
         append_size_max: Maximum size of a message with entries or with a snapshot chunk, as
             `raft.codec.encode` returns it (MaxSizePerMsg). A single larger entry is sent alone. A
             limit below 512 counts only the payloads of entries.

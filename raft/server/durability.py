@@ -50,6 +50,8 @@ class Durability:
         self._truncate_from = 0
         self._snapshot: Snapshot | None = None
         self._snapshot_seq = 0
+        # The sequence number of the write with our own last snapshot, and that snapshot's size.
+        self._compaction = 0, 0
         self._chunks: list[SnapshotChunk] = []
         self._obsolete_files: list[str] = []
         # Sequence numbers of the last Persist that `poll` returned, and of the last one reported.
@@ -116,7 +118,14 @@ class Durability:
     def compacted(self, snapshot: Snapshot) -> None:
         """Queue a write of our own snapshot; the log behind it stays as it is."""
         self._snapshot = snapshot
+        self._compaction = self._seq + 1, len(snapshot.data)
         self.changed()
+
+    @property
+    def compaction_size(self) -> int:
+        """The size of our own snapshot while it is being written; otherwise 0."""
+        seq, size = self._compaction
+        return size if seq > self._confirmed else 0
 
     def replaced(self, snapshot: Snapshot, kept: int) -> None:
         """Queue a write of a leader's snapshot in place of the log, which matched up to `kept`."""

@@ -18,6 +18,8 @@ from raft.server.progress import Progress
 STABLE_TIMEOUTS = 3
 #: The wait doubles after each attempt, up to this many election timeouts.
 _WAIT_TIMEOUTS_MAX = 96
+#: Bytes per second at which a working disk writes a snapshot, at the least.
+SNAPSHOT_RATE_MIN = 10_000_000
 
 
 class DiskWatch:
@@ -42,7 +44,8 @@ class DiskWatch:
             return False
         if durability.confirmed != self._confirmed:
             self._confirmed, self._since = durability.confirmed, core.now
-        return core.now - self._since >= core.config.disk_limit
+        allowance = durability.compaction_size / SNAPSHOT_RATE_MIN
+        return core.now - self._since >= core.config.disk_limit + allowance
 
 
 class Preference:

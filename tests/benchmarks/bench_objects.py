@@ -11,6 +11,7 @@ once with its defaults, and once with its timers tuned for latency.
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import statistics
 import subprocess
@@ -22,6 +23,7 @@ from dataclasses import dataclass, field
 
 import raft
 import shoal
+from shoal.node.core import NodeCore
 from tests.shoal.ports import free_place
 
 CALLERS = 64
@@ -76,10 +78,10 @@ async def provoke_stalls(node, shop):
     report = f"five-second command: {state.term - term} elections; "
     await shop.call(Inventory.grow, 1_900_000)
     while state.snapshot is None or state.snapshot.size < 200e6:
-        # Large arguments reach the threshold for a snapshot quickly.
-        await shop.call(Inventory.add, "x" * 1_000_000, 1)
-        await asyncio.sleep(0.05)
-    await asyncio.sleep(10)  # for the snapshots of the followers
+        await shop.call(Inventory.add, "pen", 1)
+    end = time.monotonic() + 15  # for the disks, and for the snapshots of the followers
+    while time.monotonic() < end:
+        await shop.call(Inventory.add, "pen", 1)
     return (
         f"{report}snapshot of {state.snapshot.size / 1e6:.0f} MB: {state.term - term} elections;"
         f" {time.monotonic() - began:.0f} s in total"
@@ -87,6 +89,9 @@ async def provoke_stalls(node, shop):
 
 
 async def serve_shoal(task, name, address, *others):
+    if task == "stalls":
+        NodeCore.compact_every = 50  # an early snapshot
+        logging.basicConfig(level=logging.INFO, format="%(relativeCreated)6d ms %(message)s")
     options = {"bind": address, "join": others, "expect": 3, "timeout": 120}
     async with shoal.Node(name, directory=name, replicated={"shop": Inventory}, **options) as node:
         shop = node.replicated("shop", Inventory)

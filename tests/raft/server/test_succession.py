@@ -61,6 +61,19 @@ def test_a_slow_disk_that_makes_progress_keeps_the_leader():
     assert servers.leaders() == ["a"]
 
 
+def test_a_leader_gets_more_time_to_write_a_large_snapshot():
+    servers = led()
+    servers.slow.add("a")
+    servers["a"].compact(servers["a"].applied_index, bytes(20_000_000), servers.now)
+    servers["a"].propose(b"x", servers.now)
+
+    servers.advance(5.9)
+    assert servers.leaders() == ["a"]
+    servers.advance(0.4)
+
+    assert servers.leaders() == ["b"]
+
+
 def test_the_leader_stays_if_the_others_cannot_commit_without_its_disk():
     servers = led()
     servers.slow |= {"a", "b"}
