@@ -41,7 +41,7 @@ def check_bytes(value: bytes, what: str) -> bytes:
 def check_text(value: str, what: str) -> str:
     """Return `value`, which must be text; `what` names it in the message."""
     if not isinstance(value, str):
-        raise TypeError(f"{what} must be text, not {type(value).__name__}")
+        raise TypeError(f"{what} must be a string, not {type(value).__name__}")
     return value
 
 
@@ -77,7 +77,7 @@ def check_seeds(seeds: Sequence[Any], check: Callable[[Any], Address]) -> list[A
     if len(seeds) == 2 and isinstance(seeds[0], str) and isinstance(seeds[1], int):
         raise TypeError(f"seeds must be a list of addresses, not one: pass [{tuple(seeds)!r}]")
     if not seeds:
-        raise ValueError("seeds is empty: a join needs one address at least")
+        raise ValueError("seeds is empty: a join needs at least one address")
     return [check(seed) for seed in seeds]
 
 
@@ -90,7 +90,7 @@ def check_names(names: Sequence[str], seeds: Sequence[Address]) -> list[str]:
         raise ValueError(f"{len(names)} names for {len(seeds)} seeds: pass one for each, or none")
     for seed in seeds if names else ():
         if not is_resolved(seed):
-            raise ValueError(f"a member can be asked for at an IP only, not at {seed[0]!r}")
+            raise ValueError(f"a seed with a member name must be an IP address, not {seed[0]!r}")
     return names
 
 
@@ -146,18 +146,18 @@ def check_known(node: Node) -> Node:
     checked once, however many members share it.
     """
     if not isinstance(node, Node):
-        raise TypeError(f"a known member is a Node, not {type(node).__name__}")
+        raise TypeError(f"a known member must be a Node, not {type(node).__name__}")
     if node.checked:
         return node
     host, port = check_seed(node.address) if node.ip else check_peer(node.address)
     meta, versions, incarnation = node.meta, node.versions, node.incarnation
     if not isinstance(node.name, str) or not isinstance(incarnation, int):
-        raise TypeError(f"a known member has a name and a whole incarnation: {node!r}")
+        raise TypeError(f"a known member needs a name and an integer incarnation: {node!r}")
     name_size = len(node.name.encode("utf-8", "surrogateescape"))
     if not (0 < name_size <= NAME_SIZE_MAX and 0 <= incarnation <= INCARNATION_MAX):
         raise ValueError(f"a known member's name or incarnation is out of range: {node!r}")
     if len(check_bytes(meta, "meta")) > META_SIZE_MAX:
-        raise ValueError(f"a known member's metadata of {len(meta)} bytes: {node!r}")
+        raise ValueError(f"a known member's metadata is too long ({len(meta)} bytes): {node!r}")
     if len(check_bytes(versions, "versions")) not in (0, 6):
         raise ValueError(f"a known member's versions must be six bytes, or empty: {node!r}")
     canonical = unpack_ip(node.ip) if node.ip else host

@@ -243,7 +243,7 @@ class Config:
         room = self.datagram_size - 64 - len(self.label)
         if room < self.meta_size_max // 2:
             raise ValueError(
-                f"datagram_size {self.datagram_size} leaves {room} bytes beside label and "
+                f"datagram_size {self.datagram_size} leaves {room} bytes after label and "
                 "encryption: too few for an alive message with its metadata"
             )
 

@@ -485,7 +485,7 @@ class Memberlist:
             ValueError: `leave` was not called before.
         """
         if not self._core.leaving:
-            raise ValueError("this member has not left: `rejoin` comes after `leave`")
+            raise ValueError("this member has not left: call `rejoin` only after `leave`")
         self._advance(now)
         core = self._core
         core.leaving = False
@@ -660,7 +660,7 @@ class Memberlist:
             self._news.send_plain(to, encode_user(payload), node)
             return 0
         if node is None:
-            raise ValueError("a reliable message goes to a member's name")
+            raise ValueError("a reliable message must be addressed by member name")
         self._exchanges.require_room()
         self._advance(now)
         return self._exchanges.message(node, payload)

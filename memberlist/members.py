@@ -266,11 +266,13 @@ class MemberTable:
     def check_invariants(self) -> None:
         """Assert what must always hold; for tests. O(n)."""
         names = [name for name in self._rotation if name in self]
-        assert sorted(names) == sorted(node.name for node in self), "the rotation lost a member"
+        assert sorted(names) == sorted(node.name for node in self), (
+            "a member is missing from the probe order"
+        )
         assert len(names) == self._size, "members miscounted"
         assert {name for name in self._rotation if name not in self} == self._gone
         states = {node.name for node in self if node.state is not ALIVE}
-        assert states == set(self._since), "a state without its time"
+        assert states == set(self._since), "a member's state has no timestamp"
         kinds = Counter((node.versions, node.state is ALIVE) for node in self)
         assert dict(kinds) == dict(self._kinds), "versions miscounted"
         assert all(node.state in (SUSPECT, DEAD, LEFT, ALIVE) for node in self)

@@ -94,5 +94,7 @@ class Timers:
 
     def check_invariants(self) -> None:
         """Assert what must always hold; for tests."""
-        assert not self._heap or self._heap[0][2] is not None, "a cancelled timer leads the heap"
+        assert not self._heap or self._heap[0][2] is not None, (
+            "a cancelled timer is at the top of the heap"
+        )
         assert self._cancelled == sum(entry[2] is None for entry in self._heap)

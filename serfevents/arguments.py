@@ -41,7 +41,7 @@ def check_bytes(value: bytes, what: str) -> bytes:
 def check_text(value: str, what: str) -> str:
     """Return `value`, which must be text; `what` names it in the message."""
     if not isinstance(value, str):
-        raise TypeError(f"{what} must be text, not {type(value).__name__}")
+        raise TypeError(f"{what} must be a string, not {type(value).__name__}")
     return value
 
 

@@ -65,7 +65,7 @@ class QueueFull(SerfEventsError):
     """
 
     def __init__(self, queue: str, limit: int) -> None:
-        super().__init__(f"the queue of {queue} holds its limit of {limit} already")
+        super().__init__(f"the queue of {queue} is full: its limit is {limit}")
         self.queue = queue
         self.limit = limit
 

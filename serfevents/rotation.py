@@ -60,7 +60,7 @@ class KeyRotation:
             QueueFull, PayloadTooLarge: As in `Queries.ask`.
         """
         if self._rotation is not None:
-            raise RotationRunning("a rotation is under way")
+            raise RotationRunning("a key rotation is already in progress")
         self._rotation = rotation = Rotation(rotation.key)
         try:
             self._ask(rotation)
@@ -142,7 +142,7 @@ def _fault(rotation: Rotation, result: KeysAnswered) -> str:
                 return f"{count}/{result.members} members show the new key as primary"
         case Stage.VERIFY_REMOVED:
             if others := [text for text, _ in result.keys if text != key]:
-                return f"{len(others)} other keys are still there"
+                return f"{len(others)} other keys are still installed"
         case _:
             pass
     return ""
@@ -189,7 +189,7 @@ def check_rotation(rotation: bytes | Rotation) -> Rotation:
     if isinstance(rotation, bytes):
         rotation = Rotation(rotation)
     if not isinstance(rotation, Rotation):
-        raise TypeError(f"a rotation is a key or a Rotation, not {type(rotation).__name__}")
+        raise TypeError(f"rotation must be a key or a Rotation, not {type(rotation).__name__}")
     if rotation.stage is Stage.DONE:
         raise ValueError("this rotation is complete")
     for key in (rotation.key, *rotation.old_keys):
@@ -204,7 +204,7 @@ def check_key(key: bytes) -> bytes:
         TypeError, ValueError: `key` is not a valid key.
     """
     if not isinstance(key, bytes):
-        raise TypeError(f"a key is bytes, not {type(key).__name__}")
+        raise TypeError(f"a key must be bytes, not {type(key).__name__}")
     if len(key) not in KEY_SIZES:
-        raise ValueError(f"a key has 16, 24 or 32 bytes, not {len(key)}")
+        raise ValueError(f"a key must have 16, 24 or 32 bytes, not {len(key)}")
     return key

@@ -137,7 +137,7 @@ class SerfEvents:
                 (PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, config.protocol_version)
             )
         elif len(check_bytes(versions, "versions")) != 6:
-            raise ValueError(f"versions are six bytes, not {versions!r}")
+            raise ValueError(f"versions must be six bytes, not {versions!r}")
         named = (name, 0)
         self._address = named if address is None or address == named else check_address(address)
         self._core = Core(name, config, own_stream(rng, name), now, recovered)
@@ -515,7 +515,7 @@ class SerfEvents:
         check_text(name, "name")
         check_bytes(payload, "payload")
         if name.startswith(INTERNAL_PREFIX) and (name != PING or payload):
-            raise ValueError(f"queries named {INTERNAL_PREFIX}* are Serf's own")
+            raise ValueError(f"queries named {INTERNAL_PREFIX}* are reserved for Serf")
         nodes = check_filter_arguments(nodes, tags)
         check_timeout(timeout, QUERY_TIMEOUT_MAX)
         filters = encode_filters(nodes, tags)
@@ -580,7 +580,7 @@ class SerfEvents:
             raise NotRunning("this member was shut down")
         core = self._core
         if not core.leaving:
-            raise ValueError("this member has not left: `rejoin` comes after `leave`")
+            raise ValueError("this member has not left: call `rejoin` only after `leave`")
         self._advance(now)
         self._departure.cancel()
         if self._over:

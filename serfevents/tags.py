@@ -80,9 +80,7 @@ def decode_tags(meta: bytes) -> Mapping[str, str]:
 def check_tags(tags: Mapping[str, str]) -> None:
     """Refuse `tags` that are not a mapping of texts by name."""
     if not isinstance(tags, Mapping):
-        raise TypeError(
-            f"tags must be texts by name, such as {{'role': 'web'}}, not {type(tags).__name__}"
-        )
+        raise TypeError(f"tags must be a mapping of str to str, not {type(tags).__name__}")
     for name, value in tags.items():
         if not (isinstance(name, str) and isinstance(value, str)):
-            raise TypeError(f"tags must be texts by name, not {name!r}: {value!r}")
+            raise TypeError(f"tags must be a mapping of str to str, not {name!r}: {value!r}")

@@ -122,9 +122,11 @@ class Client:
         except (AttributeError, TypeError):  # looked at only now, as most samples are fine
             check_coordinate(other, "other")
             if not isinstance(rtt, (int, float)):
-                raise TypeError(f"rtt must be seconds, not {type(rtt).__name__}") from None
+                raise TypeError(
+                    f"rtt must be a number of seconds, not {type(rtt).__name__}"
+                ) from None
             if not isinstance(peer, str):
-                raise TypeError(f"peer must be text, not {type(peer).__name__}") from None
+                raise TypeError(f"peer must be a string, not {type(peer).__name__}") from None
             raise
         stats = self.stats
         stats.updates += 1

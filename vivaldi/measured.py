@@ -188,7 +188,7 @@ def _square(table: _Cells, decimal: str) -> tuple[list[_Row], tuple[str, ...]]:
             "separate them by semicolons"
         )
     if names and labels != names:
-        raise ValueError("the names of the rows are not those of the columns, in the same order")
+        raise ValueError("the names of the rows must match the column names, in the same order")
     return rows, tuple(labels)
 
 

@@ -63,10 +63,10 @@ class Memory:
                 checked by `Client.restore`.
         """
         if not isinstance(fields, Mapping) or not isinstance(fields.get("Space"), str):
-            raise DecodeError("a memory is a map of Coordinate, Space and RoundTrips")
+            raise DecodeError("saved state must be a map of Coordinate, Space and RoundTrips")
         version = fields.get("Version", 1)
         if type(version) is not int or version < 1:
-            raise DecodeError(f"Version is {version!r}, not a number from 1 on")
+            raise DecodeError(f"Version is {version!r}, not a positive integer")
         if version > FORMAT_VERSION:
             raise DecodeError(
                 f"the memory has version {version}, and this release reads up to {FORMAT_VERSION}: "
@@ -86,7 +86,7 @@ def _round_trips(pair: object) -> tuple[str, tuple[float, ...]]:
         case [str(peer), [*rtts]]:
             return peer, tuple([number(rtt, "RoundTrips") for rtt in rtts])
         case _:
-            raise DecodeError("RoundTrips holds something else than [peer, [seconds, ...]]")
+            raise DecodeError("RoundTrips holds something other than [peer, [seconds, ...]]")
 
 
 def aged(memory: Memory, *, age: float, error_max: float) -> Memory:

@@ -401,7 +401,7 @@ def quantile(values: Iterable[float], q: float) -> float:
     """
     ordered = sorted(values)
     if not ordered:
-        raise ValueError("no values, so no quantile")
+        raise ValueError("cannot compute a quantile of no values")
     return ordered[int(q * len(ordered))]
 
 

@@ -126,20 +126,20 @@ class Invariants:
         """
         outputs, self._outputs = self._outputs, 0
         if outputs > OUTPUTS_MAX + len(self._names):
-            raise InvariantBroken("bounded", f"{outputs} outputs of one input of {name}")
+            raise InvariantBroken("bounded", f"{name} produced {outputs} outputs for one input")
         due = machine.next_timeout()
         if due is not None and due < now:
             raise InvariantBroken("busy", f"at {now} the deadline of {name} is {due}")
         view = self._view(machine)
         own = view.incarnation
         if own < self._own.get(name, 0):
-            raise InvariantBroken("incarnation", f"{name} went back to {own} itself")
+            raise InvariantBroken("incarnation", f"{name} went back to its own incarnation {own}")
         self._own[name] = own
         self._steps += 1
         if self._every and self._steps % self._every == 0:
             machine.check_invariants()
             if len(view.members) > len(self._names):
-                raise InvariantBroken("bounded", f"{name} knows more members than ever were")
+                raise InvariantBroken("bounded", f"{name} knows more members than ever existed")
 
     def finish(self) -> None:
         """Check once more everything that is still watched.
@@ -160,7 +160,7 @@ class Invariants:
             )
         back = type(event) is MemberJoined and state in (DEAD, LEFT)
         if (back or _MUST_BE_NEWER[type(event)]) and node.incarnation == incarnation:
-            raise InvariantBroken("resurrection", f"not by {describe(event)} at {name}")
+            raise InvariantBroken("resurrection", f"unexpected {describe(event)} at {name}")
         records[node.name] = (node.incarnation, node.state)
 
     def _check_watched(self, thing: Any, before: object) -> None:

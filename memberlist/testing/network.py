@@ -31,7 +31,7 @@ def check_span(seconds: tuple[float, float], name: str) -> None:
     match seconds:
         case (int() | float() as least, int() | float() as greatest) if 0 <= least <= greatest:
             return
-    raise ValueError(f"{name} must be the least and the greatest seconds, not {seconds!r}")
+    raise ValueError(f"{name} must be (minimum, maximum) in seconds, not {seconds!r}")
 
 
 def check_kind(kind: type) -> None:
@@ -108,9 +108,9 @@ class Network:
         """
         for name in names:
             if name not in self._entered:
-                raise ValueError(f"nobody is called {name!r}{nearest(name, self._entered)}")
+                raise ValueError(f"no node is named {name!r}{nearest(name, self._entered)}")
             if running and name not in self.machines:
-                raise ValueError(f"{name} does not run: it crashed; restart it first")
+                raise ValueError(f"{name} is not running: it crashed; restart it first")
 
     def expect_input(self, name: str, machine: Any, method: str) -> None:
         """Refuse an input that the machine under a name does not have.

@@ -154,7 +154,7 @@ class Keyring:
             except _invalid_tag():
                 continue
             return plaintext if version else _without_padding(plaintext)
-        raise DecodeError("decrypt", "no installed key fits")
+        raise DecodeError("decrypt", "no installed key decrypts the message")
 
     def _position(self, key: bytes) -> int | None:
         for position, (installed, _) in enumerate(self.ring):

@@ -148,7 +148,7 @@ def _decode_text(value: bytes) -> str:
 
 def _checked_text(text: str) -> str:
     if "\n" in text:
-        raise ValueError(f"a record of a snapshot must not have a line's end: {text[:64]!r}")
+        raise ValueError(f"a snapshot record must not contain a line break: {text[:64]!r}")
     if len(text.encode("utf-8", "surrogateescape")) > NAME_MAX:
         raise ValueError(f"more than {NAME_MAX} bytes: {text[:64]!r}")
     return text
@@ -156,7 +156,7 @@ def _checked_text(text: str) -> str:
 
 def _checked(ltime: int) -> int:
     if not 0 <= ltime <= LTIME_MAX:
-        raise ValueError(f"a Lamport time has 64 bits: {ltime}")
+        raise ValueError(f"a Lamport time must fit in 64 bits: {ltime}")
     return ltime
 
 

@@ -146,7 +146,7 @@ class Invariants:
                 self._check_intent(name, life, payload)
             case QueryReceived(_, ltime, number, source=source):
                 if (ltime, number, source) in life.asked:
-                    raise InvariantBroken("query", f"{name} is asked twice: {output}")
+                    raise InvariantBroken("query", f"{name} got a query twice: {output}")
                 life.asked.add((ltime, number, source))
             case QueryAcknowledged(query, source):
                 self._check_answer(name, life, query, source, is_ack=True)
@@ -167,7 +167,7 @@ class Invariants:
         outputs, life.outputs = life.outputs, 0
         statistics = machine.statistics()
         if outputs > self._outputs_max + 4 * int(statistics["members"]):
-            raise InvariantBroken("bounded", f"{outputs} outputs of one input of {name}")
+            raise InvariantBroken("bounded", f"{name} produced {outputs} outputs for one input")
         clocks = [int(statistics[clock]) for clock in _CLOCKS]
         if any(new < old for new, old in zip(clocks, life.clocks, strict=True)):
             raise InvariantBroken("clock", f"{name} went back from {life.clocks} to {clocks}")
@@ -188,7 +188,7 @@ class Invariants:
         if event in life.events:
             raise InvariantBroken("exactly-once", f"{name} got {event} twice")
         if event[0] <= life.floor:
-            raise InvariantBroken("exactly-once", f"{name} got {event} in an earlier life already")
+            raise InvariantBroken("exactly-once", f"{name} got {event} again after a restart")
         life.events.add(event)
         life.newest = max(life.newest, event[0])
 

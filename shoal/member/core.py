@@ -241,7 +241,7 @@ class MemberCore(Running):
             NotRunning: It has ended meanwhile: `NameTaken`, or a server's disk failed.
         """
         if self.is_open:
-            raise RuntimeError(f"member {self.name!r} is running already")
+            raise RuntimeError(f"member {self.name!r} is already running")
         # A restart may run on another event loop.
         self._left, self._changed = asyncio.Event(), asyncio.Event()
         self._is_starting, self._is_start_aborted = True, False

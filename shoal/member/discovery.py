@@ -125,7 +125,7 @@ class Discovery:
         while self.advertised is None and not self._member.has_ended:
             found = moved_to(self._member.address, self._bound)
             if found is not None:
-                text = f"the host moved: we are at {format_address(found)} now"
+                text = f"the host's address changed to {format_address(found)}"
                 self._log.log(logging.INFO, text)
                 with suppress(Refused):  # the tags leave no room; they may be shorter next time
                     self._announce(found)

@@ -86,7 +86,7 @@ def members_in(answer: object, address: Address, key: bytes | None) -> tuple[Nod
         case ErrorReply():
             raise Unreachable(f"{format_address(address)} refuses: {answer.text}")
         case _:
-            raise Unreachable(f"{format_address(address)} ends without an answer: {_guess(key)}")
+            raise Unreachable(f"{format_address(address)} closed without a response: {_guess(key)}")
 
 
 @contextmanager
@@ -102,10 +102,10 @@ def explained(address: Address, key: bytes | None, patience: float) -> Iterator[
         yield
     except TimeoutError:
         raise Unreachable(
-            f"no answer from {format_address(address)} within {patience:g} s"
+            f"no response from {format_address(address)} within {patience:g} s"
         ) from None
     except DecodeError as error:
-        text = f"can't read what {format_address(address)} answers: {_guess(key)}"
+        text = f"can't decode the response of {format_address(address)}: {_guess(key)}"
         raise Unreachable(text) from error
     except (OSError, UnicodeError) as error:
         raise Unreachable(
@@ -115,7 +115,7 @@ def explained(address: Address, key: bytes | None, patience: float) -> Iterator[
 
 def _guess(key: bytes | None) -> str:
     other = "a key" if key is None else "another key, or none"
-    return f"it is no member, or its cluster has {other}"
+    return f"it is not a member, or its cluster has {other}"
 
 
 async def list_remote_members(

@@ -102,19 +102,21 @@ class MemberLogger(Journal):
                     who = f"{member.name} ({format_address(member.address)})"
                     self.log(LEVELS[change], f"{who} {WORDS[change]}")
             case MemberSuspected(node, evidence):
-                text = f"{node.name} is suspected by {evidence.suspected_by}: no answer"
+                text = f"{node.name} is suspected by {evidence.suspected_by}: probe failed"
                 self.log(logging.INFO, text)
             case MemberRefuted(node):
                 self.log(logging.INFO, f"{node.name} is alive after all")
             case DatagramsBlocked(probe):
-                text = f"{probe.node} is reached by TCP only: something drops UDP between us"
+                text = f"{probe.node} is reachable by TCP only: UDP packets are being dropped"
                 self.complain(probe.node, "udp", text)
             case AddressUnreachable(address):
                 # Once is normal: after a restart the others had believed us gone until now.
                 if self._was_gone:
                     where = format_address(address)
-                    text = f"nobody reaches us at {where}, the address that we announce"
-                    self.complain("", "address", f"{text}: is UDP and TCP let through to it?")
+                    text = f"no member can reach us at our advertised address {where}"
+                    self.complain(
+                        "", "address", f"{text}: does the firewall allow UDP and TCP to it?"
+                    )
                 self._was_gone = True
             case AccusationRefuted(accuser, claim):
                 self.log(logging.INFO, f"{accuser} said that we are {claim}; we refuted it")
@@ -122,12 +124,12 @@ class MemberLogger(Journal):
                 self.complain(node.name, reason, f"{node.name} was refused as a member: {reason}")
             case StreamRejected(_, source, "unreachable" | "timeout" | "closed" as reason):
                 # A member that failed, or a seed: other lines report those at a higher level.
-                text = f"no exchange of states with {format_address(source)}: {reason}"
+                text = f"state exchange with {format_address(source)} failed: {reason}"
                 self.complain(source[0], reason, text, logging.INFO)
             case PacketRejected(source, reason, detail) | StreamRejected(_, source, reason, detail):
                 why = detail if detail.startswith(reason) else f"{reason} {detail}".rstrip()
                 self.complain(
-                    source[0], reason, f"dropped what {format_address(source)} sent: {why}"
+                    source[0], reason, f"dropped a message from {format_address(source)}: {why}"
                 )
             case MergeRefused(source, reason):
                 text = f"did not merge the members that {format_address(source)} knows: {reason}"

@@ -27,14 +27,16 @@ def member_metrics(machine: SerfAgent) -> Iterator[Family]:
     yield gauge(
         "shoal_members", "Members by state.", {name: states[name] for name in _STATES}, "state"
     )
-    yield counter("shoal_members_failed_total", "Members seen to fail.", events.member_failed)
-    yield counter("shoal_members_flapped_total", "Members soon back again.", events.member_flap)
-    yield counter("shoal_probes_total", "Members that were probed.", gossip.probes)
-    yield counter("shoal_probes_failed_total", "Probes without an answer.", gossip.probes_failed)
+    yield counter("shoal_members_failed_total", "Member failures detected.", events.member_failed)
     yield counter(
-        "shoal_refutations_total", "How often others took us for dead.", gossip.refutations
+        "shoal_members_flapped_total", "Rejoins soon after a failure.", events.member_flap
     )
-    yield gauge("shoal_health_score", "Our own lateness; 0 is healthy.", membership.health)
-    yield gauge("shoal_queue_length", "Messages that wait to be gossiped.", queues, "queue")
+    yield counter("shoal_probes_total", "Members that were probed.", gossip.probes)
+    yield counter("shoal_probes_failed_total", "Probes without a response.", gossip.probes_failed)
+    yield counter(
+        "shoal_refutations_total", "Suspect or dead messages refuted.", gossip.refutations
+    )
+    yield gauge("shoal_health_score", "Local health score; 0 is healthy.", membership.health)
+    yield gauge("shoal_queue_length", "Messages queued for gossip.", queues, "queue")
     yield counter("shoal_packets_total", "Packets of gossip.", traffic, "direction")
     yield counter("shoal_packet_bytes_total", "Bytes in these packets.", sizes, "direction")

@@ -25,7 +25,7 @@ NAME_MAX = 128
 def check_name(name: str) -> str:
     """Return a valid member's name."""
     if not isinstance(name, str):
-        raise TypeError(f"name must be a text, not {type(name).__name__}")
+        raise TypeError(f"name must be a string, not {type(name).__name__}")
     try:
         size = len(name.encode())
     except UnicodeEncodeError:
@@ -42,7 +42,7 @@ def read_address(argument: str, text: str, port: int = DEFAULT_PORT) -> Address:
     (('10.0.0.5', 7946), ('127.0.0.1', 0))
     """
     if not isinstance(text, str):
-        raise TypeError(f"{argument} must be a text such as '10.0.0.5:7946', not {text!r}")
+        raise TypeError(f"{argument} must be a string such as '10.0.0.5:7946', not {text!r}")
     try:
         if text.endswith(":0") and text != "::0":
             return parse_address(text.removesuffix(":0"), port)[0], 0
@@ -66,10 +66,12 @@ def read_advertised(text: str | None, port: int = DEFAULT_PORT) -> Address | Non
 def check_tags(tags: Mapping[str, str]) -> Mapping[str, str]:
     """Return valid tags; the machine checks their size."""
     if not isinstance(tags, Mapping):
-        raise TypeError(f"tags must be texts by name, such as {{'role': 'web'}}, not {tags!r}")
+        raise TypeError(
+            f"tags must be a mapping of str to str, such as {{'role': 'web'}}, not {tags!r}"
+        )
     for name, value in tags.items():
         if not isinstance(name, str) or not isinstance(value, str):
-            raise TypeError(f"tags must be texts by name, not {name!r}: {value!r}")
+            raise TypeError(f"tags must be a mapping of str to str, not {name!r}: {value!r}")
     return tags
 
 

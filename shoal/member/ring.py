@@ -63,7 +63,7 @@ class Ring(PublicObject):
     def owners(self, key: str | bytes, count: int) -> tuple[Peer, ...]:
         """Return up to `count` distinct members for a key: its owner, and then the successors."""
         if not isinstance(key, str | bytes):
-            raise TypeError(f"key must be text or bytes, not {type(key).__name__}")
+            raise TypeError(f"key must be str or bytes, not {type(key).__name__}")
         peers = self._peers()
         count = min(check_count("count", count, 1), len(peers))
         points = self._points_of(frozenset(peers))

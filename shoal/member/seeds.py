@@ -42,7 +42,7 @@ def parse_seeds(seeds: Seeds) -> tuple[Address, ...]:
     if isinstance(seeds, str):
         if "://" in seeds:
             _parse_seed(seeds)
-        raise TypeError(f"join takes a list of addresses, such as [{seeds!r}], not one text")
+        raise TypeError(f"join takes a list of addresses, such as [{seeds!r}], not one string")
     if not isinstance(seeds, Iterable):
         raise TypeError(f"join takes a list of addresses, not {seeds!r}")
     return tuple(map(_parse_seed, [seeds] if _is_address(seeds) else seeds))
@@ -56,7 +56,7 @@ def _parse_seed(seed: object) -> Address:
     if _is_address(seed):
         seed = format_address(seed)
     if not isinstance(seed, str):
-        raise TypeError(f"join takes texts such as 'db.internal:7946', not {seed!r}")
+        raise TypeError(f"join takes strings such as 'db.internal:7946', not {seed!r}")
     if "://" in seed:
         raise ValueError(
             "join takes HOST:PORT of Shoal members, not a URL: to use a store by its URL, call"

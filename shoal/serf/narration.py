@@ -58,7 +58,7 @@ def narrate(event: object, journal: Journal) -> None:  # noqa: C901, PLR0912 - a
             text = f"Was able to connect to {probe.node} over TCP but UDP probes failed, "
             journal.warn("memberlist", f"{text}network may be misconfigured")
         case AddressUnreachable(address, accuser):
-            text = f"Nobody reaches us at {address[0]}:{address[1]}, which we advertise"
+            text = f"No member can reach us at {address[0]}:{address[1]}, which we advertise"
             journal.warn("memberlist", f"{text} (from: {accuser})")
         case AccusationRefuted(accuser, claim):
             journal.warn("memberlist", f"Refuting a {claim} message (from: {accuser})")

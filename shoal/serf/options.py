@@ -32,7 +32,7 @@ DEFAULT_PORT = 7946
 #: The supported versions of Serf's protocol.
 PROTOCOLS = range(2, 6)
 
-_MDNS = "multicast DNS belongs to the host: give `-join` or `-retry-join`"
+_MDNS = "multicast DNS is not implemented: use `-join` or `-retry-join`"
 _OUTPUT = "redirect the agent's output where you start it"
 
 #: Flags and keys of Serf that are left out, and what to do instead. The flags that begin with
@@ -40,8 +40,8 @@ _OUTPUT = "redirect the agent's output where you start it"
 LEFT_OUT = {
     "discover": _MDNS,
     "mdns": _MDNS,
-    "iface": "give the address itself by `-bind`",
-    "interface": "give the address itself by `bind`",
+    "iface": "pass the interface's address with `-bind`",
+    "interface": "pass the interface's address with `bind`",
     "statsd_addr": "ask `serf info`",
     "statsite_addr": "ask `serf info`",
     "syslog": _OUTPUT,
@@ -78,38 +78,38 @@ class Options:
     node_name: str = _flag(
         "node",
         Factory(socket.gethostname),
-        "our name, unique in the cluster; the host's by default",
+        "node name, unique in the cluster (the host name)",
     )
     # Serf's default.
-    bind: str = _flag("bind", "0.0.0.0", "address to listen at (0.0.0.0:7946)")  # noqa: S104
-    advertise: str = _flag("advertise", "", "address to announce to others")
+    bind: str = _flag("bind", "0.0.0.0", "address to listen on (0.0.0.0:7946)")  # noqa: S104
+    advertise: str = _flag("advertise", "", "address to advertise to others")
     start_join: tuple[str, ...] = _flag(
-        "join", (), "a member that must be joined at the start; repeatable"
+        "join", (), "address to join at startup, or exit; repeatable"
     )
-    replay_on_join: bool = _flag("replay", False, "get the events from before a join, too")
+    replay_on_join: bool = _flag("replay", False, "replay user events from before the join")
     retry_join: tuple[str, ...] = _flag(
-        "retry-join", (), "like -join, tried until it works; repeatable"
+        "retry-join", (), "like -join, but retried on failure; repeatable"
     )
-    retry_interval: float = _flag("retry-interval", 30.0, "time between two attempts (30s)")
-    retry_max_attempts: int = _flag("retry-max", 0, "most retries, 0 for any number (0)")
+    retry_interval: float = _flag("retry-interval", 30.0, "time between join attempts (30s)")
+    retry_max_attempts: int = _flag("retry-max", 0, "maximum retries, 0 for no limit (0)")
     role: str = _flag("role", "", "old form of -tag role=...")
-    tags: dict[str, str] = _flag("tag", Factory(dict), "a tag of ours, key=value; repeatable")  # noqa: RUF009
-    tags_file: str = _flag("tags-file", "", "file with our tags, kept for a restart")
+    tags: dict[str, str] = _flag("tag", Factory(dict), "node tag as key=value; repeatable")  # noqa: RUF009
+    tags_file: str = _flag("tags-file", "", "file that persists tags across restarts")
     encrypt_key: str = _flag("encrypt", "", "encrypt with this key, in base64")
-    keyring_file: str = _flag("keyring-file", "", "file with the keys, kept for a restart")
+    keyring_file: str = _flag("keyring-file", "", "file that persists the encryption keys")
     rpc_addr: str = _flag(
-        "rpc-addr", "127.0.0.1:7373", "address to serve the RPC at (127.0.0.1:7373)"
+        "rpc-addr", "127.0.0.1:7373", "address of the RPC listener (127.0.0.1:7373)"
     )
     rpc_auth: str = _flag("rpc-auth", "", "the key that RPC clients must send")
     event_handlers: tuple[str, ...] = _flag(
         "event-handler", (), "[type[:name],...=]script; repeatable", values.read_texts
     )
     snapshot_path: str = _flag("snapshot", "", "file to recover from after a restart")
-    rejoin_after_leave: bool = _flag("rejoin", False, "recover after a leave too")
+    rejoin_after_leave: bool = _flag("rejoin", False, "rejoin even after a leave")
     profile: str = _flag("profile", "lan", "timing: lan, wan or local (lan)", values.read_word)
     protocol: int = _flag("protocol", 5, "version of Serf's protocol to use (5)")
-    log_level: str = _flag("log-level", "INFO", "least level to print (info)", values.read_level)
-    broadcast_timeout: float = _flag("broadcast-timeout", 5.0, "time to spread a leave (5s)")
+    log_level: str = _flag("log-level", "INFO", "minimum log level (info)", values.read_level)
+    broadcast_timeout: float = _flag("broadcast-timeout", 5.0, "broadcast timeout (5s)")
     leave_on_terminate: bool = False
     skip_leave_on_interrupt: bool = False
     disable_coordinates: bool = False
@@ -130,12 +130,12 @@ class Options:
 
     @property
     def bind_address(self) -> Address:
-        """The address to listen at."""
+        """The address to listen on."""
         return parse_address(self.bind, DEFAULT_PORT)
 
     @property
     def advertised(self) -> Address | None:
-        """The address to announce to others; None for the one that we listen at."""
+        """The address to advertise to others; None for the one that we listen at."""
         return parse_address(self.advertise, DEFAULT_PORT) if self.advertise else None
 
     @property
@@ -243,7 +243,7 @@ def _flags(arguments: Sequence[str]) -> list[tuple[str, str]]:
 def _advice(word: str, found: list[tuple[str, str]]) -> str:
     """Return a guess what was meant by a word that is not a flag."""
     if word[:1] in ("\u2010", "\u2011", "\u2012", "\u2013", "\u2014", "\u2212"):
-        return f": it begins with another dash than -; write -{word[1:]}"
+        return f": its first character is not an ASCII hyphen; write -{word[1:]}"
     if found and found[-1][0] in _BOOLEAN_FLAGS:
         return f": write -{found[-1][0]}={word}"
     return ""

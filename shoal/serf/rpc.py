@@ -111,7 +111,7 @@ class RpcServer:
         peer = writer.get_extra_info("peername")
         if peer is None or len(self.clients) >= CLIENTS_MAX:
             self._journal.warn(
-                "agent.ipc", "Too many clients" if peer else "Client was gone at once"
+                "agent.ipc", "Too many clients" if peer else "Client disconnected immediately"
             )
             writer.close()
             return

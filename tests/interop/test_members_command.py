@@ -26,4 +26,4 @@ def test_a_serf_cluster_is_listed_and_learns_of_nobody(
         assert row.split() == ["them", place, "alive", "role=web"]
 
     assert main(["members", "--at", place]) == 1
-    assert "it is no member, or its cluster has a key" in capsys.readouterr().err
+    assert "it is not a member, or its cluster has a key" in capsys.readouterr().err

@@ -31,7 +31,7 @@ def test_a_name_is_text_of_one_to_512_bytes() -> None:
     for name in ("", "\N{SNOWMAN}" * 171, "\udcff"):
         with pytest.raises(ValueError, match=r"."):
             check_name(name)
-    with pytest.raises(TypeError, match="a name must be text, not bytes"):
+    with pytest.raises(TypeError, match="a name must be a string, not bytes"):
         check_name(b"a")  # type: ignore[arg-type] # that is the point
 
 
@@ -134,9 +134,9 @@ def test_time_is_a_number() -> None:
         ("receive_datagram", (b"x", ("10.0.0.2", 1), "1.0"), "now must be a number of seconds"),
         ("receive_datagram", (b"x", "10.0.0.2:1", 0.0), "source must be an address"),
         ("stream_accepted", ("10.0.0.2:1", 0.0), "source must be an address"),
-        ("member", (b"b",), "name must be text"),
-        ("forget", (b"b", 0.0), "name must be text"),
-        ("ping", (["b"], 0.0), "name must be text"),
+        ("member", (b"b",), "name must be a string"),
+        ("forget", (b"b", 0.0), "name must be a string"),
+        ("ping", (["b"], 0.0), "name must be a string"),
         ("message", (None, b"x", 0.0), "not an address"),
     ],
 )

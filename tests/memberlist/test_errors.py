@@ -31,4 +31,4 @@ def test_refusals_carry_what_they_are_about() -> None:
     assert (large.size, large.limit) == (9, 8)
     assert str(large) == "9 bytes exceed the limit of 8"
     assert full.limit == 7
-    assert str(full) == "the queue of events holds its limit of 7 already"
+    assert str(full) == "the queue of events is full: its limit is 7"

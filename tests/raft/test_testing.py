@@ -645,7 +645,7 @@ def test_a_machine_that_does_not_move_its_deadline_is_found() -> None:
     ],
 )
 def test_an_unknown_name_is_refused_with_the_nearest(use: Callable[[Cluster], object]) -> None:
-    with pytest.raises(ValueError, match=r"nobody is called 'm1'; did you mean 'n1'\?"):
+    with pytest.raises(ValueError, match=r"no node is named 'm1'; did you mean 'n1'\?"):
         use(founded())
 
 
@@ -653,7 +653,7 @@ def test_who_is_down_is_refused_with_what_to_do() -> None:
     cluster = founded()
     cluster.crash("n2")
 
-    with pytest.raises(ValueError, match="n2 does not run: it crashed; restart it first"):
+    with pytest.raises(ValueError, match="n2 is not running: it crashed; restart it first"):
         cluster.call("n2", "read")
 
 
@@ -662,7 +662,7 @@ def test_a_misspelt_input_is_refused_with_the_nearest() -> None:
 
     with pytest.raises(AttributeError, match=r"has no input 'transfr'; did you mean 'transfer'\?"):
         cluster.call("n1", "transfr", "n2")
-    with pytest.raises(ValueError, match="nobody is called 'leader'; there are n1, n2, n3"):
+    with pytest.raises(ValueError, match="no node is named 'leader'; there are n1, n2, n3"):
         cluster.crash("leader")
 
 
@@ -671,15 +671,15 @@ def test_a_misspelt_input_is_refused_with_the_nearest() -> None:
     [
         (lambda cluster: cluster.run(math.nan), "seconds must be a number"),
         (lambda cluster: cluster.conditions(loss=50), "loss must be a probability"),
-        (lambda cluster: cluster.conditions(latency=0.1), "latency must be the least and"),
+        (lambda cluster: cluster.conditions(latency=0.1), "latency must be .minimum, max"),
         (lambda cluster: cluster.events("Failed"), "kind must be the class of the events"),
-        (lambda cluster: cluster.events(str, at="n9"), "nobody is called 'n9'"),
+        (lambda cluster: cluster.events(str, at="n9"), "no node is named 'n9'"),
         (lambda cluster: cluster.call("n1", "role"), "that is a value"),
         (lambda cluster: cluster.committed(cluster.propose(b"x")), "log_id must be one"),
         (lambda cluster: cluster.set_clock("n1", 0), "rate must be above 0"),
-        (lambda cluster: cluster.set_sync("n1", 0.1), "sync must be the least and"),
+        (lambda cluster: cluster.set_sync("n1", 0.1), "sync must be .minimum, max"),
         (lambda cluster: play(cast("Any", ["n1"]), cluster), "not a step such as Crash"),
-        (lambda cluster: play([Call("n9", "read")], cluster), "nobody is called 'n9'"),
+        (lambda cluster: play([Call("n9", "read")], cluster), "no node is named 'n9'"),
     ],
 )
 def test_what_would_silently_do_nothing_is_refused(use: Any, named: str) -> None:

@@ -41,7 +41,7 @@ def test_an_address_is_one_that_others_can_reach(address: Any) -> None:
 def test_wrong_types_are_named() -> None:
     with pytest.raises(TypeError, match="it must be bytes, not str"):
         check_bytes("x", "it")  # type: ignore[arg-type]
-    with pytest.raises(TypeError, match="it must be text, not bytes"):
+    with pytest.raises(TypeError, match="it must be a string, not bytes"):
         check_text(b"x", "it")  # type: ignore[arg-type]
     with pytest.raises(TypeError, match="seconds, not str"):
         check_time("x")  # type: ignore[arg-type]

@@ -20,7 +20,7 @@ from serfevents import (
         (DecodeError("malformed"), "malformed"),
         (DecodeError("malformed", "cut off"), "malformed: cut off"),
         (PayloadTooLarge("query", 9, 8), "a query of 9 bytes exceeds the limit of 8"),
-        (QueueFull("intents", 8), "the queue of intents holds its limit of 8 already"),
+        (QueueFull("intents", 8), "the queue of intents is full: its limit is 8"),
         (UnknownQuery(7, "expired"), "query 7 can't be answered: expired"),
         (UnsupportedVersion("a query", 4), "a query needs protocol version 4"),
         (RotationRunning("one runs"), "one runs"),

@@ -187,7 +187,7 @@ def test_a_key_that_came_back_is_noticed() -> None:
 
     stopped = cluster.events[-1]
     assert isinstance(stopped, RotationStopped)
-    assert stopped.reason == "1 other keys are still there"
+    assert stopped.reason == "1 other keys are still installed"
 
 
 def verifying() -> tuple[SerfEvents, Told]:
@@ -310,7 +310,7 @@ def test_a_rotation_that_finds_no_room_later_stops() -> None:
 
 @pytest.mark.parametrize("wrong", [b"", bytes(15), Rotation(NEW, Stage.REMOVE, (b"x",))])
 def test_only_aes_keys_are_rotated(wrong: bytes | Rotation) -> None:
-    with pytest.raises(ValueError, match="a key has 16, 24 or 32 bytes"):
+    with pytest.raises(ValueError, match="a key must have 16, 24 or 32 bytes"):
         check_rotation(wrong)
 
 
@@ -319,7 +319,7 @@ def test_only_keys_and_rotations_are_rotated() -> None:
         check_rotation("text")  # type: ignore[arg-type]
     with pytest.raises(ValueError, match="complete"):
         check_rotation(Rotation(NEW, Stage.DONE))
-    with pytest.raises(TypeError, match="a key is bytes"):
+    with pytest.raises(TypeError, match="a key must be bytes"):
         check_rotation(Rotation("text"))  # type: ignore[arg-type]
 
 

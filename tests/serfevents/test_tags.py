@@ -47,7 +47,7 @@ def test_tags_above_512_bytes_are_refused() -> None:
 
 @pytest.mark.parametrize("tags", [{"k": 1}, {1: "v"}, {"k": b"v"}])
 def test_tags_are_texts(tags: Any) -> None:
-    with pytest.raises(TypeError, match="tags must be texts by name"):
+    with pytest.raises(TypeError, match="tags must be a mapping of str to str"):
         encode_tags(tags, 5)
 
 

@@ -529,7 +529,7 @@ def test_a_rotation_goes_through_the_medium() -> None:
     ],
 )
 def test_an_unknown_name_is_refused_with_the_nearest(use: Any) -> None:
-    with pytest.raises(ValueError, match=r"nobody is called 'm1'; did you mean 'n1'\?"):
+    with pytest.raises(ValueError, match=r"no node is named 'm1'; did you mean 'n1'\?"):
         use(cluster())
 
 
@@ -537,11 +537,11 @@ def test_who_is_down_and_an_unknown_input_are_refused() -> None:
     made = cluster()
     made.crash("n2")
 
-    with pytest.raises(ValueError, match="n2 does not run: it crashed; restart it first"):
+    with pytest.raises(ValueError, match="n2 is not running: it crashed; restart it first"):
         made.call("n2", "leave")
     with pytest.raises(AttributeError, match=r"has no input 'leaf'; did you mean 'leave'\?"):
         made.call("n1", "leaf")
-    with pytest.raises(ValueError, match="nobody is called 'seed'; there are n1, n2, n3"):
+    with pytest.raises(ValueError, match="no node is named 'seed'; there are n1, n2, n3"):
         made.crash("seed")
 
 
@@ -550,7 +550,7 @@ def test_who_is_down_and_an_unknown_input_are_refused() -> None:
     [
         (lambda made: made.run(math.nan), "seconds must be a number"),
         (lambda made: made.conditions(loss=50), "loss must be a probability"),
-        (lambda made: made.conditions(latency=0.1), "latency must be the least and"),
+        (lambda made: made.conditions(latency=0.1), "latency must be .minimum, max"),
         (lambda made: made.events("UserEventReceived"), "kind must be the class of the events"),
         (lambda made: made.call("n1", "members"), "that is a value"),
         (lambda made: Cluster(seed=cast("Any", None)), "seed must be a number"),

@@ -141,7 +141,7 @@ def test_an_input_has_no_flood_of_outputs() -> None:
 
     for _ in range(206):
         checks.saw("a", Left())
-    with pytest.raises(InvariantBroken, match="bounded: 206 outputs"):
+    with pytest.raises(InvariantBroken, match="bounded: a produced 206"):
         checks.stepped("a", Fake(), 0.0)
 
 

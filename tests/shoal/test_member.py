@@ -80,7 +80,7 @@ def test_a_member_that_has_left_may_start_again() -> None:
             for _ in range(2):
                 async with b:
                     await a.wait_for(2)
-                    with pytest.raises(RuntimeError, match="running already"):
+                    with pytest.raises(RuntimeError, match="already running"):
                         await b.start()
                 await eventually(lambda: a.known[-1].status is shoal.Status.LEFT)
 
@@ -384,14 +384,14 @@ def test_a_taken_port_is_an_error_that_names_it_and_its_cause() -> None:
         ({"join": "db.internal"}, r"join takes a list.*\['db.internal'\]"),
         ({"join": None}, "join takes a list of addresses, not None"),
         ({"join": ["db:port"]}, "not a port"),
-        ({"join": [("db", "7946")]}, r"join takes texts such as .*, not \('db', '7946'\)"),
-        ({"tags": ["web"]}, "tags must be texts by name"),
-        ({"tags": {"port": 80}}, "tags must be texts by name, not 'port': 80"),
+        ({"join": [("db", "7946")]}, r"join takes strings such as .*, not \('db', '7946'\)"),
+        ({"tags": ["web"]}, "tags must be a mapping of str to str"),
+        ({"tags": {"port": 80}}, "tags must be a mapping of str to str, not 'port': 80"),
         ({"limits": QUICK}, "limits must be a serfevents.Config, not Config"),
         ({"directory": 7}, "directory must be a path, not int"),
         ({"directory": ""}, "directory is empty: is it a variable"),
         ({"advertise": "db.internal"}, "advertise='db.internal': must be an IP address"),
-        ({"bind": 7946}, "bind must be a text such as '10.0.0.5:7946', not 7946"),
+        ({"bind": 7946}, "bind must be a string such as '10.0.0.5:7946', not 7946"),
         ({"key": 7}, "key must be bytes, or a text in base64, not int"),
         ({"key": "short"}, "base64"),
         ({"key": b"short"}, "5 bytes instead of 16, 24 or 32"),
@@ -528,7 +528,7 @@ def test_who_comes_back_is_not_warned_of_its_address(caplog: pytest.LogCaptureFi
         for _ in range(3):
             narrator.narrate(memberlist.AddressUnreachable(("10.0.0.5", 7946), "a"))
     (warning,) = caplog.messages
-    assert warning.startswith("b: nobody reaches us at 10.0.0.5:7946")
+    assert warning.startswith("b: no member can reach us at our advertised address 10.0.0.5:7946")
 
 
 async def cancelled(work: Awaitable[object]) -> None:

@@ -113,13 +113,16 @@ def test_files_add_up_and_flags_win(tmp_path: Path) -> None:
         (["-node"], "-node needs a value"),
         (["-discover=x"], "-discover is not supported: multicast DNS"),
         (["-syslog"], "-syslog is not supported"),
-        (["-iface=eth0"], "-iface is not supported: give the address itself by `-bind`"),
+        (["-iface=eth0"], "-iface is not supported: pass the interface's address with `-bind`"),
         (["-mdns-iface=eth0"], "-mdns-iface is not supported: multicast DNS"),
         (["-mdns-disable-ipv4"], "-mdns-disable-ipv4 is not supported: multicast DNS"),
         (["-node="], "-node has an empty value: is it a variable that is not set?"),
         (["-encrypt", " "], "-encrypt has an empty value"),
         (["-rejoin", "false"], "'false' is not a flag: write -rejoin=false"),
-        (["\u2013node", "x"], "'\u2013node' is not a flag: it begins with another dash than -"),
+        (
+            ["\u2013node", "x"],
+            "'\u2013node' is not a flag: its first character is not an ASCII hyphen",
+        ),
         (["-event-handler=user:deploy="], "-event-handler: 'user:deploy=' names no script"),
         (
             ["-retry-interval=5"],

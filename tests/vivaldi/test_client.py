@@ -131,8 +131,8 @@ def test_the_two_profiles_understand_each_other(config: Config) -> None:
     ("method", "args", "options", "named"),
     [
         ("update", ("peer", None, 0.1), {}, "other must be a Coordinate"),
-        ("update", ("peer", Coordinate((0.0,) * 8), "0.1"), {}, "rtt must be seconds"),
-        ("update", (("10.0.0.1", 1), Coordinate((0.0,) * 8), 0.1), {}, "peer must be text"),
+        ("update", ("peer", Coordinate((0.0,) * 8), "0.1"), {}, "rtt must be a number of seconds"),
+        ("update", (("10.0.0.1", 1), Coordinate((0.0,) * 8), 0.1), {}, "peer must be a string"),
         ("distance_to", (None,), {}, "other must be a Coordinate"),
         ("interval_to", (0.1,), {}, "other must be a Coordinate"),
         ("set_coordinate", ({},), {}, "coordinate must be a Coordinate"),

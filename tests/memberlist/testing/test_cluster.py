@@ -366,7 +366,7 @@ def test_an_unknown_name_is_refused_with_the_nearest(use: Any) -> None:
     cluster = Cluster(seed=1)
     cluster.start(3)
 
-    with pytest.raises(ValueError, match=r"nobody is called 'm1'; did you mean 'n1'\?"):
+    with pytest.raises(ValueError, match=r"no node is named 'm1'; did you mean 'n1'\?"):
         use(cluster)
 
 
@@ -375,11 +375,11 @@ def test_who_is_down_and_an_unknown_input_are_refused() -> None:
     cluster.start(3)
     cluster.crash("n2")
 
-    with pytest.raises(ValueError, match="n2 does not run: it crashed; restart it first"):
+    with pytest.raises(ValueError, match="n2 is not running: it crashed; restart it first"):
         cluster.call("n2", "leave")
     with pytest.raises(AttributeError, match=r"has no input 'leaf'; did you mean 'leave'\?"):
         cluster.call("n1", "leaf")
-    with pytest.raises(ValueError, match="nobody is called 'seed'; there are n1, n2, n3"):
+    with pytest.raises(ValueError, match="no node is named 'seed'; there are n1, n2, n3"):
         cluster.crash("seed")
 
 
@@ -388,13 +388,13 @@ def test_who_is_down_and_an_unknown_input_are_refused() -> None:
     [
         (lambda cluster: cluster.run(math.nan), "seconds must be a number"),
         (lambda cluster: cluster.conditions(loss=50), "loss must be a probability"),
-        (lambda cluster: cluster.conditions(latency=0.1), "latency must be the least and"),
+        (lambda cluster: cluster.conditions(latency=0.1), "latency must be .minimum, max"),
         (lambda cluster: cluster.events("Failed"), "kind must be the class of the events"),
-        (lambda cluster: cluster.events(str, at="n9"), "nobody is called 'n9'"),
+        (lambda cluster: cluster.events(str, at="n9"), "no node is named 'n9'"),
         (lambda cluster: cluster.call("n1", "members"), "that is a value"),
         (lambda cluster: cluster.informed("n1"), "n1 never crashed"),
         (lambda cluster: play(cast("Any", ["n1"]), cluster), "not a step such as Crash"),
-        (lambda cluster: play([Crash("n9")], cluster), "nobody is called 'n9'"),
+        (lambda cluster: play([Crash("n9")], cluster), "no node is named 'n9'"),
     ],
 )
 def test_what_would_silently_do_nothing_is_refused(use: Any, named: str) -> None:

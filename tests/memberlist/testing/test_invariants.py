@@ -50,7 +50,9 @@ def test_an_incarnation_that_goes_back_is_seen_at_the_member_itself() -> None:
     cluster = toys(2, idle=True)
     cluster.call("n1", "become", 5)
 
-    with pytest.raises(InvariantBroken, match=r"^incarnation: n1 went back to 4 itself"):
+    with pytest.raises(
+        InvariantBroken, match=r"^incarnation: n1 went back to its own incarnation 4"
+    ):
         cluster.call("n1", "become", 4)
 
 
@@ -144,7 +146,7 @@ def test_a_flood_of_outputs_is_seen() -> None:
     toy = cluster.machine("n1")
     toy._outputs.extend([HealthChanged(1, 0, "late")] * (OUTPUTS_MAX + 1))
 
-    with pytest.raises(InvariantBroken, match=r"^bounded: 202 outputs of one input of n1"):
+    with pytest.raises(InvariantBroken, match=r"^bounded: n1 produced 202 outputs for one input"):
         cluster.call("n1", "say", HealthChanged(1, 0, "late"))
 
 
@@ -152,7 +154,7 @@ def test_a_table_that_holds_more_than_ever_existed_is_seen() -> None:
     cluster = toys(2, idle=True)
     cluster.machine("n1").others.extend([record("ghost", 1)])
 
-    with pytest.raises(InvariantBroken, match=r"^bounded: n1 knows more members than ever were"):
+    with pytest.raises(InvariantBroken, match=r"^bounded: n1 knows more members than ever existed"):
         cluster.call("n1", "become", 1)
 
 
@@ -169,7 +171,7 @@ def test_a_machine_that_finds_itself_broken_stops_the_run() -> None:
     cluster.start(2)
     cluster.machine("n1")._table._rotation.clear()
 
-    with pytest.raises(AssertionError, match="rotation"):
+    with pytest.raises(AssertionError, match="probe order"):
         cluster.run(5.0)
 
 

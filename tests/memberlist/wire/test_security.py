@@ -77,9 +77,9 @@ def test_what_is_sealed_can_be_opened_with_the_same_associated_data(
     assert Keyring([B, C, A]).open(sealed, aad) == plaintext
     assert len(sealed) == sealed_size(len(plaintext), version)
     assert len(sealed) <= len(plaintext) + ENCRYPTION_OVERHEAD[version]
-    with pytest.raises(DecodeError, match="decrypt: no installed key fits"):
+    with pytest.raises(DecodeError, match="decrypt: no installed key decrypts the message"):
         Keyring([A]).open(sealed, aad + b"x")
-    with pytest.raises(DecodeError, match="decrypt: no installed key fits"):
+    with pytest.raises(DecodeError, match="decrypt: no installed key decrypts the message"):
         Keyring([B]).open(sealed, aad)
 
 
