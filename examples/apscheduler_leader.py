@@ -1,0 +1,50 @@
+"""APScheduler on exactly one of three processes: the elected leader runs the scheduler.
+
+    python apscheduler_leader.py n1 127.0.0.1:7001 &
+    python apscheduler_leader.py n2 127.0.0.1:7002 127.0.0.1:7001 &
+    python apscheduler_leader.py n3 127.0.0.1:7003 127.0.0.1:7001 &
+
+Runs that are due while there is no leader are skipped.
+"""
+
+import asyncio
+import sys
+from contextlib import suppress
+
+from apscheduler.schedulers.asyncio import AsyncIOScheduler
+
+import shoal
+
+
+async def report(name: str, token: int) -> None:
+    """Run the job. A real job passes the fencing token to the resource that it changes."""
+    print(f"{name} runs the job with fencing token {token}", flush=True)
+
+
+async def lead(node: shoal.Node) -> None:
+    """Wait to be elected, and run the scheduler until the leadership is lost."""
+    async with node.election("scheduler").lead(node.name.encode()) as hold:
+        scheduler = AsyncIOScheduler()
+        scheduler.add_job(report, "interval", seconds=1, args=(node.name, hold.fencing))
+        scheduler.start()
+        try:
+            await asyncio.Event().wait()  # cancelled when the leadership is lost
+        finally:
+            scheduler.shutdown()  # also cancels running coroutine jobs
+
+
+async def main(name: str, address: str, *others: str) -> None:
+    """Run one of three servers, which remains a candidate after a loss."""
+    async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
+        while True:
+            try:
+                await lead(node)
+            except shoal.LockLost as error:
+                print(f"{name} is no longer the leader: {error}", file=sys.stderr, flush=True)
+
+
+if __name__ == "__main__":
+    if len(sys.argv) < 3:
+        sys.exit(f"usage: {sys.argv[0]} NAME ADDRESS [ADDRESS OF ANOTHER]...")
+    with suppress(KeyboardInterrupt):
+        asyncio.run(main(*sys.argv[1:]))

@@ -1,0 +1,65 @@
+"""A FastAPI cache that shards its keys by the hash ring, and forwards each request to the owner.
+
+    python sharded_cache.py n1 8001 127.0.0.1:7001 &
+    python sharded_cache.py n2 8002 127.0.0.1:7002 127.0.0.1:7001 &
+    curl -X PUT '127.0.0.1:8001/cache?key=colour' --data blue
+    curl -i '127.0.0.1:8002/cache?key=colour'
+
+Values are not replicated: when a process joins or leaves, the keys that move become cache misses.
+"""
+
+import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import httpx
+import uvicorn
+from fastapi import FastAPI, Request, Response
+
+import shoal
+
+
+def create_app(member: shoal.Member) -> FastAPI:
+    """Return the web application, which starts and stops the member."""
+    ring = member.ring(tags={"role": "cache"})
+    client = httpx.AsyncClient(timeout=5.0, trust_env=False)
+    cache: dict[str, bytes] = {}
+
+    @asynccontextmanager
+    async def lifespan(_: FastAPI) -> AsyncIterator[None]:
+        async with client, member:
+            yield
+
+    app = FastAPI(lifespan=lifespan)
+
+    @app.get("/cache")
+    @app.put("/cache")
+    async def handle(request: Request, key: str, forwarded: bool = False) -> Response:
+        owner, body = ring.owner(key), await request.body()
+        # Forward only once: two processes may each consider the other to be the owner.
+        if owner.name == member.name or forwarded:
+            if request.method == "PUT":
+                cache[key] = body
+            return Response(cache.get(key), 200 if key in cache else 404, {"Owner": member.name})
+        url, query = f"{owner.tags['url']}/cache", {"key": key, "forwarded": "true"}
+        try:
+            response = await client.request(request.method, url, params=query, content=body)
+        except httpx.TransportError:  # a dead owner stays on the ring until its failure is detected
+            return Response(f"owner {owner.name} is unreachable", 503, {"Retry-After": "1"})
+        return Response(response.content, response.status_code, {"Owner": owner.name})
+
+    return app
+
+
+def main(name: str, http_port: str, address: str, *others: str) -> None:
+    """Serve HTTP on the host of the member's address, and announce the URL in a tag."""
+    host = address.rpartition(":")[0]
+    tags = {"role": "cache", "url": f"http://{host}:{http_port}"}
+    member = shoal.Member(name, bind=address, join=others, tags=tags)
+    uvicorn.run(create_app(member), host=host, port=int(http_port), access_log=False)
+
+
+if __name__ == "__main__":
+    if len(sys.argv) < 4:
+        sys.exit(f"usage: {sys.argv[0]} NAME HTTP_PORT ADDRESS [ADDRESS OF ANOTHER]...")
+    main(*sys.argv[1:])
