@@ -153,7 +153,7 @@ def main(directory: Path) -> int:
     done = subprocess.run(command, cwd=directory, stderr=subprocess.PIPE, text=True, check=False)
     sys.stderr.write(done.stderr)
     # `--strict` does not cover the warnings about docstrings, which go to standard error.
-    return done.returncode or int(bool(done.stderr.strip()))
+    return done.returncode or int(bool(done.stderr.replace("No issues found", "").strip()))
 
 
 if __name__ == "__main__":
