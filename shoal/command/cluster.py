@@ -16,7 +16,7 @@ def main(arguments: Sequence[str], program: str) -> int:
     parser = Parser(
         prog=program,
         description="Run several members over real sockets. They are frozen, killed, restarted and "
-        "made to leave, in turn, and a timeline shows which member noticed it, and how.",
+        "made to leave, in turn. A timeline shows which member detected each event, and how.",
     )
     add = parser.add_argument
     add("--members", type=count, default=5, metavar="N", help="how many members to run (default 5)")
@@ -40,17 +40,22 @@ def main(arguments: Sequence[str], program: str) -> int:
         type=bind_address,
         default=("127.0.0.1", 0),
         metavar="HOST[:PORT]",
-        help="our address (default: 127.0.0.1, free ports); members use the ports from PORT on",
+        help="address to bind (default: 127.0.0.1, free ports); members use the ports from PORT on",
     )
     add("--name", default="shoal", help="members are called NAME-1, NAME-2, ... (default shoal)")
-    add("--profile", choices=tuple(PROFILES), default="local", help="timing (default local)")
-    add("--seed", type=int, default=None, help="choose the same members for the faults")
+    add(
+        "--profile",
+        choices=tuple(PROFILES),
+        default="local",
+        help="gossip timing profile (default local)",
+    )
+    add("--seed", type=int, default=None, help="seed for choosing the members that fail")
     add(
         "--duration",
         type=seconds,
         default=20.0,
         metavar="SECONDS",
-        help="leave after this long (default 20)",
+        help="leave the cluster after this long (default 20)",
     )
     return play(parser.parse_args(arguments), parser)
 

@@ -26,7 +26,7 @@ def main(arguments: Sequence[str], program: str) -> int:
     add("--matrix", type=Path, metavar="FILE", help="a square matrix of measured round trips")
     add("--unit", choices=UNITS, help="unit of the matrix (default ms)")
     add("--nodes", type=int, default=120, metavar="N", help="size of the model (default 120)")
-    add("--rounds", type=int, default=300, metavar="N", help="pings of each node (default 300)")
+    add("--rounds", type=int, default=300, metavar="N", help="pings per node (default 300)")
     add("--seed", type=int, default=1, metavar="N", help="seed of the random pings (default 1)")
     add("--picture", type=Path, metavar="FILE", help="draw a map; needs the extra `examples`")
     return play(parser.parse_args(arguments), parser)
@@ -66,10 +66,10 @@ def play(
 
         draw(options.picture, simulations, matrix.labels, curves)
     except ImportError:
-        print("no picture: matplotlib is missing: pip install matplotlib")
+        print("cannot draw the map: matplotlib is missing: pip install matplotlib")
         return int(needs_picture)
     except (OSError, ValueError) as error:
-        print(f"no picture: {error}", file=sys.stderr)
+        print(f"cannot draw the map: {error}", file=sys.stderr)
         return 1
     print(f"picture: {options.picture}")
     return 0

@@ -18,17 +18,17 @@ from shoal.process.menu import choose
 
 #: The commands, the ones for newcomers first.
 COMMANDS = {
-    "cluster": "run several members with faults, and watch how they notice them",
+    "cluster": "run several members with faults, and show failure detection",
     "serve": "run a server of a replicated store",
     "kv": "use the store of a running cluster: keys, watches, locks, backups",
-    "store": "bring a store back when a majority of its servers is lost",
+    "store": "recover a store when a majority of its servers is lost",
     "members": "list the members of a running cluster",
     "agent": "run a member of a Serf cluster, with Serf's own flags",
     "consul": "run a Consul agent, or use one",
-    "etcd": "run a server in the place of etcd's, with etcd's own flags",
-    "zookeeper": "run a server in the place of ZooKeeper, with its own zoo.cfg",
+    "etcd": "run an etcd-compatible server, with etcd's own flags",
+    "zookeeper": "run a ZooKeeper-compatible server, configured by zoo.cfg",
     "coordinates": "show how members estimate round trips, on a model or a matrix",
-    "visualise": "make a page that plays a run: an election, or your own records",
+    "visualise": "write an HTML page that replays a scenario or your own records",
 }
 
 

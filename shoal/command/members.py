@@ -20,7 +20,7 @@ def main(arguments: Sequence[str], program: str) -> int:
     parser = Parser(
         prog=program,
         description="List the members of a cluster of Shoal, Serf, Consul or plain memberlist. "
-        "It asks one member, and doesn't join.",
+        "The command queries one member without joining the cluster.",
     )
     add_place(parser)
     options = parser.parse_args(arguments)

@@ -41,9 +41,9 @@ def main(arguments: Sequence[str], program: str) -> int:
     """Run the command; return the exit code."""
     parser = Parser(
         prog=program,
-        description="Run one server of a replicated store. Servers find each other by gossip, and "
-        "found a cluster once as many have met as --expect says. `shoal kv` uses the store, and so "
-        "does every `shoal.Node`. Ctrl-C stops the server, but it keeps its place in the cluster.",
+        description="Run one server of a replicated store. Servers discover each other by gossip, "
+        "and bootstrap a cluster once --expect servers are known. `shoal kv` and `shoal.Node` are "
+        "clients of the store. Ctrl-C stops the server without removing it from the cluster.",
     )
     add_flags(parser)
     options = parser.parse_args(arguments)
@@ -98,14 +98,19 @@ def tag(value: str) -> tuple[str, str]:
 def add_flags(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of a server."""
     add = parser.add_argument
-    add("--directory", type=text, required=True, help="directory of its data; created if need be")
-    add("--name", type=text, default=socket.gethostname(), help="unique (default: the host's)")
+    add("--directory", type=text, required=True, help="data directory; created if missing")
+    add(
+        "--name",
+        type=text,
+        default=socket.gethostname(),
+        help="unique node name (default: the host name)",
+    )
     add(
         "--bind",
         type=text,
         default="127.0.0.1:7946",
         metavar="HOST:PORT",
-        help="the address for members (default 127.0.0.1:7946); the store is on the same host",
+        help="the gossip address (default 127.0.0.1:7946); the store is on the same host",
     )
     add(
         "--store-port",
@@ -119,13 +124,13 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         type=natural,
         default=0,
         metavar="PORT",
-        help="the port that others reach the store at, if it is not --store-port",
+        help="the store port to advertise, if it differs from --store-port",
     )
     add(
         "--advertise",
         type=text,
         metavar="HOST:PORT",
-        help="the address that others reach us at, if it is not --bind",
+        help="the address to advertise, if it differs from --bind",
     )
     add(
         "--join",
@@ -139,8 +144,9 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         "--expect",
         type=natural,
         metavar="N",
-        help="how many servers found a new cluster, the same at all of them. By default a server "
-        "without --join founds a cluster alone, and a server with --join is added to its cluster",
+        help="number of servers needed to bootstrap a new cluster; use the same value on every "
+        "server. By default, a server without --join bootstraps a cluster alone, and a server "
+        "with --join is added to the existing cluster",
     )
     add(
         "--key",
@@ -174,12 +180,17 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         "--metrics",
         type=text,
         metavar="HOST:PORT",
-        help="answer http://HOST:PORT/metrics for Prometheus, and /ready for supervisors: 200 once "
-        "the store can be used and this server has a vote, 503 before",
+        help="serve http://HOST:PORT/metrics for Prometheus, and /ready for supervisors: 200 once "
+        "the store is usable and this server is a voter, 503 before",
     )
-    add("--profile", choices=("lan", "wan", "local"), default="lan", help="timing (default lan)")
+    add(
+        "--profile",
+        choices=("lan", "wan", "local"),
+        default="lan",
+        help="gossip timing profile (default lan)",
+    )
     levels = ("debug", "info", "warning", "error")
-    add("--log-level", choices=levels, default="info", help="least level to print (default info)")
+    add("--log-level", choices=levels, default="info", help="minimum log level (default info)")
 
 
 async def serve(node: Node, expect: int, port: Address | None = None) -> int:
@@ -243,7 +254,7 @@ def state_of(node: Node, expect: int) -> str:
         return node.inspect(lambda core: status(core, expect))
     except NotRunning as error:
         if is_disk_full(error):
-            return "waits until its disk has room"
+            return "waiting for free disk space"
         raise
 
 
@@ -271,7 +282,7 @@ def status(node: NodeCore, expect: int) -> str:
         return describe_leader_wait(set(raft.configuration.voters), names, here)
     voters = raft.configuration
     if raft.id not in voters.voters or (voters.is_joint and raft.id not in voters.voters_outgoing):
-        return "copies the store, and has no vote yet"
+        return "catching up with the leader; not a voter yet"
     return f"{READY}, and {names.get(raft.leader, raft.leader)} leads"
 
 
@@ -290,7 +301,7 @@ def describe_bootstrap_wait(servers: Mapping[str, ServerInfo], expect: int) -> s
     others = [known.name for known in here if known.server.expect == expect]
     listed = ", ".join(sorted(others))
     if len(others) >= expect:
-        return f"founds a cluster with {listed}"
+        return f"bootstrapping a cluster with {listed}"
     missing = f"{expect - len(others)} more of {expect} servers"
     return f"waits for {missing} to found a cluster; here: {listed}"
 
@@ -309,12 +320,12 @@ def describe_leader_wait(
     'waits for a leader; 2 of 3 servers must be there, and b, c are not'
     >>> known = {"a.1": "a", "b.2": "b", "c.2": "c"}
     >>> describe_leader_wait({"a.1", "b.1", "c.1"}, known, set(known))
-    'waits for a leader, but b, c came without their disks: if those are lost, see `shoal store`'
+    'waits for a leader, but b, c restarted without data: if those are lost, see `shoal store`'
     """
     gone, needed = voters - here, len(voters) // 2 + 1
     bare = {name_in(id_) for id_ in gone} & {names[id_] for id_ in here}
     if len(voters) - len(bare) < needed:
-        lost = f"{', '.join(sorted(bare))} came without their disks"
+        lost = f"{', '.join(sorted(bare))} restarted without data"
         return f"waits for a leader, but {lost}: if those are lost, see `shoal store`"
     waits = f"waits for a leader; {needed} of {len(voters)} servers must be there"
     missing = ", ".join(sorted(names.get(id_) or name_in(id_) for id_ in gone))

@@ -10,7 +10,7 @@ from shoal.process.arguments import Parser
 from shoal.process.menu import choose
 
 COMMANDS = {
-    "show": "verify a server's data directory, and print how far its log goes",
+    "show": "verify a server's data directory, and print its last log index",
     "recover": "recover the store from one data directory, after a majority of the servers is lost",
 }
 

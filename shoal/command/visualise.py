@@ -24,7 +24,7 @@ def main(arguments: Sequence[str], program: str) -> int:
     parser = Parser(
         prog=program,
         formatter_class=argparse.RawDescriptionHelpFormatter,
-        description="Write a page of HTML that plays a run, forwards and backwards, step by step.",
+        description="Write an HTML page that replays a run, forwards and backwards, step by step.",
         epilog=f"scenarios:\n{listed}\n  {'all':{width}}  all scenarios, on one page",
     )
     add = parser.add_argument

@@ -14,7 +14,7 @@ TTL_MIN: Final = 1.0
 def check_text(argument: str, text: object) -> str:
     """Return a key or a prefix."""
     if not isinstance(text, str):
-        raise TypeError(f"{argument} must be text, not {type(text).__name__}")
+        raise TypeError(f"{argument} must be a str, not {type(text).__name__}")
     return text
 
 

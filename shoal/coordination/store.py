@@ -229,4 +229,4 @@ def expect(result: Result, kind: type[_T]) -> _T:
         raise Conflict(str(result), result)
     if isinstance(result, Refusal):
         raise StoreRefused(str(result), result)
-    raise TypeError(f"the store answered {type(result).__name__}, not {kind.__name__}")
+    raise TypeError(f"the store returned {type(result).__name__}, not {kind.__name__}")

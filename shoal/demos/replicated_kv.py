@@ -235,7 +235,7 @@ async def play(
     say: Callable[[str], None],
 ) -> None:
     """Run all acts."""
-    say("--- three servers found a cluster; eight clients write and read")
+    say("--- three servers bootstrap a cluster; eight clients write and read")
     await asyncio.gather(*(process.start("--found") for process in processes.values()))
     clients = asyncio.create_task(load.run(seed))
 
@@ -281,7 +281,7 @@ async def states(node: shoal.Node) -> list[dict[str, Any]]:
 def judge(recorder: Recorder, directory: Path, say: Callable[[str], None]) -> int:
     """Print whether a store with one operation at a time could have answered so."""
     report = check(Registers(), recorder.operations)
-    say(f"    a single store could have answered so: {report.verdict.value.upper()}")
+    say(f"    linearizability check: {report.verdict.value.upper()}")
     if report.verdict is Verdict.ILLEGAL:
         page = directory / "illegal.html"
         page.write_text(picture(report, Registers()), encoding="utf-8")

@@ -60,7 +60,7 @@ class ChosenEngine(Engine, ThreadsEngine, Protocol):
 
 
 class SameLoop:
-    """Runs everything on the event loop that calls, as tests in virtual time need it."""
+    """Runs everything on the caller's event loop, as tests in virtual time need it."""
 
     is_forked = False
     is_here = True
@@ -79,7 +79,7 @@ class SameLoop:
         """Refuse: the coroutine would need the loop that waits for it."""
         del until
         work.close()
-        raise RuntimeError("shoal.sync can't run on the event loop that calls: use shoal.Node")
+        raise RuntimeError("shoal.sync can't run on the caller's event loop: use shoal.Node")
 
     def core(self, kind: type[_T]) -> type[_T]:
         """Return the same class."""

@@ -62,7 +62,7 @@ def own_loop() -> asyncio.AbstractEventLoop:
     try:
         return asyncio.get_running_loop()
     except RuntimeError:
-        text = "asyncio runs nothing here: under trio, or without an event loop, use shoal.sync"
+        text = "no asyncio task is running: under trio, or without an event loop, use shoal.sync"
         raise RuntimeError(text) from None
 
 

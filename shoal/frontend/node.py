@@ -54,7 +54,7 @@ class FrontendNode(NodeCore):
 
     def _make(self, bound: Address, now: float) -> NodeMachine:
         machine = super()._make(bound, now)
-        assert machine.store is not None, "a server has a directory"
+        assert machine.store is not None, "a server requires a directory"
         self._store = machine.store
         self.copy = cast("FrontendReplica", machine.store.replica)
         self.copy.changed = self._copy_changed

@@ -264,7 +264,9 @@ class NodeCore(CoordinationAPI, MemberCore):
         if certificates is None and self._listener is not None:
             host, port = self._listener.getsockname()[:2]
             if not ip_address(host.partition("%")[0]).is_loopback:
-                text = "%s: has no key=, so whoever reaches %s can read and change the store"
+                text = (
+                    "%s: no key= is set, so anyone who can reach %s can read and change the store"
+                )
                 LOGGER.warning(text, self.name, format_address((host, port)))
         keeping = None
         if self._disk is not None:
@@ -327,7 +329,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     async def _relay(self, data: bytes) -> Answer:  # noqa: ARG002 - for subclasses
         """Answer a request for another cluster; subclasses may know some."""
-        return Refused("no other cluster is known here")
+        return Refused("no other cluster is known to this node")
 
     @property
     def machine(self) -> NodeMachine:
@@ -418,7 +420,7 @@ class NodeCore(CoordinationAPI, MemberCore):
                     self._ended = None
                     self._end(NotRunning(f"the disk failed: {error}"))
                     return
-                LOGGER.debug("%s: not yet: %s", self.name, error)
+                LOGGER.debug("%s: the server cannot restart yet: %s", self.name, error)
                 self._ended = reason
             else:
                 LOGGER.warning("%s: the disk has room again, and the server is back", self.name)
@@ -474,7 +476,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         match output:
             case ClusterEntered(cluster, founders):
                 size = f"{len(founders)} servers" if len(founders) > 1 else "one server"
-                text = f"founds cluster {cluster} with {size}"
+                text = f"bootstrapping cluster {cluster} with {size}"
                 text = text if founders else f"belongs to cluster {cluster}"
                 LOGGER.info("%s: %s", self.name, text)
             case ClusterForeign(name, cluster):
@@ -486,7 +488,7 @@ class NodeCore(CoordinationAPI, MemberCore):
                 how = "can no longer" if was_first else "can't"
                 LOGGER.error(text, self.name, name, how, advice)
             case BootstrapStuck(missing):
-                text = "%s: waits for servers with which it agreed to found a cluster: %s"
+                text = "%s: waiting for the servers that promised to bootstrap the cluster: %s"
                 LOGGER.warning(text, self.name, ", ".join(missing))
             case _:
                 super()._handle(output)

@@ -10,7 +10,7 @@ def read_key(key: str | bytes | None) -> bytes | None:
     if key is None:
         return None
     if not isinstance(key, (str, bytes)):
-        raise TypeError(f"key must be bytes, or a text in base64, not {type(key).__name__}")
+        raise TypeError(f"key must be bytes, or a base64 string, not {type(key).__name__}")
     return parse_key(key)
 
 

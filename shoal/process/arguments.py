@@ -56,7 +56,7 @@ def secret(text: str) -> bytes:
 def text(value: str) -> str:
     """Read a text that is not empty."""
     if not value.strip():
-        raise argparse.ArgumentTypeError("it is empty: is it a variable that is not set?")
+        raise argparse.ArgumentTypeError("the value is empty: is a shell variable unset?")
     return value
 
 
@@ -83,14 +83,14 @@ def add_place(parser: argparse.ArgumentParser) -> None:
         type=secret,
         default=os.environ.get("SHOAL_KEY") or None,
         metavar="BASE64",
-        help="the cluster's key, if it encrypts (default: $SHOAL_KEY)",
+        help="the cluster's encryption key, if any (default: $SHOAL_KEY)",
     )
 
 
 def natural(text: str) -> int:
     """Read a whole number from 0 on."""
     if not text.isdecimal():
-        raise argparse.ArgumentTypeError(f"{text!r} is not a number from 0 on")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a non-negative number")
     if len(text) > 18:  # the store has 63 bits for it
         raise argparse.ArgumentTypeError(f"{text} is too large")
     return int(text)

@@ -44,7 +44,7 @@ class DirectoryLock:
     def __init__(self, path: Path) -> None:
         if fcntl is None:
             text = "only Linux, macOS and other kinds of Unix can keep a store; without directory= "
-            raise OSError(errno.ENOTSUP, f"{text}a node uses that of the others")
+            raise OSError(errno.ENOTSUP, f"{text}a node is a client of the servers")
         self._file = os.open(path / self.NAME, os.O_RDWR | os.O_CREAT, 0o644)
         status = os.fstat(self._file)
         self._key = status.st_dev, status.st_ino
@@ -54,8 +54,8 @@ class DirectoryLock:
             holder = os.pread(self._file, 20, 0)
             os.close(self._file)
             if _held.get(self._key) == os.getpid():
-                text = f"{path} is in use by this process: close the node that has it, then go on"
-                text = f"{text}; if no variable has that any more, as in a notebook, restart"
+                text = f"{path} is in use by this process: close the node that uses it, then retry"
+                text = f"{text}; if that node is lost, as in a notebook, restart the process"
             elif holder == b"%d" % os.getppid():
                 text = f"{path} is in use by the process that started this one: {_TWICE}"
             else:

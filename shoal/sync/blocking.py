@@ -164,7 +164,7 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
     def _running(self) -> backend.ThreadsEngine:
         if (engine := self._engine) is None:
             name = type(self).__name__
-            text = f"this {name} does not run: use it in `with`, or between `start` and `stop`"
+            text = f"this {name} is not running: use it in `with`, or between `start` and `stop`"
             raise RuntimeError(text)
         return engine
 

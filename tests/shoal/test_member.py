@@ -392,7 +392,7 @@ def test_a_taken_port_is_an_error_that_names_it_and_its_cause() -> None:
         ({"directory": ""}, "directory is empty: is it a variable"),
         ({"advertise": "db.internal"}, "advertise='db.internal': must be an IP address"),
         ({"bind": 7946}, "bind must be a string such as '10.0.0.5:7946', not 7946"),
-        ({"key": 7}, "key must be bytes, or a text in base64, not int"),
+        ({"key": 7}, "key must be bytes, or a base64 string, not int"),
         ({"key": "short"}, "base64"),
         ({"key": b"short"}, "5 bytes instead of 16, 24 or 32"),
         ({"profile": "fast"}, "lan, local, wan, not 'fast'"),

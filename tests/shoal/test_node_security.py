@@ -101,9 +101,9 @@ def test_a_store_that_is_open_to_a_network_says_so(
 
     play(story)
 
-    said = [each.getMessage() for each in caplog.records if "whoever reaches" in each.getMessage()]
+    said = [each.getMessage() for each in caplog.records if "no key= is set" in each.getMessage()]
     assert len(said) == 1
-    assert said[0].startswith("open: has no key=, so whoever reaches 0.0.0.0:")
+    assert said[0].startswith("open: no key= is set, so anyone who can reach 0.0.0.0:")
 
 
 # --- an upgrade, one server at a time --------------------------------------------------------

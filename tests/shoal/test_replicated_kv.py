@@ -45,7 +45,7 @@ def test_the_demonstration_kills_servers_and_loses_nothing() -> None:
     assert re.search(r"without an answered write since: \d+\.\d\d s", story)
     assert len(re.findall(r"n\d: belongs to cluster", story)) == 4
     assert "all three are in one state" in story
-    assert "a single store could have answered so: LEGAL" in story
+    assert "linearizability check: LEGAL" in story
 
 
 def test_a_history_that_cannot_be_is_judged_illegal(tmp_path: Path) -> None:

@@ -558,18 +558,18 @@ def test_the_same_entries_make_the_same_bytes() -> None:
         (RoleChanged(Role.LEADER, Role.CANDIDATE, 3, Cause.ELECTION_WON), "LEADS in term 3"),
         (
             RoleChanged(Role.FOLLOWER, Role.LEADER, 3, Cause.QUORUM_LOST),
-            "leads no longer, in term 3: no quorum was heard in time",
+            "stepped down as leader in term 3: no quorum was heard in time",
         ),
         (
             RoleChanged(Role.PRE_CANDIDATE, Role.FOLLOWER, 3, Cause.TIMEOUT),
-            "asks who would vote for it: no leader was heard in time",
+            "started a pre-vote: no leader was heard in time",
         ),
         (RoleChanged(Role.CANDIDATE, Role.PRE_CANDIDATE, 3, Cause.PRE_VOTE_WON), ""),
-        (LeaderChanged(None, 3), "knows of no leader"),
+        (LeaderChanged(None, 3), "has no known leader"),
         (LeaderChanged("n2", 3), "knows that n2 leads in term 3"),
         (ConfigurationChanged(ONE, Configuration(), 1), "is in a cluster of n1"),
         (SnapshotInstalled(Snapshot(7, 1, ONE, 1, b"")), "installed a snapshot up to entry 7"),
-        (LogRegression(3, 9), "LOST ITS MEMORY: has 3 entries, had 9; it will not vote"),
+        (LogRegression(3, 9), "Raft log regressed from index 9 to 3; this server will not vote"),
         (QuiescenceChanged(quiescent=True), ""),
     ],
 )

@@ -380,7 +380,7 @@ def test_a_server_that_cannot_start_names_the_flag(
     no_folder = complaint(["serve", "--directory", str(tmp_path / "file")], capsys)
     assert no_folder.startswith(f"shoal serve: can't use --directory '{tmp_path / 'file'}")
     unset = complaint([*place, "--name", ""], capsys)
-    assert "argument --name: it is empty: is it a variable that is not set?" in unset
+    assert "argument --name: the value is empty: is a shell variable unset?" in unset
     assert "--directory: it is empty" in complaint(["serve", "--directory", ""], capsys)
 
 

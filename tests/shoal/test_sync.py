@@ -83,7 +83,7 @@ def test_a_call_outside_of_the_block_is_refused():
         toy.start()
     toy.stop()
     toy.stop()
-    with pytest.raises(RuntimeError, match="does not run"):
+    with pytest.raises(RuntimeError, match="is not running"):
         toy.thread()
 
 

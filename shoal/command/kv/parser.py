@@ -111,7 +111,7 @@ def add_get(parser: Parser) -> None:
     """Add the arguments of `get`."""
     add = parser.add_argument
     add("--prefix", action="store_true", help="list all keys that begin with KEY, in a table")
-    add("--stale", action="store_true", help="ask any server: quicker, but its copy may be behind")
+    add("--stale", action="store_true", help="read from any server: faster, but possibly stale")
 
 
 def add_put(parser: Parser) -> None:
@@ -174,7 +174,7 @@ def add_lock(parser: Parser) -> None:
         type=life,
         default=10.0,
         metavar="SECONDS",
-        help="free the lock this long after we were last heard (default 10)",
+        help="release the lock this long after the last keep-alive (default 10)",
     )
 
 
@@ -192,7 +192,7 @@ def life(text: str) -> float:
 
 def add_export(parser: Parser) -> None:
     """Add the arguments of `export`."""
-    about = "only keys that begin with this (default: all)"
+    about = "only keys with this prefix (default: all)"
     parser.add_argument("name", type=utf8, nargs="?", default="", metavar="PREFIX", help=about)
 
 
@@ -234,7 +234,7 @@ class Command(NamedTuple):
 COMMANDS = {
     "get": Command(
         "print the value of a key",
-        "Print the value of a key, byte for byte; in a terminal with an end of line.",
+        "Print the value of a key, byte for byte; a terminal also gets a newline.",
         add_get,
     ),
     "put": Command(
@@ -250,14 +250,15 @@ COMMANDS = {
     ),
     "watch": Command(
         "print a key now and whenever it changes",
-        "Print a key with its revision and value, now and at each change. All changes come, in "
-        "order, whichever servers fail meanwhile.",
+        "Print a key with its revision and value, now and at each change. All changes are printed "
+        "in order, even if servers fail.",
         add_watch,
     ),
     "lock": Command(
         "run a command while holding a lock",
-        "Acquire a lock, run a command, and free the lock. If the lock is lost, the command is "
-        "ended. Its variable SHOAL_FENCING is a number that is greater for each later holder.",
+        "Acquire a lock, run a command, and release the lock. If the lock is lost, the command is "
+        "terminated. The environment variable SHOAL_FENCING contains the fencing token, which "
+        "increases with each holder.",
         add_lock,
     ),
     "export": Command(

@@ -137,7 +137,7 @@ class Cluster:
         self.timeline.act(f"freezing {victim.name} until it is suspected (as SIGSTOP would)")
         victim.freeze()
         await self._wait_for_state(victim, "suspect", everybody=False)
-        self.timeline.act(f"letting {victim.name} go on (as SIGCONT would)")
+        self.timeline.act(f"resuming {victim.name} (as SIGCONT would)")
         victim.thaw()
         await self._wait_for_state(victim, "alive", everybody=True)
 
@@ -161,7 +161,7 @@ class Cluster:
         try:
             await victim.start()
         except OSError as error:
-            self.timeline.say(f"{victim.name} stays away: {error.strerror}")
+            self.timeline.say(f"{victim.name} cannot restart: {error.strerror}")
             return
         helper = self.rng.choice([member for member in self.up() if member is not victim])
         await victim.join([helper.address])

@@ -83,7 +83,7 @@ class Timeline:
                 words = f"refutes {accuser}: not {claim}; now in incarnation {incarnation}"
                 self.say(f"{observer} {words}")
             case HealthChanged(score, previous, cause) if score > previous:
-                self.say(f"{observer} doubts itself: health score {score} ({cause})")
+                self.say(f"{observer} changed its local health score to {score} ({cause})")
             case NameConflict(existing, other):
                 claim = (
                     f"{format_address(other.address)} claims it too; members need different names"

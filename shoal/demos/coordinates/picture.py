@@ -93,7 +93,7 @@ def draw_errors(axes: Axes, curves: dict[str, Curve]) -> None:
     axes.minorticks_off()
     axes.set_ylim(low, high)
     axes.set_xlabel("pings per node")
-    axes.set_title("How wrong estimates are: median of all pairs")
+    axes.set_title("Estimation error: median of all pairs")
 
 
 def draw(
@@ -107,7 +107,7 @@ def draw(
     *maps, errors = figure.subplots(1, len(simulations) + 1)
     for axes, (name, simulation) in zip(maps, simulations.items(), strict=True):
         draw_map(axes, simulation, labels)
-        axes.set_title(f"Where the nodes came to lie: {name} profile")
+        axes.set_title(f"Final coordinates: {name} profile")
     draw_errors(errors, curves)
     for axes in (*maps, errors):
         axes.grid(color="#e6e6e6")

@@ -166,7 +166,7 @@ class StoreClient:
             answer, is_lost = await self._send(RequestKind.WRITE, entry, until)
         except NoAnswer as error:
             if error.sent or was_lost:
-                raise OutcomeUnknown(f"{error}; it may have been executed") from error
+                raise OutcomeUnknown(f"{error}; the command may have been applied") from error
             raise
         finally:
             session.answered(serial)
@@ -175,7 +175,7 @@ class StoreClient:
             if self._session is session:
                 self._session = None
             if is_lost or was_lost:
-                raise OutcomeUnknown("the session is over; it may have been executed")
+                raise OutcomeUnknown("the session has ended; the command may have been applied")
         return answer
 
     async def read(
@@ -200,7 +200,7 @@ class StoreClient:
                 with self.clock.limit(until):
                     answer = await find_history(lambda: {} if self._over else self._servers(), ask)
             except TimeoutError:
-                raise NoAnswer("no server that has the changes answered", sent=True) from None
+                raise NoAnswer("no up-to-date server responded", sent=True) from None
             if self._over:
                 raise NoAnswer(self._over, sent=True)
         return data_of(answer)
@@ -267,7 +267,7 @@ class StoreClient:
             with self.clock.limit(until):
                 await self._room.wait()
         except TimeoutError:
-            raise NoAnswer("too many commands are under way", sent=False) from None
+            raise NoAnswer("too many commands are in flight", sent=False) from None
 
     async def _open(self, until: float) -> Session:
         """Return the session, opened if need be; if two were opened, the unused one expires."""
@@ -369,8 +369,10 @@ def data_of(answer: Answer) -> bytes:
         case Done(data):
             return data
         case Oversized():
-            raise OversizedResponse("it was executed, but the answer is too large: ask for less")
+            raise OversizedResponse(
+                "the request was executed, but its response is too large: request less data"
+            )
         case Refused(reason):
             raise StoreRefused(reason)
         case _:
-            raise WireError(f"an answer of an unexpected kind: {answer}")
+            raise WireError(f"unexpected response type: {answer}")

@@ -110,7 +110,7 @@ class ClientConnection(FramedConnection):
             except ConnectionError as error:
                 raise Unsent from error
         if self.transport is None:
-            raise Unsent("it has closed the connection")
+            raise Unsent("the server closed the connection")
         self._count += 1
         number = self._count
         future: asyncio.Future[Answer] = self._loop.create_future()
@@ -145,19 +145,21 @@ class ClientConnection(FramedConnection):
     def close(self) -> None:
         """End the connection at once, or as soon as it is made."""
         self._is_over = True
-        self._fail(ConnectionError("it was closed"))
+        self._fail(ConnectionError("the connection was closed"))
         super().close()
 
     def connection_lost(self, exc: Exception | None) -> None:
         """End all requests with an error (asyncio calls this)."""
         self.transport = None
-        self._fail(exc or ConnectionError(self._refusal or "it has closed the connection"))
+        self._fail(exc or ConnectionError(self._refusal or "the server closed the connection"))
         if self._watchdog is not None:
             self._clock.forget(self._watchdog)
         self._on_closed()
         for future in self._pending.values():
             if not future.done():
-                future.set_exception(ConnectionError(f"the connection broke: {exc or 'it ended'}"))
+                future.set_exception(
+                    ConnectionError(f"the connection broke: {exc or 'end of stream'}")
+                )
         self._pending.clear()
         self._parts.clear()
 
@@ -184,7 +186,7 @@ class ClientConnection(FramedConnection):
             parts = self._parts.setdefault(number, [])
             parts.append(data)
             if sum(map(len, parts)) > ANSWER_MAX:
-                raise WireError("an answer is too long")
+                raise WireError("a response is too long")
 
     def _watch(self) -> None:
         """Close the connection if the server is silent although it owes an answer."""
@@ -244,7 +246,7 @@ class ConnectionPool:
             channel = None
         if channel is None:
             if known is None:
-                raise Unsent("it is no longer known")
+                raise Unsent("the server is no longer known")
             channel = self._channels[server] = ClientConnection(
                 self._greeting,
                 known.address,

@@ -90,7 +90,7 @@ class PendingRequest(Generic[T]):
             try:
                 self._callback(self)
             except Exception:  # others wait for who answers
-                LOGGER.exception("an answer was not taken")
+                LOGGER.exception("a response callback raised an exception")
 
     # --- as of `asyncio.Future`
 

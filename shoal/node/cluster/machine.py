@@ -184,7 +184,7 @@ class NodeMachine(SerfAgent):
         super().check_invariants()
         if self.store is not None:
             self.store.raft.check_invariants()
-            assert self.cluster or not self.store.raft.term, "Raft began outside any cluster"
+            assert self.cluster or not self.store.raft.term, "Raft started without a cluster ID"
 
     # --- the contract
 

@@ -196,9 +196,9 @@ class InboundConnection(FramedConnection):
         elif kind == RequestKind.PING:  # several have one number after a pause of the network
             self._reply_now(number, Done(b""))
         elif number in requests:
-            raise WireError("two requests have one number")
+            raise WireError("two requests have the same request number")
         elif len(requests) >= REQUESTS_MAX:
-            self._reply_now(number, Retry("too many requests of this client are under way"))
+            self._reply_now(number, Retry("this client has too many requests in flight"))
         elif refusal := self._server.refuse(kind, data):
             self._reply_now(number, refusal)
         else:
@@ -212,7 +212,7 @@ class InboundConnection(FramedConnection):
             self.close()
         elif self._requests.pop(number, None) is not None:
             if self.unread > BACKLOG_MAX:
-                answer = Retry("earlier answers of this connection are still unread")
+                answer = Retry("the client has not read earlier responses on this connection")
             self._reply_now(number, answer)
 
     def _reply_now(self, number: int, answer: Answer) -> None:

@@ -29,11 +29,11 @@ def narrate(event: object) -> str:
         case RoleChanged(Role.LEADER, _, term, _):
             line = f"LEADS in term {term}"
         case RoleChanged(Role.FOLLOWER, Role.LEADER, term, cause):
-            line = f"leads no longer, in term {term}: {cause.value}"
+            line = f"stepped down as leader in term {term}: {cause.value}"
         case RoleChanged(Role.PRE_CANDIDATE, _, _, cause):
-            line = f"asks who would vote for it: {cause.value}"
+            line = f"started a pre-vote: {cause.value}"
         case LeaderChanged(None, _):
-            line = "knows of no leader"
+            line = "has no known leader"
         case LeaderChanged(leader, term):
             line = f"knows that {leader} leads in term {term}"
         case ConfigurationChanged(configuration):
@@ -41,7 +41,7 @@ def narrate(event: object) -> str:
         case SnapshotInstalled(snapshot):
             line = f"installed a snapshot up to entry {snapshot.index}"
         case LogRegression(last, expected):
-            line = f"LOST ITS MEMORY: has {last} entries, had {expected}; it will not vote"
+            line = f"Raft log regressed from index {expected} to {last}; this server will not vote"
     return line
 
 

@@ -58,23 +58,31 @@ class Timings:
 def store_metrics(store: ReplicatedStore, timings: Timings) -> Iterator[Family]:
     """Yield the state of a server's Raft and of its copy of the store."""
     raft, status = store.raft.stats, store.raft.status()
-    yield gauge("shoal_store_leads", "Whether this server leads.", int(status.role is Role.LEADER))
-    yield gauge("shoal_store_has_leader", "Whether it knows a leader.", int(bool(status.leader)))
-    yield gauge("shoal_store_voters", "Servers with a vote.", len(status.configuration.voters))
-    yield gauge("shoal_store_term", "The present term.", status.term)
+    yield gauge(
+        "shoal_store_leads", "Whether this server is the leader.", int(status.role is Role.LEADER)
+    )
+    yield gauge("shoal_store_has_leader", "Whether a leader is known.", int(bool(status.leader)))
+    yield gauge("shoal_store_voters", "Number of voters.", len(status.configuration.voters))
+    yield gauge("shoal_store_term", "The current Raft term.", status.term)
     yield gauge("shoal_store_applied_index", "The last applied entry.", status.applied_index)
     yield gauge("shoal_store_commit_index", "The last committed entry.", status.commit_index)
     yield gauge("shoal_store_last_index", "The last entry in the log.", status.last_index)
     yield gauge("shoal_store_keys", "Keys in the store.", store.replica.store.count(""))
-    yield counter("shoal_store_proposals_total", "Writes as the leader.", raft.proposed)
-    yield counter("shoal_store_elections_total", "Elections that it began.", raft.elections)
-    yield counter("shoal_store_elections_won_total", "Those that it won.", raft.elections_won)
-    yield _seconds("shoal_store_sync_seconds", "Writing entries to the disk.", timings.syncs)
+    yield counter("shoal_store_proposals_total", "Writes proposed as the leader.", raft.proposed)
+    yield counter(
+        "shoal_store_elections_total", "Elections that this server started.", raft.elections
+    )
+    yield counter(
+        "shoal_store_elections_won_total", "Elections that this server won.", raft.elections_won
+    )
+    yield _seconds("shoal_store_sync_seconds", "Time to write entries to disk.", timings.syncs)
     yield _seconds(
-        "shoal_store_commit_seconds", "Writes as the leader, until their answer.", timings.commits
+        "shoal_store_commit_seconds", "Latency of writes on the leader.", timings.commits
     )
     yield _seconds(
-        "shoal_store_election_seconds", "From the loss of a leader to the next.", timings.elections
+        "shoal_store_election_seconds",
+        "Time from losing a leader until the next one is known.",
+        timings.elections,
     )
 
 

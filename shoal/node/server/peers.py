@@ -133,7 +133,7 @@ class PeerConnection(FramedConnection):
 
     def received(self, body: bytes) -> None:  # noqa: ARG002 - any frame is an error
         """Refuse: the server sends nothing on this connection."""
-        raise WireError("a server sent a frame on a connection that is only for ours")
+        raise WireError("a server sent a frame on a send-only connection")
 
     def pause_writing(self) -> None:
         """Read on: `send` drops messages when too many bytes wait."""
@@ -246,6 +246,6 @@ class PeerConnections:
         self._unreached.add(at)
         text = (
             "%s: gossip reaches %s, but its store can't be reached at %s: %s. "
-            "Open that port in the firewall, or let the server announce the one that leads to it"
+            "Open that port in the firewall, or let the server advertise a reachable port"
         )
         self._logger.warning(text, self._machine.name, known.name, format_address(at), reason)

@@ -213,7 +213,9 @@ class StoreServer:
         """Return why our server doesn't take part in the store."""
         if name := self._machine.copy_of:
             return Refused(f"{name} runs on a copy of this server's directory")
-        return Retry("this server looks first if another one runs on its disk")
+        return Retry(
+            "the server is starting: checking for a clone that runs from a copy of its directory"
+        )
 
     def forget(self, number: int) -> None:
         """Drop a request, whose answer is no longer needed."""
@@ -355,7 +357,7 @@ class StoreServer:
         except DecodeError as error:
             raise WireError(str(error)) from None
         if message.source != server:
-            raise WireError("a server sent a message in the name of another")
+            raise WireError("a server sent a message with another server's ID")
         self.timings.received[server] += len(body)
         self._store.receive(message, self._loop.time())
         self.schedule_flush()

@@ -85,12 +85,12 @@ class TlsPolicy:
         """
         if self._certificates is None:
             if data[0] == HELLO:
-                raise WireError("it is encrypted, but this node has no key")
+                raise WireError("the connection is encrypted, but this node has no key")
             return None
         if data[0] == HELLO:
             return self._certificates.accepting()
         if not self._certificates.allows_plain and not self._awaits_upgrades():
-            raise WireError("it is not encrypted: does it lack the key?")
+            raise WireError("the connection is not encrypted: does the peer lack the key?")
         return None
 
     def admits_plain(self, greeting: Hello, host: str) -> bool:

@@ -161,7 +161,9 @@ def read_tls(tls: object, *, serves: bool) -> Certificates:
             )
         return GivenContext(tls)
     if not isinstance(tls, Sequence) or isinstance(tls, str) or len(tls) != 3:
-        raise TypeError("tls: an ssl.SSLContext, or three files: authority, certificate, key")
+        raise TypeError(
+            "tls: expected an ssl.SSLContext, or three files: CA certificate, certificate, key"
+        )
     try:
         return FileCertificates((tls[0], tls[1], tls[2]))
     except ssl.SSLError as error:

@@ -123,7 +123,9 @@ class FramedConnection(asyncio.Protocol):
         try:
             data = session.receive(data)
         except ssl.SSLError as error:
-            reason = getattr(error, "verify_message", "") or error.reason or "it has ended"
+            reason = (
+                getattr(error, "verify_message", "") or error.reason or "the connection is closed"
+            )
             raise WireError(f"TLS: {reason}") from None
         finally:  # an answer of the handshake, or the reason of its failure
             if self.transport is not None and (answer := session.take()):

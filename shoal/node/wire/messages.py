@@ -89,13 +89,13 @@ def decode_hello(body: bytes) -> Hello:
     try:
         parts = msgpack.unpackb(body, use_list=False, max_array_len=8, max_map_len=0)
     except (ValueError, TypeError):
-        raise WireError("not a greeting") from None
+        raise WireError("not a handshake frame") from None
     match parts:
         case (2, ("server" | "client") as role, str(id_), str(cluster)) if (
             0 < len(id_) < 256 and len(cluster) <= _CLUSTER_MAX
         ):
             return Hello(role, id_, cluster)
-    raise WireError(f"not a greeting of version {VERSION}")
+    raise WireError(f"not a handshake frame of version {VERSION}")
 
 
 def encode_request(kind: RequestKind, number: int, data: bytes = b"") -> bytes:

@@ -77,7 +77,7 @@ def decode_wait(data: bytes) -> tuple[int, float | None, bytes]:
         WireError: It is too short.
     """
     if len(data) < 16:
-        raise WireError("not a read to wait for")
+        raise WireError("not a blocking query")
     milliseconds = int.from_bytes(data[8:16], "big")
     timeout = None if milliseconds == _FOR_LOCK else min(milliseconds / 1000, WAIT_MAX)
     return int.from_bytes(data[:8], "big"), timeout, data[16:]
