@@ -94,7 +94,7 @@ if TYPE_CHECKING:
     from shoal.remote.client import Client, connect
     from shoal.serf.agent import SerfAgent
 
-#: Where each name comes from.
+#: The module that defines each public name.
 _HOMES = {
     "Member": "shoal.member.member",
     "SerfAgent": "shoal.serf.agent",

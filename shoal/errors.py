@@ -1,7 +1,7 @@
-"""The exceptions of members and nodes, in one small tree.
+"""The exception hierarchy of members and nodes.
 
-The message says what to do, and `__cause__` has the error behind it. Wrong arguments raise
-`ValueError` and `TypeError`, as everywhere.
+The message suggests a remedy, and `__cause__` contains the underlying error. Invalid arguments
+raise `ValueError` or `TypeError`.
 """
 
 from __future__ import annotations
@@ -43,11 +43,11 @@ class CannotJoin(ShoalError):
 
 
 class Unreachable(ShoalError):
-    """No server answered at an address, or its answer could not be read."""
+    """No server responded at an address, or its response could not be decoded."""
 
 
 class Refused(ShoalError):
-    """A command was refused and has changed nothing; `__cause__` is the package's own error."""
+    """A command was rejected and had no effect; `__cause__` is the state machine's error."""
 
 
 class NotRunning(ShoalError):
@@ -55,7 +55,7 @@ class NotRunning(ShoalError):
 
 
 class NameTaken(NotRunning):
-    """Most members know another member by this name: start under another name."""
+    """Most members know a different member by this name; restart under another name."""
 
 
 def again(ended: NotRunning) -> NotRunning:
@@ -66,7 +66,7 @@ def again(ended: NotRunning) -> NotRunning:
 
 
 def describe_os_error(error: BaseException) -> str:
-    """Return the reason alone, without numbers, and without the place if the system names one.
+    """Return an error's reason, without the error number, file name or address.
 
     >>> describe_os_error(FileNotFoundError(2, "No such file or directory", "x"))
     'No such file or directory'
@@ -79,6 +79,6 @@ def describe_os_error(error: BaseException) -> str:
         silent = "no answer" if isinstance(error, TimeoutError) else type(error).__name__
         return str(error) or silent
     is_asyncios = isinstance(error, ConnectionError) or "attempting to bind" in error.strerror
-    if error.errno and is_asyncios:  # it names the address, which callers know
+    if error.errno and is_asyncios:  # asyncio's message repeats the address
         return strerror(error.errno)
     return error.strerror

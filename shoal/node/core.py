@@ -69,33 +69,34 @@ from shoal.storage.log_directory import DirectoryInUse, LogDirectory
 
 LOGGER = logging.getLogger("shoal.node")
 
-#: Seconds after which a call to the store fails, by default.
+#: The default timeout of a store request, in seconds.
 REQUEST_TIMEOUT = 30.0
 
-#: What is wrong with a port, not with the address: it is taken, or reserved for the system.
+#: Errors that concern the port rather than the host: the port is in use, or is privileged.
 _PORT_ERRORS = {errno.EADDRINUSE, errno.EACCES}
 
 
-#: The errors of a full disk, and seconds between two attempts to start again after one.
+#: The error numbers of a full disk, and the seconds between restart attempts after such an error.
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
 ROOM_INTERVAL = 2.0
 
-#: The outputs that the store's server handles, also when a timer of the driver has caused them.
+#: The outputs that `StoreServer` handles, including those triggered by the driver's timer.
 _FOR_SERVICE: Final = SendMessage, Persist, Answered, SaveBootstrapState, RoleChanged, LeaderChanged
 
 
 class NodeCore(CoordinationAPI, MemberCore):
     """A node, for programs that run on its event loop.
 
-    Arguments and methods are those of `shoal.Node`.
+    Arguments and methods are the same as for `shoal.Node`.
 
     Attributes:
         replica: The class of a server's state; a subclass may set its own.
         object_service: The class that serves replicated objects.
-        service: The class of what serves the store; simulations have another.
+        service: The class that serves the store; simulations replace it.
         log_writer: The class that writes to the disk.
-        compact_every: The fewest entries between two snapshots; a subclass may set another number.
-        mark: A tag that all members have since connections are encrypted; see `TlsPolicy`.
+        compact_every: Minimum number of entries between two snapshots; a subclass may override it.
+        mark: A tag that identifies members whose version supports encrypted connections; see
+            `TlsPolicy`.
         roster: The operator's decisions about who votes; set it before the start.
         majority_after: See `ServerOptions`.
     """
@@ -164,12 +165,12 @@ class NodeCore(CoordinationAPI, MemberCore):
         self._local_client: LocalClient | None = None
         # Closes a server whose disk failed.
         self._freeing: asyncio.Task[None] | None = None
-        # Starts it again if the disk was full.
+        # Restarts the server if the disk was full.
         self._returning: asyncio.Task[None] | None = None
 
     @property
     def keeps_store(self) -> bool:
-        """Whether it is a server, with a copy of the store."""
+        """Whether this node is a server, with a replica of the store."""
         return self._directory is not None
 
     async def _listen(self) -> None:
@@ -199,12 +200,12 @@ class NodeCore(CoordinationAPI, MemberCore):
                 )
 
     def make_client(self, local: tuple[str, StoreServer] | None = None) -> StoreClient:
-        """Return an object that asks the servers, for the event loop that uses it.
+        """Return a store client for the calling event loop.
 
         Args:
-            local: The id and the service of our own server, on its own event loop.
+            local: The local server's ID and `StoreServer`, if the client runs on the server's loop.
         """
-        machine = self.machine  # not `self.machine` below, which raises once we have left
+        machine = self.machine  # `self.machine` raises once the node has left
         client = StoreClient(
             self.name,
             lambda: machine.servers,
@@ -227,7 +228,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     @property
     def _expects_others(self) -> bool:
-        """Whether we have addresses where others may be."""
+        """Whether any addresses of other members are known."""
         return bool(self._discovery.seeds or (self._snapshot and self._snapshot.recovered.alive))
 
     async def _open_disk(self, directory: Path) -> None:
@@ -246,7 +247,7 @@ class NodeCore(CoordinationAPI, MemberCore):
                 )
             raise CannotStart(text) from error
         except asyncio.CancelledError:
-            opening.add_done_callback(_close_log)  # nothing stops the thread that reads the log
+            opening.add_done_callback(_close_log)  # the opening thread cannot be cancelled
             raise
         wanted = self._bind[0], self._store_port
         try:
@@ -302,7 +303,8 @@ class NodeCore(CoordinationAPI, MemberCore):
         self._security = TlsPolicy(certificates, machine, self.mark, self._others)
         if self._disk is not None:
             assert self._memory is not None
-            # Before the machine's first output: each `Persist` comes only once.
+            # Create the server before the first output, because each `Persist` is emitted only
+            # once.
             self._service = self.service(
                 machine,
                 self._disk,
@@ -318,22 +320,22 @@ class NodeCore(CoordinationAPI, MemberCore):
         return machine
 
     def _certify(self, keyring: memberlist.Keyring | None) -> Certificates | None:
-        """Return what encrypts the store's connections; None if nothing does."""
+        """Return the certificates for the store's connections; None for plaintext."""
         if self._certificates is not None or keyring is None:
             return self._certificates
         return KeyCertificates(lambda: keyring.keys)
 
     def _others(self) -> Iterable[Peer]:
-        """Return the members of other clusters that may use the store; subclasses know some."""
+        """Return the members of other clusters that may use the store; for subclasses."""
         return ()
 
     async def _relay(self, data: bytes) -> Answer:  # noqa: ARG002 - for subclasses
-        """Answer a request for another cluster; subclasses may know some."""
+        """Handle a request for another cluster; subclasses may forward it."""
         return Refused("no other cluster is known to this node")
 
     @property
     def machine(self) -> NodeMachine:
-        """The machine itself, for queries that have no method here."""
+        """The state machine, for queries that have no method here."""
         return cast("NodeMachine", super().machine)
 
     def _pump(self) -> None:
@@ -348,16 +350,16 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     @property
     def leaves_at_end(self) -> bool:
-        """Whether the end of `async with` leaves the cluster."""
-        return self._service is None  # a server stays a member for when it comes back
+        """Whether exiting `async with` leaves the cluster."""
+        return self._service is None  # a server stays a member so that it can restart
 
     async def start(self) -> None:
-        """Start, and return after the first search for others; see `Member.start`."""
+        """Start, and return after the first join attempt; see `Member.start`."""
         await super().start()
         self.machine.searched(asyncio.get_running_loop().time())
 
     async def close(self) -> None:
-        """Stop at once, without leaving: a server stays a member of its cluster."""
+        """Stop immediately without leaving, so a server stays a member of its cluster."""
         returning = self._returning
         if returning is not None and returning is not asyncio.current_task():
             self._returning = None
@@ -372,7 +374,8 @@ class NodeCore(CoordinationAPI, MemberCore):
     async def _free(self) -> None:
         self._handle_outputs()
         self._end(NotRunning("it has left"), wanted=True)
-        # All before the first `await`: a second `close` meanwhile must find nothing to close.
+        # Detach everything before the first `await`, so a concurrent `close` finds nothing to
+        # close.
         asker, self._client = self._client, None
         service, self._service = self._service, None
         disk, self._disk = self._disk, None
@@ -392,20 +395,21 @@ class NodeCore(CoordinationAPI, MemberCore):
                 await super().close()
 
     def _disk_failed(self, error: BaseException) -> None:
-        """Stop the server: what is on the disk now is unknown."""
+        """Stop the server, because the contents of the disk are now unknown."""
         if self._freeing is not None:  # the next write failed, too
             return
         LOGGER.critical("%s: the disk failed, so the server stops: %s", self.name, error)
         reason = NotRunning(f"the disk failed: {error}")
         reason.__cause__ = error
         self._end(reason)
-        # At once: a leader that can't write but still sends heartbeats would block the cluster.
+        # Stop immediately: a leader that can't write but still sends heartbeats would block the
+        # cluster.
         self._freeing = asyncio.create_task(self._free())
         if is_disk_full(reason):
             self._returning = asyncio.create_task(self._return())
 
     async def _return(self) -> None:
-        """Start again once a full disk has room; until then calls raise what has happened."""
+        """Restart once a full disk has free space. Until then, calls raise the disk error."""
         reason = self._ended
         assert self._freeing is not None
         await asyncio.shield(self._freeing)  # `close` cancels this task, and then awaits that one
@@ -427,7 +431,7 @@ class NodeCore(CoordinationAPI, MemberCore):
                 return
 
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
-        """End all waiting calls with `describe_os_error`, and the connections to other servers."""
+        """Fail all waiting calls with `reason`, and close the connections to other servers."""
         super()._end(reason, wanted=wanted)
         self._backend.end(f"the node has stopped: {reason}")
         if self._local_client is not None:
@@ -441,7 +445,7 @@ class NodeCore(CoordinationAPI, MemberCore):
     # --- the machine
 
     def metrics(self) -> str:
-        """Return our figures in the format that Prometheus reads; see `shoal.metrics.serve`."""
+        """Return the metrics in Prometheus text format; see `shoal.metrics.serve`."""
         figures = super().metrics()
         if self._service is None:
             return figures
@@ -457,13 +461,13 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     @property
     def local_client(self) -> LocalClient:
-        """What asks our own server without a task for each request."""
+        """The client that submits requests to the local server without a task per request."""
         self._running()
         assert self._local_client is not None
         return self._local_client
 
     def _on_output(self, output: object) -> None:
-        """Pass the store's effects to the service at once; queue everything else."""
+        """Pass the store's effects to the server immediately; queue everything else."""
         if isinstance(output, _FOR_SERVICE):
             if self._service is not None:  # None while the node closes
                 self._service.take(output)
@@ -495,12 +499,12 @@ class NodeCore(CoordinationAPI, MemberCore):
 
 
 def is_disk_full(error: BaseException) -> bool:
-    """Return whether a full disk caused an error; the server restarts once the disk has room."""
+    """Return whether a full disk caused an error; the server restarts once the disk has space."""
     return isinstance(error.__cause__, OSError) and error.__cause__.errno in FULL
 
 
 def is_disk_broken(error: BaseException) -> bool:
-    """Return whether a start failed for a reason that more room on the disk would not remove."""
+    """Return whether startup failed with a disk or log error other than a full disk."""
     return isinstance(error.__cause__, (OSError, RaftError)) and not is_disk_full(error)
 
 

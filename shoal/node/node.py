@@ -39,10 +39,10 @@ from shoal.node.wire.status import ClusterStatus
 
 __all__ = ["Node"]
 
-#: The reads that the local server answers immediately.
+#: The reads that the local server can serve immediately.
 _QUICK: Final = frozenset({RequestKind.READ, RequestKind.STALE})
 
-#: Seconds between two searches of the leader for keys that dead clients have left behind.
+#: Seconds between the leader's sweeps for keys that dead clients have left behind.
 SWEEP_INTERVAL: Final = 2.0
 
 _T = TypeVar("_T")
@@ -60,7 +60,8 @@ class Node(Member, CoordinationAPI):
         expect: Number of servers needed to bootstrap a new cluster. Use the same value on every
             server, and more than half of the servers you start. By default a node without `join`
             bootstraps alone, and a node with `join` waits until it is added.
-        store_port: The port that serves the store; 0 for a free port. Others learn it by gossip.
+        store_port: The port that serves the store; 0 for a free port. Other nodes learn it by
+            gossip.
         timeout: Seconds after which a request to the store fails.
         consensus: The configuration of Raft. `reuse_ids` is always on, because a server's ID names
             its disk.
@@ -75,7 +76,7 @@ class Node(Member, CoordinationAPI):
             `ssl.SSLContext`, or three PEM files, which are reloaded when they change: the
             certificate authority, this node's certificate, and its private key.
         advertise_store_port: The port at which others reach the store, if it is not `store_port`,
-            as behind NAT; 0 if it is.
+            for example behind NAT; 0 to advertise `store_port`.
         replicated: The classes of the replicated objects that this server runs, by object name.
 
     Attributes:
@@ -155,11 +156,11 @@ class Node(Member, CoordinationAPI):
         return Replicated(Caller(self._backend, name, cls))
 
     async def start(self) -> None:
-        """Listen, and search for the cluster; return after the first search, successful or not.
+        """Start listening, and return after the first join attempt, successful or not.
 
         Raises:
             CannotStart: The address or the directory can't be used, or the tags are too large.
-            NotRunning: The node has ended meanwhile: `NameTaken`, or its disk failed.
+            NotRunning: The node stopped while starting: `NameTaken`, or its disk failed.
         """
         await super().start()
         assert self._engine is not None
@@ -202,7 +203,7 @@ class _NodeStore(ShoalStore):
                 await asyncio.sleep(0)  # a polling loop must let other tasks run
                 if engine.pause():
                     try:
-                        if local.can_read_now(kind):  # still
+                        if local.can_read_now(kind):  # check again while paused
                             return local.read_now(request)
                     finally:
                         engine.resume()
@@ -255,7 +256,7 @@ class _NodeStore(ShoalStore):
         self.own_client = None
 
     def server_started(self) -> None:
-        """Start to delete the keys that dead clients leave behind."""
+        """Start the task that deletes the keys that dead clients leave behind."""
         self.spawn(self._sweep())
 
     async def _sweep(self) -> None:

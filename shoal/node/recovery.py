@@ -111,7 +111,7 @@ def _using(directory: Path) -> Iterator[Path]:
 
 
 def _read(files: Files, path: Path) -> tuple[LogSummary, Stored]:
-    """Read a store; one that replaced a damaged store and is still empty stands for that store."""
+    """Read a store. If it is the still empty replacement of a damaged store, read that one."""
     summary, stored = _summarise(files, path)
     if not summary.index and (earlier := damaged_directories(path)):
         with closing(Directory(earlier[-1])) as damaged:
@@ -146,8 +146,8 @@ def _salvage(files: Files, damage: WalDamaged) -> Stored:
     stored, snapshots = salvage(files), snapshot_names(files.names())
     if stored.entries or stored.snapshot or not snapshots or isinstance(damage, SnapshotMissing):
         return stored
-    # The index was in the log. Any will do: the first start verifies the data and skips ahead. The
-    # oldest file is used, because a later one may be incomplete.
+    # The index was in the log. Any index works: the first start verifies the data and skips ahead.
+    # The oldest file is used, because a later one may be incomplete.
     snapshot = Snapshot(1, 1, Configuration(voters=["unknown"]), 1, files.read(snapshots[0]))
     return Stored(hard_state=HardState(1), snapshot=snapshot)
 

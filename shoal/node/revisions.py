@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 from typing import Final
 
-#: The step if the clock is of no use: more than a year of 30,000 writes per second.
+#: The step if the clock is behind the known number: more than a year of 30,000 writes per second.
 MARGIN: Final = 1 << 40
 
 
 def above_lost_numbers(known: int) -> int:
-    """Return a number above all that a lost cluster has issued, given one that it did issue.
+    """Return a number above any that a lost cluster issued, given one that it did issue.
 
     This is the wall-clock time in microseconds. A fixed step would give the same numbers twice if
     one backup were restored twice. No cluster issues a million numbers per second, so a counter

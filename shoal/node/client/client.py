@@ -1,8 +1,8 @@
-"""Sends requests to the servers, for many callers at once, until they are answered.
+"""Sends the requests of concurrent callers to the servers, and retries until they respond.
 
-Owns the session, and repeats what was not answered. A caller notices a change of leader only by the
-wait: a command is executed once however often it is sent, because its session numbers it, and a
-read changes nothing. If a caller is cancelled, its command is executed before any later one of this
+The client owns the session. A caller notices a leader change only as a delay: a command is applied
+once however often it is sent, because it has a serial number in the session, and reads have no side
+effects. If a caller is cancelled, its command is applied either before any later command of this
 node, or never.
 
 Source: Raft dissertation 6.3 (sessions).
@@ -45,10 +45,10 @@ from shoal.node.wire.tls import TlsStream
 if TYPE_CHECKING:
     from shoal.node.server.server import StoreServer
 
-#: Least and greatest seconds between two attempts.
+#: Minimum and maximum delay between two attempts, in seconds.
 PAUSE: Final = (0.01, 0.1)
 
-#: Seconds after which the log tells what a request waits for, and seconds between two such lines.
+#: Seconds before a waiting request is first logged, and seconds between such log lines.
 TOLD_AFTER, TOLD_EVERY = 3.0, 30.0
 
 _BOOTSTRAPPING: Final = frozenset({Stage.NEW, Stage.PLEDGED})
@@ -65,17 +65,17 @@ class StoreClient:
 
     Args:
         name: The node's name, for the servers' logs.
-        servers: Returns the known servers by their ids.
-        local: The id and the service of our own server, or None.
-        rng: Chooses the server to ask first, and the length of pauses.
-        timeout: Seconds after which a request fails, by default.
-        entry_size_max: The most bytes of an entry.
-        encrypt: Returns what encrypts a connection to a server; None for a plain one.
+        servers: Returns the known servers by ID.
+        local: The ID and the `StoreServer` of the local server, or None.
+        rng: Chooses the first server to contact, and the retry delays.
+        timeout: The default request timeout, in seconds.
+        entry_size_max: Maximum size of a log entry, in bytes.
+        encrypt: Returns the TLS stream for a connection to a server, or None for plaintext.
 
     Attributes:
-        timeout: The same.
-        clock: Says until when requests wait.
-        repeated: How often a request was sent again.
+        timeout: The default request timeout, in seconds.
+        clock: The clock for request deadlines.
+        repeated: Number of retries so far.
         why_alone: Returns why no other member was found; "" if that is unknown.
     """
 
@@ -103,12 +103,12 @@ class StoreClient:
         self._leader_tracker = LeaderTracker(servers, self._local_id, rng, self.clock)
         self._connections = ConnectionPool(encode_hello(Hello("client", name)), encrypt, self.clock)
         self._session: Session | None = None
-        self._told_at = -inf  # when the log last told what a request waits for
+        self._told_at = -inf  # when a waiting request was last logged
         self._opening = asyncio.Lock()
         self._room = asyncio.Event()
-        # Requests that our own server has not answered yet.
+        # Requests that are pending at the local server.
         self._pending_local: set[asyncio.Future[Answer]] = set()
-        # Why every request fails from now on; "" until then.
+        # The error message for all requests once the client is closed; "" until then.
         self._over = ""
 
     @property
@@ -118,12 +118,12 @@ class StoreClient:
         return frozenset(tag.cluster for tag in tags if tag.stage not in _BOOTSTRAPPING) - {""}
 
     async def write(self, request: bytes, *, timeout: float | None = None) -> bytes:
-        """Have a request applied exactly once, and return the answer.
+        """Apply a request exactly once, and return the response.
 
         Raises:
-            OutcomeUnknown: It may have been applied, or may still be.
-            NoAnswer: It was not applied.
-            StoreRefused: The store refused it.
+            OutcomeUnknown: The request may have been applied, or may still be.
+            NoAnswer: The request was not applied.
+            StoreRefused: The store rejected the request.
         """
         self.check_size(request)
         until = self._until(timeout)
@@ -140,7 +140,7 @@ class StoreClient:
                 return data_of(answer)
 
     async def register(self, until: float | None = None) -> Session:
-        """Open one more session, for a caller who numbers commands by itself."""
+        """Open an additional session, for a caller that assigns serial numbers itself."""
         request = encode_session_request(Register())
         answer, _ = await self._send(RequestKind.WRITE, request, until or self._until(None))
         if not isinstance(answer, Opened):
@@ -148,20 +148,20 @@ class StoreClient:
         return Session(answer.session)
 
     async def repeat(self, session: Session, serial: int, entry: bytes, until: float) -> bytes:
-        """Send a command again of which a server may have executed an earlier copy.
+        """Resend a command that a server may already have applied.
 
         Args:
             session: The command's session.
-            serial: Its number there.
-            entry: The command, as its session made it.
-            until: When it fails. The errors are those of `write`.
+            serial: The command's serial number in the session.
+            entry: The command, as encoded by the session.
+            until: The deadline. The same exceptions are raised as by `write`.
         """
         return data_of(await self._write_entry(session, serial, entry, until, was_lost=True))
 
     async def _write_entry(
         self, session: Session, serial: int, entry: bytes, until: float, *, was_lost: bool = False
     ) -> Answer:
-        """Return the answer to a command; `Gone` only if it was not executed."""
+        """Return the response to a command; `Gone` only if the command was not applied."""
         try:
             answer, is_lost = await self._send(RequestKind.WRITE, entry, until)
         except NoAnswer as error:
@@ -185,11 +185,11 @@ class StoreClient:
         kind: RequestKind = RequestKind.READ,
         timeout: float | None = None,
     ) -> bytes:
-        """Return the answer to an encoded read.
+        """Send an encoded read and return the response.
 
         Raises:
-            NoAnswer: No answer came in time.
-            StoreRefused: The answer would be too large, or the read is malformed.
+            NoAnswer: No response arrived in time.
+            StoreRefused: The response would be too large, or the read is malformed.
         """
         self.check_size(request)
         until = self._until(timeout)
@@ -206,10 +206,10 @@ class StoreClient:
         return data_of(answer)
 
     async def send_once(self, kind: RequestKind, data: bytes) -> Answer:
-        """Ask one server, once, and return its answer; the caller asks again if need be.
+        """Send a request to one server and return the response, without retrying.
 
         Raises:
-            ConnectionError: The server may have executed the request or not.
+            ConnectionError: The server may or may not have executed the request.
         """
         server = self._choose(kind, "")
         if not server:
@@ -234,23 +234,23 @@ class StoreClient:
         return await self._attempt(server, RequestKind.STALE, request)
 
     def check_size(self, request: bytes) -> None:
-        """Refuse what servers could not replicate, before anything is sent."""
+        """Reject a request that is too large to replicate, before it is sent."""
         if len(request) > self._size_max:
             text = f"the request has {len(request)} bytes, and at most {self._size_max} are allowed"
             raise StoreRefused(text)
 
     async def close(self, why: str = "the node has left") -> None:
-        """Close the session, if the leader answers at once, and all connections."""
+        """Close all connections, and also the session if the leader responds promptly."""
         session, self._session = self._session, None
         if session is not None and self._leader_tracker.leader and not self._over:
             request = encode_session_request(Close(session.id))
-            with suppress(OSError):  # it expires by itself
+            with suppress(OSError):  # the session expires automatically
                 async with asyncio.timeout(0.5):
                     await self._attempt(self._leader_tracker.leader, RequestKind.WRITE, request)
         self.end(why)
 
     def end(self, why: str) -> None:
-        """End all requests, with `why` as their error."""
+        """Fail all requests, with `why` as the error message."""
         self._over = self._over or why
         for future in self._pending_local:
             if not future.done():
@@ -270,16 +270,16 @@ class StoreClient:
             raise NoAnswer("too many commands are in flight", sent=False) from None
 
     async def _open(self, until: float) -> Session:
-        """Return the session, opened if need be; if two were opened, the unused one expires."""
+        """Return the session, opening it if needed. A duplicate from a retry simply expires."""
         async with self._opening:
             if self._session is None:
                 self._session = await self.register(until)
             return self._session
 
     async def _send(self, kind: RequestKind, data: bytes, until: float) -> tuple[Answer, bool]:
-        """Ask until a server answers; return the answer, and whether an earlier one was lost."""
+        """Retry until a server responds; also return whether an earlier response was lost."""
         why, was_lost, server, since = "no server is known", False, "", inf
-        # A request that is under way by then may still arrive.
+        # A request that is in flight at the deadline may still reach the server.
         with suppress(TimeoutError), self.clock.limit(until):
             while not self._over:
                 server = self._choose(kind, server)
@@ -324,29 +324,29 @@ class StoreClient:
         return f"{server} can't be reached{where}: {reason or 'no answer'}"
 
     def _tell(self, why: str, since: float) -> None:
-        """Log why a request waits, if it has waited for long."""
+        """Log the reason if a request has been waiting for a long time."""
         now = self.clock.time()
         if now - since > TOLD_AFTER and now - self._told_at > TOLD_EVERY:
             self._told_at = now
             LOGGER.warning("%s: a call waits for the store: %s", self._name, self._explained(why))
 
     def _choose(self, kind: RequestKind, last: str) -> str:
-        """Return the server to ask; "" if none is known."""
+        """Return the server to contact; "" if none is known."""
         return self._leader_tracker.choose(kind, last)
 
     async def _attempt(self, server: str, kind: RequestKind, data: bytes) -> Answer:
-        """Ask a server once.
+        """Send a request to a server once.
 
         Raises:
             Unsent: The request was not sent.
-            ConnectionError: It was sent, and may have been executed or not.
+            ConnectionError: The request was sent, and may or may not have been executed.
         """
         if self._local is not None and server == self._local_id:
             return await self._send_local(self._local, kind, data)
         return await self._connections.send(server, self._servers().get(server), kind, data)
 
     async def _send_local(self, local: StoreServer, kind: RequestKind, data: bytes) -> Answer:
-        """Ask the server in this process."""
+        """Send a request to the server in this process."""
         future: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
         number = local.submit(kind, data, lambda answer: resolve(future, answer))
         self._pending_local.add(future)
@@ -360,10 +360,10 @@ class StoreClient:
 
 
 def data_of(answer: Answer) -> bytes:
-    """Return the bytes of an answer.
+    """Return the payload of a response.
 
     Raises:
-        StoreRefused: The answer is a refusal, or was too large.
+        StoreRefused: The request was rejected, or the response was too large.
     """
     match answer:
         case Done(data):

@@ -1,7 +1,7 @@
-"""A client's connection to a server, with many requests under way.
+"""A client's connection to a server, with multiple requests in flight.
 
-Owns the match of answers to requests, and when a silent server counts as lost. Knows nothing of
-what the requests mean, and repeats none.
+The connection matches responses to requests and detects an unresponsive server. It neither
+interprets nor retries requests.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from shoal.node.wire.messages import RequestKind, decode_part, decode_reply, enc
 from shoal.node.wire.responses import Answer, Done
 from shoal.node.wire.tls import TlsStream
 
-#: Seconds without a byte after which a server that owes an answer gets a `PING`. After as many more
-#: the connection is closed.
+#: Seconds of silence after which a server with pending requests is sent a `PING`. After twice this
+#: time, the connection is closed.
 SILENCE: Final = 0.75
 
-#: The most bytes of one answer, all its parts together.
+#: Maximum size of a response in bytes, including all its parts.
 ANSWER_MAX: Final = 1 << 30
 
 
@@ -32,17 +32,17 @@ class Unsent(ConnectionError):
 
 
 class ClientConnection(FramedConnection):
-    """A connection to a server, with many requests under way.
+    """A connection to a server, with multiple requests in flight.
 
     Args:
-        greeting: The first frame, as bytes.
-        address: The server's.
+        greeting: The encoded handshake frame.
+        address: The server's address.
         on_closed: Called when the connection has ended.
-        session: Encrypts the connection; None for a plain one.
-        clock: Says for how long the event loop could have heard the server.
+        session: Encrypts the connection; None for plaintext.
+        clock: Measures timeouts, excluding time during which the event loop was blocked.
 
     Attributes:
-        address: The same.
+        address: The server's address.
     """
 
     def __init__(
@@ -70,11 +70,11 @@ class ClientConnection(FramedConnection):
         self._refusal = ""
 
     def malformed(self, error: WireError) -> None:
-        """Keep the reason for the caller."""
+        """Record the protocol error, to report it to callers."""
         self._refusal = str(error)
 
     async def open(self) -> None:
-        """Connect; requests made meanwhile wait for that.
+        """Connect. Requests made in the meantime wait for the connection.
 
         Raises:
             Unsent: The server can't be reached.
@@ -98,11 +98,11 @@ class ClientConnection(FramedConnection):
             self._is_open.exception()  # else asyncio logs it if no request waits
 
     async def request(self, kind: RequestKind, data: bytes) -> Answer:
-        """Send a request and return its answer.
+        """Send a request and return its response.
 
         Raises:
             Unsent: The connection was never made.
-            ConnectionError: It broke.
+            ConnectionError: The connection was lost.
         """
         if not self._is_open.done() or self._is_open.exception() is not None:
             try:
@@ -128,7 +128,7 @@ class ClientConnection(FramedConnection):
             raise
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin (asyncio calls this)."""
+        """Start the handshake (called by asyncio)."""
         super().connection_made(transport)
         assert self.transport is not None
         if self._is_over:
@@ -137,19 +137,19 @@ class ClientConnection(FramedConnection):
         self.begin()
 
     def ready(self) -> None:
-        """Greet, and let requests go."""
+        """Send the handshake frame and release the waiting requests."""
         self.write(self._greeting)
         if not self._is_open.done():
             self._is_open.set_result(None)
 
     def close(self) -> None:
-        """End the connection at once, or as soon as it is made."""
+        """Close the connection immediately, or as soon as it is established."""
         self._is_over = True
         self._fail(ConnectionError("the connection was closed"))
         super().close()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """End all requests with an error (asyncio calls this)."""
+        """Fail all pending requests (called by asyncio)."""
         self.transport = None
         self._fail(exc or ConnectionError(self._refusal or "the server closed the connection"))
         if self._watchdog is not None:
@@ -169,7 +169,7 @@ class ClientConnection(FramedConnection):
         super().data_received(data)
 
     def received(self, body: bytes) -> None:
-        """Pass an answer to the request that waits for it."""
+        """Deliver a response to the request that is waiting for it."""
         if (part := decode_part(body)) is not None:
             self._take_part(*part)
             return
@@ -181,7 +181,7 @@ class ClientConnection(FramedConnection):
             resolve(future, answer)
 
     def _take_part(self, number: int, data: bytes) -> None:
-        """Keep a part of a long answer, if a request still waits for it."""
+        """Buffer one part of a large response, if its request is still pending."""
         if number in self._pending:
             parts = self._parts.setdefault(number, [])
             parts.append(data)
@@ -189,7 +189,7 @@ class ClientConnection(FramedConnection):
                 raise WireError("a response is too long")
 
     def _watch(self) -> None:
-        """Close the connection if the server is silent although it owes an answer."""
+        """Close the connection if the server stays silent while requests are pending."""
         self._watchdog = None
         if not self._pending or self.transport is None:
             return
@@ -198,23 +198,23 @@ class ClientConnection(FramedConnection):
             self.close()
             return
         if silent >= SILENCE:
-            self._count += 1  # a server of an earlier release refuses two with one number
+            self._count += 1  # older servers reject duplicate request numbers
             self.write(encode_request(RequestKind.PING, self._count))
         self._watchdog = self._clock.call_later(SILENCE, self._watch)
 
 
 def resolve(future: asyncio.Future[Answer], answer: Answer) -> None:
-    """Set the answer, unless the request was cancelled."""
+    """Set the response, unless the request was cancelled."""
     if not future.done():
         future.set_result(answer)
 
 
 class ConnectionPool:
-    """The connections.
+    """A client's connections, at most one per server.
 
     Args:
-        greeting: The first frame of each, as bytes.
-        encrypt: Returns what encrypts a connection to a server; None for a plain one.
+        greeting: The encoded handshake frame for each connection.
+        encrypt: Returns the TLS stream for a connection to a server, or None for plaintext.
         clock: See `ClientConnection`.
     """
 
@@ -232,11 +232,11 @@ class ConnectionPool:
     async def send(
         self, server: str, known: ServerInfo | None, kind: RequestKind, data: bytes
     ) -> Answer:
-        """Send a server a request, and return its answer; errors are those of `ClientConnection`.
+        """Send a request and return the response; raises as `ClientConnection.request` does.
 
         Args:
             server: The server's id.
-            known: What is known of it now.
+            known: The current gossip information about the server, if any.
             kind: The kind of the request.
             data: The request.
         """
@@ -262,7 +262,7 @@ class ConnectionPool:
         return await channel.request(kind, data)
 
     def close(self) -> None:
-        """Close all."""
+        """Close all connections."""
         for channel in list(self._channels.values()):
             channel.close()
 

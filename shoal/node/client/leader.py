@@ -1,4 +1,4 @@
-"""Which server a client asks: the leader, as far as it is known.
+"""Chooses the server that a client contacts: the leader, if it is known.
 
 Source: Raft dissertation 6.2 (finding the leader).
 """
@@ -12,22 +12,22 @@ from shoal.engine.deadlines import DeadlineClock
 from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.wire.messages import RequestKind
 
-#: Seconds after which a failed attempt shows that the server is silent, and seconds for which it is
-#: not asked again then, whoever calls it the leader.
+#: A server counts as unresponsive if an attempt fails after more than the first number of seconds.
+#: It is then avoided for the second number of seconds, even if others name it as the leader.
 SILENT_AFTER, SILENT_FOR = 0.5, 1.0
 
 
 class LeaderTracker:
-    """The search for the leader.
+    """Tracks the leader and avoids unresponsive servers.
 
     Args:
         servers: Returns the known servers by their ids.
-        own: The id of our own server; "" without one.
-        rng: Chooses the server to ask first.
+        own: The ID of the local server; "" without one.
+        rng: Chooses the first server to contact.
         clock: The clock of the requests.
 
     Attributes:
-        leader: The id of the server that leads, or led a moment ago; "" if none is known.
+        leader: The ID of the last known leader; "" if none is known.
     """
 
     def __init__(
@@ -42,22 +42,22 @@ class LeaderTracker:
         self._own = own
         self._rng = rng
         self._clock = clock
-        # By server: until when it counts as silent.
+        # For each unresponsive server, the time until which it is avoided.
         self._silent: dict[str, float] = {}
 
     def lose(self, server: str, began: float) -> None:
-        """Note that an attempt has failed that began at this time."""
+        """Record the failure of an attempt that started at `began`."""
         self.leader = ""
         now = self._clock.time()
         if now - began > SILENT_AFTER:
             self._silent[server] = now + SILENT_FOR
 
     def choose(self, kind: RequestKind, last: str) -> str:
-        """Return the leader, our own server for reads, or any other; "" if none is known.
+        """Return the leader, the local server for reads, or any other; "" if none is known.
 
         Args:
             kind: The kind of the request.
-            last: The server that was asked before; "" at first.
+            last: The server of the previous attempt; "" for the first attempt.
         """
         if kind is not RequestKind.WRITE and self._own and last != self._own:
             return self._own

@@ -1,7 +1,7 @@
-"""Asks our own server, without a task and a timer for each request.
+"""A fast path to the local server that needs no task or timer per request.
 
-Most clients are connected to the leader, whose server answers by itself. All else is left to
-`StoreClient`: what another server has to answer, and what has to be sent again.
+Most clients are connected to the leader, which can respond without forwarding. Requests that need
+another server or a retry are passed to `StoreClient`.
 """
 
 from __future__ import annotations
@@ -23,22 +23,22 @@ from shoal.node.server.server import StoreServer
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Gone, Retry
 
-#: Sessions at most; each has a limited number of commands under way.
+#: Maximum number of sessions; each allows a limited number of commands in flight.
 SESSIONS_MAX: Final = 16
 
 T = TypeVar("T")
 
-#: What comes of a request; `await` it, or have it tell its end.
+#: The future result of a request; `await` it or add a done callback.
 Pending: TypeAlias = PendingRequest[T] | asyncio.Task[T]
 
 
 class LocalClient:
-    """The requests of one server's clients.
+    """Submits the requests of a server's clients to that server.
 
     Args:
-        client: Has what our server does not answer.
-        server: Our server.
-        machine: Its machine.
+        client: Handles the requests that the local server cannot complete.
+        server: The local server.
+        machine: The local server's state machine.
     """
 
     def __init__(self, client: StoreClient, server: StoreServer, machine: NodeMachine) -> None:
@@ -46,10 +46,10 @@ class LocalClient:
         self._server = server
         self._machine = machine
         self._loop = asyncio.get_running_loop()
-        # The first is the one that had room last.
+        # The first session is the one that most recently had capacity.
         self._sessions: deque[Session] = deque()
         self._opening: asyncio.Task[None] | None = None
-        # In the order of their deadlines; those behind the first may be over.
+        # Ordered by deadline; requests after the first may already be done.
         self._pending: deque[PendingRequest[Any]] = deque()
         self._clock = client.clock
         self._timer: Timer | None = None
@@ -58,14 +58,14 @@ class LocalClient:
     # --- at once
 
     def can_read_now(self, kind: RequestKind) -> bool:
-        """Return whether `read_now` has the answers to such reads, at the moment."""
+        """Return whether `read_now` can currently serve this kind of read."""
         store = self._machine.store
         if store is None or self._is_over or not self._machine.takes_part:
             return False
         return kind is RequestKind.STALE or (kind is RequestKind.READ and store.is_alone)
 
     def read_now(self, request: bytes) -> bytes:
-        """Answer a read from the present state of our copy, and change nothing."""
+        """Serve a read from the current state of the local replica, without side effects."""
         assert self._machine.store is not None
         self._client.check_size(request)
         return data_of(self._machine.store.replica.query(request))
@@ -73,9 +73,10 @@ class LocalClient:
     # --- later
 
     def write(self, request: bytes, decode: Decode[T]) -> Pending[T]:
-        """Have a request run exactly once, by all servers.
+        """Replicate a request and apply it exactly once.
 
-        The outcome is that of `StoreClient.write`. If it is cancelled, it may still run.
+        The outcome is the same as for `StoreClient.write`. A cancelled request may still be
+        applied.
         """
         self._client.check_size(request)
         command = None if self._is_over or not self._leads else self._command(request)
@@ -100,9 +101,9 @@ class LocalClient:
     def read(
         self, request: bytes, decode: Decode[T], kind: RequestKind = RequestKind.READ
     ) -> Pending[T]:
-        """Have a read answered that sees everything that was acknowledged before.
+        """Start a linearizable read.
 
-        Of the kinds `STALE` is allowed as well: our own copy answers, which may be behind.
+        With the kind `STALE`, the local replica serves the read, and may be out of date.
         """
         self._client.check_size(request)
         if self._is_over:
@@ -120,7 +121,7 @@ class LocalClient:
         return pending
 
     def end(self, why: str) -> None:
-        """End all requests: our server answers no more."""
+        """Fail all requests because the local server has stopped."""
         self._is_over = True
         if self._timer is not None:
             self._clock.forget(self._timer)
@@ -135,7 +136,7 @@ class LocalClient:
     # --- deadlines
 
     def _begin(self, decode: Decode[T], error: Callable[[str], ShoalError]) -> PendingRequest[T]:
-        """Return a new request. All have the same patience, so that one timer will do."""
+        """Return a new request. All requests have the same timeout, so one timer suffices."""
         until = self._clock.time() + self._client.timeout
         pending = PendingRequest(decode, until, error)
         line = self._pending
@@ -147,7 +148,7 @@ class LocalClient:
         return pending
 
     def _expire(self) -> None:
-        """End the requests whose time is over."""
+        """Fail the requests whose deadline has passed."""
         line, now, self._timer = self._pending, self._clock.time(), None
         while line and (line[0].until <= now or line[0].done()):
             line.popleft().fail("our server did not answer")
@@ -157,7 +158,7 @@ class LocalClient:
     # --- sessions
 
     def _command(self, request: bytes) -> tuple[Session, int, bytes] | None:
-        """Return a session with room, and the number and the entry of a new command in it."""
+        """Return a session with capacity, and the new command's serial number and entry."""
         for _ in range(len(self._sessions)):
             session = self._sessions[0]
             try:
@@ -185,14 +186,14 @@ class LocalClient:
         if isinstance(answer, Retry):
             return await self._client.repeat(*command, until)
         session.answered(serial)
-        if isinstance(answer, Gone):  # the session has expired, so that nothing was done
+        if isinstance(answer, Gone):  # the session has expired, so nothing was applied
             if session in self._sessions:
                 self._sessions.remove(session)
             return await self._client.write(request, timeout=until - self._clock.time())
         return data_of(answer)
 
     def _continue(self, pending: PendingRequest[T], work: Coroutine[Any, Any, bytes]) -> None:
-        """Settle a request by other work, which ends if the request is cancelled."""
+        """Complete a request from a coroutine, which is cancelled with the request."""
         task = self._loop.create_task(_settle(pending, work))
         pending.on_cancel = task.cancel
 

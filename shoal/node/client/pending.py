@@ -1,7 +1,7 @@
-"""A request under way, which costs less than a future of asyncio.
+"""A pending request that is cheaper than an asyncio future.
 
-Who waits for it is told at once, and not in the next turn of the event loop: so the answer to a
-client goes out together with all others, and before anything goes to other servers.
+The callback runs immediately, not in the next event-loop iteration. Responses to clients are
+therefore sent in one batch, and before any messages to other servers.
 """
 
 from __future__ import annotations
@@ -17,31 +17,31 @@ LOGGER = logging.getLogger("shoal.node")
 
 T = TypeVar("T")
 
-#: What became of a request: the answer, or an error of `Requests`.
+#: The outcome of a request: the encoded response, or an error.
 Outcome: TypeAlias = bytes | ShoalError
 
-#: Returns what a caller wants to have of an outcome, or raises its error.
+#: Converts an outcome to the caller's result, or raises its error.
 Decode: TypeAlias = Callable[[Outcome], T]
 
 
 def plain(outcome: Outcome) -> bytes:
-    """Return an answer, or raise the error."""
+    """Return the response, or raise the error."""
     if isinstance(outcome, ShoalError):
         raise outcome
     return outcome
 
 
 class PendingRequest(Generic[T]):
-    """A request under way; `await` it, or use it as a future.
+    """A pending request; `await` it, or use it as a future.
 
     Args:
-        read: Makes the result of the outcome.
-        until: When it fails.
-        error: Returns the error for a reason to fail.
+        read: Converts the outcome to the result.
+        until: The deadline.
+        error: Creates the exception for a failure reason.
 
     Attributes:
-        until: The same.
-        on_cancel: Called if it is cancelled.
+        until: The deadline.
+        on_cancel: Called if the request is cancelled.
     """
 
     __slots__ = (
@@ -68,7 +68,7 @@ class PendingRequest(Generic[T]):
     # --- for who answers
 
     def settle(self, outcome: Outcome) -> None:
-        """Tell the outcome, unless it is known already."""
+        """Set the outcome, unless the request is already done."""
         if not self._is_done:
             try:
                 result = self._read(outcome)
@@ -78,38 +78,38 @@ class PendingRequest(Generic[T]):
                 self.end(result, None)
 
     def fail(self, why: str) -> None:
-        """End it without an answer."""
+        """Fail the request without a response."""
         self.settle(self._error(why))
 
     def end(self, result: T | None, failure: BaseException | None) -> None:
-        """End it with a result or a failure, unless it has ended."""
+        """Set the result or the exception, unless the request is already done."""
         if self._is_done:
             return
         self._is_done, self._result, self._failure = True, result, failure
         if self._callback is not None:
             try:
                 self._callback(self)
-            except Exception:  # others wait for who answers
+            except Exception:  # the caller has other requests to complete
                 LOGGER.exception("a response callback raised an exception")
 
     # --- as of `asyncio.Future`
 
     def add_done_callback(self, callback: Callable[[Any], object]) -> None:
-        """Have one function called once it is done: at once, where a future does so later."""
+        """Set the only done callback. Unlike a future's callback, it is called synchronously."""
         self._callback = callback
         if self._is_done:
             callback(self)
 
     def done(self) -> bool:
-        """Return whether it has ended."""
+        """Return whether the request is done."""
         return self._is_done
 
     def cancelled(self) -> bool:
-        """Return whether it was cancelled."""
+        """Return whether the request was cancelled."""
         return isinstance(self._failure, asyncio.CancelledError)
 
     def cancel(self) -> bool:
-        """End it; return whether it was under way."""
+        """Cancel the request; return whether it was still pending."""
         if self._is_done:
             return False
         self.end(None, asyncio.CancelledError())
@@ -118,11 +118,11 @@ class PendingRequest(Generic[T]):
         return True
 
     def exception(self) -> BaseException | None:
-        """Return its error."""
+        """Return the request's exception, or None."""
         return self._failure
 
     def result(self) -> T:
-        """Return its result, or raise its error."""
+        """Return the request's result, or raise its exception."""
         if self._failure is not None:
             raise self._failure
         return self._result  # type: ignore[return-value]  # set with `_is_done`

@@ -32,7 +32,7 @@ from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, decode_status
 from shoal.node.wire.watch_messages import Cursor, decode_watch_response, encode_wait, encode_watch
 
-#: The part of a session's TTL for which a lock stays unavailable after its holder has vanished.
+#: The fraction of a session's TTL for which a lock stays unavailable after its holder has vanished.
 #: Requests that the holder had sent to other systems may still arrive.
 LOCK_DELAY: Final = 0.25
 
@@ -119,7 +119,7 @@ class ShoalStore(Store):
         return events, Position(reached.revision, after.origin or reached.origin)
 
     async def open_session(self, ttl: float, name: str) -> str:
-        """Open a session; its ID begins with `name`, which tells who holds a lock."""
+        """Open a session; its ID begins with `name`, which identifies a lock's holder."""
         life = round(ttl * 1000)
         session = f"{name}-{uuid4().hex}"
         command = SessionOpen(session, ttl=life, lock_delay=round(life * LOCK_DELAY), name=name)

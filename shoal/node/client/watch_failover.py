@@ -1,6 +1,6 @@
-"""Finds the server that still has the changes which a watch needs next.
+"""Finds a server that still has the history that a watch needs.
 
-A server that has installed a snapshot lacks the changes before it, and others may have them.
+A server that has installed a snapshot lacks the earlier changes, but other servers may have them.
 """
 
 from __future__ import annotations
@@ -14,24 +14,24 @@ from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.wire.responses import Answer, Done, Retry
 from shoal.node.wire.watch_messages import WatchResponse, encode_watch_response
 
-#: Seconds for which servers that don't answer are asked for changes that the others lack.
+#: Seconds to keep retrying unresponsive servers for changes that the other servers lack.
 SEARCH_TIME: Final = 10.0
 
 #: Seconds between two rounds.
 PAUSE: Final = 0.1
 
-#: The answer to a `WATCH` of a server that no longer has the changes.
+#: The response to a `WATCH` from a server that no longer has the changes.
 NO_HISTORY: Final = Done(encode_watch_response(WatchResponse((), None)))
 
 
 async def find_history(
     servers: Callable[[], Mapping[str, ServerInfo]], ask: Callable[[str], Awaitable[Answer]]
 ) -> Answer:
-    """Ask each server, and return the first answer with changes.
+    """Query each server, and return the first response that contains changes.
 
     Args:
         servers: Returns the known servers by their IDs.
-        ask: Asks one for the changes; `ConnectionError` if it doesn't answer.
+        ask: Requests the changes from one server; raises `ConnectionError` without a response.
 
     Returns:
         `NO_HISTORY` if every server of the responding cluster lacks the changes or stays silent.

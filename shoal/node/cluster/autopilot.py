@@ -1,36 +1,37 @@
-"""Which servers vote: the changes that a leader makes to Raft's configuration, one at a time.
+"""Decides which servers vote: the leader's changes to the Raft configuration, one at a time.
 
-Owns the rules. From the state of Raft and of gossip it returns the next change, or None.
+Given the state of Raft and of gossip, the autopilot returns the next change, or None.
 
-- A living server that is not in the configuration becomes a learner.
-- A learner that keeps up gets a vote, if the state lets it: that of a dead server, if there is one,
-  and rather that of its own earlier disk than another's. The promotion waits until every voter has
-  either responded or been declared dead, so that a replacement takes over a vote and adds none.
-- A server whose disk has lost entries, as when an old copy was put back, becomes a learner: the log
-  that its vote was given for is gone. It gets its vote again with the whole log.
+- A live server that is not in the configuration becomes a learner.
+- A learner that has caught up is promoted, if `Replica.may_vote` allows it. It replaces a dead
+  voter if there is one, preferably the same member's previous disk. The promotion waits until every
+  voter has either responded or been declared dead, so that a replacement does not increase the
+  number of voters.
+- A server whose disk has lost entries, for example because an old copy was restored, is demoted to
+  a learner. It is promoted again once it has the whole log.
 - A server that has left is removed, and so are a dead learner and a lost disk whose member votes
   with another one.
 
-A server is a disk, not a name: its id has the random number of its log. So a member that lost its
-disk is a new server, which has never voted, and what the old one promised stays with the old id:
-until a majority of the old voters has agreed to the change, the old vote counts as that of a
-server that is down. So each committed entry stays on a disk of every majority that can elect, as if
-the old server had never come back, and the new one brings no vote before it has the log.
+A server is identified by its disk, not by its name: the server ID contains the random ID of its
+log. A member that has lost its disk is therefore a new server that has never voted. Until a
+majority of the old voters has committed the replacement, the old ID counts as a voter that is down.
+Every majority that can elect a leader thus still has each committed entry on some disk, and the new
+server does not vote before it has the log.
 
-Nobody announces a lost disk any more: it is dead if gossip doesn't know it and Raft doesn't hear
-it. That goes for servers that gossip has forgotten, too.
+A lost disk is no longer advertised by any member. Its server counts as dead if gossip does not know
+it and it does not respond to Raft. The same applies to servers that gossip has reaped.
 
-A dead server without a successor keeps its vote: it may come back, and with a vote less the
-cluster would survive a failure less. If the number of votes is even, a dead server loses its vote:
-with one vote less the cluster survives as many failures. That happens when its successor got a vote
-before the server was known to be dead.
+A dead server without a replacement remains a voter: it may return, and with one voter fewer the
+cluster would tolerate one failure fewer. If the number of voters is even, a dead voter is removed,
+because fault tolerance then stays the same. This happens when a replacement was promoted before the
+server was known to be dead.
 
-With a `Roster`, the operator decides instead. Only a server that the roster names as a voter is
-promoted, and a dead voter keeps its vote until the roster changes or the same member returns with
-a new disk. A voter that the roster no longer names loses its vote as soon as a majority of the
-remaining voters is reachable.
+With a `Roster`, the operator decides instead. Only servers that the roster names as voters are
+promoted. A dead voter stays until the roster changes or the same member returns with a new disk. A
+voter that the roster no longer names is demoted or removed as soon as a majority of the remaining
+voters is reachable.
 
-Source: Raft dissertation 4.2; Consul's autopilot, which removes dead servers at once.
+Source: Raft dissertation 4.2; Consul's autopilot, which removes dead servers immediately.
 """
 
 from __future__ import annotations
@@ -44,8 +45,8 @@ from serfevents.members import Status as MemberStatus
 from shoal.node.cluster.roster import Assignment, Roster, keeps_quorum
 from shoal.node.cluster.server_tag import ServerInfo, Stage, name_in
 
-#: Election timeouts after which a server that gossip doesn't know is dead if Raft hasn't heard it.
-#: After a restart of all, gossip may know it later than Raft does.
+#: Election timeouts of Raft silence after which a server unknown to gossip counts as dead. After a
+#: full cluster restart, gossip may discover a server later than Raft does.
 FORGOTTEN_AFTER: Final = 5
 
 #: Seconds for which a promotion waits for a silent voter that gossip has not declared dead.
@@ -53,12 +54,12 @@ SILENT_VOTER_TIMEOUT: Final = 60.0
 
 
 class Autopilot:
-    """Decides the changes to the configuration of a cluster while its server leads.
+    """Decides the configuration changes of a cluster while its server is the leader.
 
     Args:
         cluster: The cluster's name.
-        election_timeout: Raft's, in seconds.
-        may_vote: As `Replica.may_vote`.
+        election_timeout: Raft's election timeout, in seconds.
+        may_vote: See `Replica.may_vote`.
         roster: The operator's decisions; None if the autopilot decides.
     """
 
@@ -85,7 +86,7 @@ class Autopilot:
         Args:
             status: Raft's status at the leader.
             servers: All servers that gossip knows, by id.
-            now: The present time.
+            now: The current time.
         """
         configuration = status.configuration
         if status.role is not Role.LEADER or configuration.is_joint:
@@ -138,7 +139,7 @@ class Autopilot:
         return {status.id, *recent}
 
     def _may_join(self, known: ServerInfo) -> bool:
-        """Return whether a server is alive, takes part, and belongs to no other cluster."""
+        """Return whether a server is alive, is active, and belongs to no other cluster."""
         server = known.server
         is_ours = server.stage in (Stage.NEW, Stage.PLEDGED) or server.cluster == self._cluster
         return known.is_alive and server.stage is not Stage.LOOKING and is_ours
@@ -178,7 +179,7 @@ class Autopilot:
         return None
 
     def _regressed(self, status: Status, servers: Mapping[str, ServerInfo]) -> str | None:
-        """Return a voter that has to copy the log again first, if the others can do without it."""
+        """Return a voter whose log has regressed, if a quorum remains without it."""
         voters = set(status.configuration.voters)
         reachable = self._reachable(status)
         for id_ in sorted((reachable - {status.id}) & voters & servers.keys()):
@@ -190,7 +191,7 @@ class Autopilot:
     def _promotion(
         self, status: Status, servers: Mapping[str, ServerInfo], dead: set[str], now: float
     ) -> Change | None:
-        """Return the change that gives a vote to a learner that is ready for it, or None."""
+        """Return the change that promotes a learner that has caught up, or None."""
         configuration = status.configuration
         learners = [
             id_
@@ -203,14 +204,14 @@ class Autopilot:
             rounds = self._rounds.setdefault(id_, CatchUp(id_, self._election_timeout))
             readiness = rounds.observe(status, now)
             if readiness is Readiness.TOO_SLOW:
-                del self._rounds[id_]  # it tries again
+                del self._rounds[id_]  # restart the catch-up rounds
             is_behind = id_ in servers and servers[id_].server.stage is Stage.REGRESSED
             if readiness is not Readiness.READY or is_behind:
                 continue
             name = name_in(id_)
             former = {voter for voter in configuration.voters if name_in(voter) == name}
             if former - dead - servers.keys():
-                continue  # the vote of its lost disk is free in a moment
+                continue  # its previous disk is about to be declared dead
             if not self._may_vote(id_, replaces=bool(former)):
                 continue
             if _awaits_voter(status, dead, now - self._learner_since[id_]):
@@ -233,7 +234,7 @@ def _awaits_voter(status: Status, dead: set[str], waited: float) -> bool:
     """
     voters = [peer for peer in status.peers if not peer.is_learner]
     if waited >= SILENT_VOTER_TIMEOUT or any(peer.id in dead for peer in voters):
-        return False  # the learner takes over the dead server's vote
+        return False  # the learner replaces the dead voter
     return any(
         peer.match < status.configuration_index and peer.silent_for >= waited for peer in voters
     )

@@ -1,24 +1,25 @@
-"""How servers that have never belonged to a cluster found one together, once.
+"""The bootstrap protocol: how servers without a cluster form exactly one together.
 
-Owns the rules; knows neither time nor network. Each server reads the tags of all others. From them
-follows what it has to write to its disk next, before it announces that in its own tag.
+The rules use neither time nor the network. Each server reads the gossip tags of all other servers
+and derives its next state, which it persists before advertising it in its own tag.
 
-Servers that have met pledge to found a cluster with each other. When all of a set have given the
-same pledge, each of them begins Raft with that very configuration, and a majority elects the first
-leader. If a server comes or goes before that, they pledge again, under a higher ballot. That there
-is never a second cluster with any of them follows from three rules:
+Servers that have discovered each other promise to bootstrap a cluster together. When every server
+in the set has made the same promise, each starts Raft with exactly that configuration, and a
+majority elects the first leader. If a server appears or disappears before then, the servers promise
+again with a higher ballot. Three rules ensure that no server is part of two clusters:
 
-1. A server's ballots only rise, and a server that has begun to found never pledges again.
-2. A cluster is founded only if each server of its set has pledged to it. A server returns to an
-   earlier pledge only if each later one needs a server that founds that earlier cluster already.
-3. A new pledge has to include a majority of each set that its server has pledged to before.
+1. A server's ballots only increase, and it makes no promise after it has started to bootstrap.
+2. A cluster is bootstrapped only if every server in its set has made that promise. A server returns
+   to an earlier promise only if each later promise includes a server that is already bootstrapping
+   the earlier cluster.
+3. A new promise must include a majority of the set of each of the server's earlier promises.
 
-Proof: assume that two clusters with a common server both get a leader, and let the first be that
-with the lower ballot. The common servers pledged to both (2), to the first one first (1), and none
-returned, as the second one was complete. So none of them began to found the first; they are a
-majority of it (3), so that it can't have elected a leader.
+Proof: assume that two clusters with a common server both elect a leader, and call the one with the
+lower ballot the first. The common servers made both promises (2), in ballot order (1), and none
+returned to the first promise, because the second was complete. So none of them started to bootstrap
+the first cluster. They are a majority of it (3), so it cannot have elected a leader.
 
-Two sets without a common server can't know of each other as long as they have not met: expect
+Two disjoint sets that have not discovered each other can each form a cluster, so `expect` must be
 more than half of the servers that are started.
 
 A server may also accept a mere majority of `expect`, as etcd and ZooKeeper do. The three rules do
@@ -39,11 +40,11 @@ from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
 
 @frozen
 class Promise:
-    """A server's promise to found a cluster with exactly these servers.
+    """A server's promise to bootstrap a cluster with exactly these servers.
 
     Attributes:
-        ballot: Higher than in all earlier pledges of the server.
-        servers: The ids of all founders, its own included, sorted.
+        ballot: Higher than in all earlier promises of the server.
+        servers: The sorted IDs of the initial voters, including this server.
     """
 
     ballot: int
@@ -51,20 +52,20 @@ class Promise:
 
     @property
     def cluster(self) -> str:
-        """The name of the cluster that these servers would found."""
+        """The ID of the cluster that these servers would bootstrap."""
         text = " ".join((str(self.ballot), *self.servers))
         return blake2b(text.encode(), digest_size=8).hexdigest()
 
 
 @frozen
 class BootstrapState:
-    """A server's cluster and pledges; they are on its disk before it announces them.
+    """A server's cluster ID and bootstrap promises, persisted before they are advertised.
 
     Attributes:
         id: The server's id.
-        pledges: All its pledges, by rising ballots.
-        cluster: The cluster that it belongs to, for good; "" if there is none.
-        founds: Whether it is one of that cluster's founders.
+        pledges: All of the server's promises, in ballot order.
+        cluster: The cluster that the server permanently belongs to; "" if there is none.
+        founds: Whether the server is one of that cluster's initial voters.
     """
 
     id: str
@@ -74,22 +75,22 @@ class BootstrapState:
 
     @property
     def pledge(self) -> Promise | None:
-        """The last pledge, which replaces the earlier ones; None if there is none."""
+        """The latest promise, which supersedes the earlier ones; None if there is none."""
         return self.pledges[-1] if self.pledges else None
 
     @property
     def founders(self) -> tuple[str, ...]:
-        """The ids of its cluster's founders; () if it has joined the cluster."""
+        """The IDs of the initial voters; () if this server joined an existing cluster."""
         if not self.founds:
             return ()
         return next(pledge.servers for pledge in self.pledges if pledge.cluster == self.cluster)
 
     def describe(self, port: int, expect: int, *, is_led: bool) -> ServerTag:
-        """Return what the server announces in its tag.
+        """Return the tag that the server advertises.
 
         Args:
             port: The port that serves the store.
-            expect: How many servers found a cluster.
+            expect: Number of servers needed to bootstrap a cluster.
             is_led: Whether its cluster has had a leader.
         """
         pledge = self.pledge
@@ -109,18 +110,18 @@ def next_bootstrap_state(
     *,
     accept_majority: bool = False,
 ) -> BootstrapState | None:
-    """Return what a server has to write to its disk next, or None if it has to wait.
+    """Return the next state that a server must persist, or None if it must wait.
 
     Args:
-        memory: What it wrote last.
-        expect: How many servers found a cluster; 0 if this one only joins.
+        memory: The most recently persisted state.
+        expect: Number of servers needed to bootstrap a cluster; 0 if this one only joins.
         servers: All known servers, itself included, by their ids.
         accept_majority: Whether a majority of `expect` servers is enough.
     """
     if memory.cluster or not expect:
         return None
     if is_bootstrapped(servers):
-        return None  # its leader adds us
+        return None  # the existing cluster's leader adds this server
     found = _complete(memory, servers)
     if found is not None:
         return evolve(memory, cluster=found.cluster, founds=True)
@@ -136,7 +137,7 @@ def is_bootstrapped(servers: Mapping[str, ServerInfo]) -> bool:
 
 
 def is_stuck(memory: BootstrapState, expect: int, servers: Mapping[str, ServerInfo]) -> bool:
-    """Return whether enough servers are present, but too few that we pledged to before."""
+    """Return whether enough servers are alive, but too few from an earlier promise."""
     present = _present(expect, servers)
     return (
         not memory.cluster
@@ -146,7 +147,7 @@ def is_stuck(memory: BootstrapState, expect: int, servers: Mapping[str, ServerIn
 
 
 def _complete(memory: BootstrapState, servers: Mapping[str, ServerInfo]) -> Promise | None:
-    """Return the pledge that all its servers have given, or None."""
+    """Return the promise that every server in its set has made, or None."""
     last = memory.pledge
     if last is None:
         return None
@@ -155,7 +156,8 @@ def _complete(memory: BootstrapState, servers: Mapping[str, ServerInfo]) -> Prom
         server.cluster == last.cluster for server in present
     ):
         return last
-    # A later pledge that needs a founder of an earlier cluster can never be complete.
+    # A later promise can never complete if it includes a server that is bootstrapping an earlier
+    # cluster.
     founding = {known.server.id: known.server.cluster for known in _founders(servers)}
     for at, pledge in enumerate(memory.pledges):
         elsewhere = {id_ for id_, cluster in founding.items() if cluster == pledge.cluster}
@@ -171,14 +173,14 @@ def _founders(servers: Mapping[str, ServerInfo]) -> list[ServerInfo]:
 def _next_promise(
     memory: BootstrapState, expect: int, minimum: int, servers: Mapping[str, ServerInfo]
 ) -> Promise | None:
-    """Return the pledge to give now, or None."""
+    """Return the promise to make now, or None."""
     present = _present(expect, servers)
     if len(present) < minimum or not _takes_along_majorities(memory, present):
         return None
     last = memory.pledge
     ballot = 0 if last is None else last.ballot
     others = [known.server for known in servers.values()]
-    # If another server pledged to the same set under a higher ballot, take over its ballot.
+    # If another server promised the same set with a higher ballot, adopt that ballot.
     same = [
         other.ballot
         for other in others
@@ -192,7 +194,7 @@ def _next_promise(
 
 
 def _present(expect: int, servers: Mapping[str, ServerInfo]) -> tuple[str, ...]:
-    """Return the ids of living servers without a cluster that have the same `expect` as we."""
+    """Return the IDs of the live servers that have no cluster and the same `expect`."""
     free = (Stage.NEW, Stage.PLEDGED)
     return tuple(
         id_
@@ -202,7 +204,7 @@ def _present(expect: int, servers: Mapping[str, ServerInfo]) -> tuple[str, ...]:
 
 
 def _takes_along_majorities(memory: BootstrapState, present: tuple[str, ...]) -> bool:
-    """Return whether a majority of each set that we pledged to is among those present."""
+    """Return whether `present` includes a majority of the set of each earlier promise."""
     return all(
         2 * len(set(pledge.servers) & set(present)) > len(pledge.servers)
         for pledge in memory.pledges

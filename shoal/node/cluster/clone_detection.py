@@ -1,18 +1,19 @@
-"""Whether another member runs on a copy of our disk, so that two servers would act as one.
+"""Detects a clone: another member that runs from a copy of this server's data directory.
 
-A server's id is that of its log, and a copied directory has it, too: both would vote and
-acknowledge entries under one id, which breaks what Raft is built on. Two rules prevent it:
+A server's ID comes from its log, so a copied directory has the same ID. Both servers would vote and
+acknowledge entries under one ID, which violates Raft's safety. Two rules prevent this:
 
-1. A server whose disk was used before looks around first. It announces itself as
-   `Stage.LOOKING`, and takes no part in the store until its first search for others has ended.
-2. Whoever sees another living member take part under its own id stops at once, and pings it. If it
-   answers, one of the disks is a copy, and we don't take part again in this process. If membership
-   finds that it is dead, we go on: our disk was moved or our member was renamed.
+1. A server with existing data checks for clones first. It advertises `Stage.LOOKING`, and stays
+   inactive in Raft until its first join attempt has finished.
+2. A server that sees another live, active member with its own ID becomes inactive immediately and
+   pings that member. If the member responds, one of the disks is a copy, and the server stays
+   inactive for the life of the process. If the member is declared dead, the server resumes: its
+   disk was moved or its member was renamed.
 
-So a copy that comes to a running cluster keeps out, and the original, which doesn't count members
-that only look, goes on. If both were at work before their networks met, both stop: they may have
-promised different things, and only people know whose data is needed. Copies under one name are
-told apart by membership, which lets the others vote on the name.
+A copy that joins a running cluster therefore stays inactive, while the original continues because
+it ignores members in `Stage.LOOKING`. If both were active before their networks were connected,
+both stop: they may have acknowledged different entries, and only an operator can choose between
+them. Copies with the same member name are resolved by Serf's name conflict vote.
 """
 
 from __future__ import annotations
@@ -21,19 +22,20 @@ from typing import Final
 
 from serfevents import NameConflictDecided, NameConflictSeen
 
-#: The most seconds for which a server looks around, as when no seed answers.
+#: Maximum duration of the initial check in seconds, for example when no seed responds.
 DETECTION_TIMEOUT: Final = 1.0
 
 
 class CloneDetector:
-    """What a server knows of others with its id.
+    """Tracks other members that use this server's ID.
 
     Args:
-        until: When it has looked long enough; None for a server with a new disk, or without others.
+        until: The deadline of the initial check; None for a server with a new disk or no peers.
 
     Attributes:
-        twin: The name of another living member that takes part under our id; "" without one.
-        has_answered: Whether a twin has answered since: one of the two disks is a copy.
+        twin: The name of another live, active member with this server's ID; "" without one.
+        has_answered: Whether that member has responded to a ping, which proves that one of the two
+            disks is a copy.
     """
 
     def __init__(self, until: float | None) -> None:
@@ -45,32 +47,32 @@ class CloneDetector:
 
     @property
     def is_clear(self) -> bool:
-        """Whether our server may take part."""
+        """Whether this server may participate in Raft."""
         return not (self._until is not None or self.twin or self.has_answered)
 
     def ended(self) -> None:
-        """Note that the first search for others has ended."""
+        """Record that the first join attempt has finished."""
         if self._until is not None:
             self._until = 0.0
 
     def members_changed(self, twin: str) -> None:
-        """Note which living member takes part under our id, "" for none; `look` acts on it."""
+        """Record the live member that uses this server's ID ("" for none), for `look`."""
         self._seen = twin
 
     def name_conflict(self, event: NameConflictSeen | NameConflictDecided) -> None:
-        """Note that the others vote on our name, or have done so."""
+        """Record that a vote on this member's name has started or finished."""
         if isinstance(event, NameConflictDecided):
             self._is_voted_on = False
         elif event.voting:
             self._is_voted_on = True
 
     def look(self, now: float, *, is_disputed: bool) -> None:
-        """Look for a twin, and end the first look around if it is time.
+        """Check for a clone, and finish the initial check if it is due.
 
         Args:
-            now: The present time.
-            is_disputed: Whether our name is known at another address, too. We wait until that is
-                decided: it may be the original of our disk.
+            now: The current time.
+            is_disputed: Whether this member's name is also known at another address. The check
+                continues until the conflict is resolved, because that member may be the original.
         """
         if not self.has_answered:
             self.twin = self._seen
@@ -79,7 +81,7 @@ class CloneDetector:
             self._until = None
 
     def answered(self, name: str) -> bool:
-        """Note that a member has answered; return whether that shows that a disk is a copy."""
+        """Record a member's response; return whether it proves that a disk is a copy."""
         shows = bool(self.twin) and name == self.twin and not self.has_answered
         self.has_answered = self.has_answered or shows
         return shows

@@ -1,10 +1,10 @@
-"""The composite: a member and its replicated store as one machine.
+"""A member and its replicated store, combined into one state machine.
 
-`NodeMachine` is a `SerfAgent` and owns a `ReplicatedStore` besides. It decides what neither can
-decide alone: when servers that have met found a cluster, whose messages are accepted, which server
-gets a vote, and where each is reached. It follows the contract of both, so that a driver or a
-simulator runs it like either: outputs of both come from one queue, and inputs of the store may go
-to `store` directly, as the next `handle_timeout` does the rest soon enough.
+`NodeMachine` is a `SerfAgent` that also owns a `ReplicatedStore`. It makes the decisions that need
+both: when to bootstrap a cluster, whose Raft messages to accept, which servers vote, and at which
+address each server is reached. A driver or simulator runs it like either part. The outputs of both
+parts come from one queue. Inputs for the store may be passed directly to `store`; the next
+`handle_timeout` does the remaining work.
 
 Source: Consul's server_serf.go, leader.go and autopilot.
 """
@@ -48,18 +48,18 @@ from shoal.serf.agent import SerfAgent
 
 @frozen(kw_only=True)
 class ServerOptions:
-    """What a member needs to be a server.
+    """The settings and persisted state of a member that is a server.
 
     Attributes:
-        memory: The cluster and the pledges that are on its disk.
+        memory: The persisted cluster ID and bootstrap promises.
         port: The TCP port that serves the store.
-        expect: How many servers found a cluster; 0 if it only joins one.
+        expect: Number of servers needed to bootstrap a cluster; 0 to only join one.
         config: The configuration of Raft.
-        stored: The log on its disk.
-        compact_every: The fewest entries between two snapshots.
-        replica: Creates the state; another class may execute more than the store's commands.
-        looks: Whether to look first if another member runs on a copy of the disk; see `copies`.
-        takes_tls: Whether the port takes encrypted connections.
+        stored: The persisted log.
+        compact_every: Minimum number of entries between two snapshots.
+        replica: Creates the replicated state; a subclass may support additional commands.
+        looks: Whether to check for a clone at startup; see `clone_detection`.
+        takes_tls: Whether the port accepts encrypted connections.
         has_objects: Whether the server runs replicated objects.
         roster: The operator's decisions about who votes; None if the autopilot decides.
         majority_after: Seconds after the start from which a majority of `expect` servers is enough
@@ -81,10 +81,10 @@ class ServerOptions:
 
 
 def check_tags(tags: Mapping[str, str]) -> dict[str, str]:
-    """Return the application's tags.
+    """Validate the application's tags and return a copy.
 
     Raises:
-        ValueError: One of them is called `shoal`.
+        ValueError: A tag is named `shoal`.
     """
     if TAG in tags:
         raise ValueError(f"the tag {TAG!r} is taken: servers announce the store in it")
@@ -93,31 +93,32 @@ def check_tags(tags: Mapping[str, str]) -> dict[str, str]:
 
 #: Seconds between two comparisons of the members with Raft's configuration.
 RECONCILE_INTERVAL: Final = 0.2
-#: The same while a founder writes its first configuration to the disk.
+#: The reconcile interval while the initial configuration is being persisted.
 HURRY_INTERVAL: Final = 0.01
 
 
 class NodeMachine(SerfAgent):
-    """A member of a cluster that may keep the replicated store.
+    """A cluster member that may also be a server of the replicated store.
 
     Args:
         name: Unique in the cluster.
-        address: Where gossip reaches us.
+        address: The advertised gossip address.
         config: The configuration of `memberlist`.
         events: The configuration of `serfevents`.
         rng: The only source of randomness.
-        now: The present time.
-        tags: The application's tags; `shoal` is ours.
-        keeping: What it needs as a server; None for a member without a store.
+        now: The current time.
+        tags: The application's tags; `shoal` is reserved.
+        keeping: The server options; None for a member without a store.
         options: Further arguments of `SerfAgent`.
 
     Attributes:
         store: The replicated store; None for a member without one.
         servers: All known servers of the store, by their ids.
-        reconcile_interval: Seconds between two looks at the servers, and at the voters among them.
+        reconcile_interval: Seconds between comparisons of the known servers with Raft's
+            configuration.
 
     Raises:
-        ValueError: `tags` has the name `shoal`.
+        ValueError: `tags` contains the key `shoal`.
     """
 
     def __init__(
@@ -171,7 +172,7 @@ class NodeMachine(SerfAgent):
 
     @property
     def cluster(self) -> str:
-        """The cluster that our server belongs to; "" if there is none yet."""
+        """The ID of this server's cluster; "" if there is none yet."""
         return "" if self._memory is None or not self._is_written else self._memory.cluster
 
     @property
@@ -204,7 +205,7 @@ class NodeMachine(SerfAgent):
         return due if own is None or due < own else own
 
     def handle_timeout(self, now: float) -> None:
-        """Do what is due at `now`; earlier calls change nothing."""
+        """Fire the timers that are due at `now`; a call before the deadline has no effect."""
         super().handle_timeout(now)
         if self.store is None or self._over:
             return
@@ -223,10 +224,10 @@ class NodeMachine(SerfAgent):
     # --- inputs of the store, as of `ReplicatedStore`
 
     def admit(self, server: str, cluster: str, now: float) -> bool:
-        """Return whether messages of a server of this cluster are for our Raft.
+        """Return whether to accept Raft messages from a server of the given cluster.
 
-        If ours belongs to no cluster yet, it enters that one if it has a leader: first on the disk,
-        so that only later messages are accepted.
+        If this server has no cluster yet, it joins the given one, provided that cluster has had a
+        leader. The cluster ID is persisted first, so only later messages are accepted.
         """
         self._advance(now)
         memory, known = self._memory, self.servers.get(server)
@@ -242,13 +243,13 @@ class NodeMachine(SerfAgent):
         return False
 
     def connected(self, server: str, now: float) -> None:
-        """Note that another server has connected: if gossip has lost it, they meet again."""
+        """Handle a server's connection: if gossip considers it dead, try to rejoin it."""
         known = self.servers.get(server)
         if not self._advance(now) or known is None or known.is_alive:
             return
         for member in self.events.members:
             if member.name == known.name:
-                with suppress(memberlist.MemberlistError):  # gossip looks for it by itself, later
+                with suppress(memberlist.MemberlistError):  # gossip retries later
                     self.membership.look_for(member.name, member.address, self._now)
         self._route()
 
@@ -258,12 +259,12 @@ class NodeMachine(SerfAgent):
         self.store.receive(message, now)
 
     def persisted(self, seq: int, now: float) -> None:
-        """Note that everything up to `Persist(seq)` is durable."""
+        """Record that everything up to `Persist(seq)` is durable."""
         assert self.store is not None, "a member without a store has no disk"
         self.store.persisted(seq, now)
 
     def bootstrap_state_saved(self, number: int, now: float) -> None:
-        """Note that the memory of `StoreMemory(number)` is durable."""
+        """Record that the state in `SaveBootstrapState(number)` is durable."""
         if not self._advance(now) or number <= self._memory_written:
             return
         self._memory_written = number
@@ -273,21 +274,21 @@ class NodeMachine(SerfAgent):
             self._announce()
 
     def allow_founding(self, allowed: bool, now: float) -> None:
-        """Set whether we may found a cluster: not while an attempt to join one is under way."""
+        """Allow or forbid bootstrapping; it is forbidden while a join is in progress."""
         self._may_found = allowed
         self._advance(now)
 
     def searched(self, now: float) -> None:
-        """Note that the first search for others has ended, whether it found any or not."""
+        """Record that the first join attempt has finished, successfully or not."""
         if self._advance(now):
             self._clone_detector.ended()
             self._reconcile_at = self._now
 
     def hand_over(self, now: float) -> None:
-        """Have another server lead if ours does, because it is about to stop.
+        """Transfer leadership, if this server is the leader, because it is about to stop.
 
-        Otherwise the others would wait for an election timeout, and of two servers the last could
-        never be elected.
+        Otherwise the other servers would wait for an election timeout, and in a cluster of two the
+        remaining server could never be elected.
         """
         store = self.store
         if (
@@ -324,7 +325,7 @@ class NodeMachine(SerfAgent):
         super()._from_events(output)
 
     def _from_membership(self, output: memberlist.Output) -> None:
-        """Note the end of a join, and answers of a member with our id."""
+        """Handle the end of a join, and ping responses from a member with this server's ID."""
         match output:
             case JoinFinished():
                 self._clone_detector.ended()
@@ -334,12 +335,12 @@ class NodeMachine(SerfAgent):
         super()._from_membership(output)
 
     def _look(self) -> None:
-        """Begin or cease to take part in the store, as `copies` says."""
+        """Activate or deactivate this server according to the clone detector."""
         store, lookout, took_part = self.store, self._clone_detector, self.takes_part
         assert store is not None
         lookout.look(self._now, is_disputed=self.membership.is_disputed)
         if lookout.twin and not lookout.has_answered:
-            with suppress(memberlist.MemberlistError):  # it is asked again
+            with suppress(memberlist.MemberlistError):  # the ping is retried
                 self.membership.ping(lookout.twin, self._now)
             self._route()
         if self.takes_part != took_part:
@@ -358,7 +359,7 @@ class NodeMachine(SerfAgent):
         self._outputs.append(SaveBootstrapState(self._memory_count, memory))
 
     def _enter(self, now: float) -> None:
-        """Start Raft: as a founder, or by waiting for the leader."""
+        """Start Raft, either as an initial voter or by waiting for the leader."""
         memory, store = self._memory, self.store
         assert memory is not None
         assert store is not None
@@ -372,7 +373,7 @@ class NodeMachine(SerfAgent):
                 store.bootstrap(Configuration(voters=founders, cluster_id=memory.cluster), now)
 
     def _care(self) -> None:
-        """Do what needs both Raft and membership: found a cluster, elect, change the voters."""
+        """Do the work that needs both Raft and gossip: bootstrap, elections and autopilot."""
         memory, store, keeping = self._memory, self.store, self._server_options
         assert memory is not None
         assert store is not None
@@ -392,7 +393,7 @@ class NodeMachine(SerfAgent):
         self._outputs.extend(self._reconciler.care(self.servers, self._now))
 
     def _found(self, memory: BootstrapState, options: ServerOptions) -> None:
-        """Take the next step to found a cluster, or report whom it needs."""
+        """Take the next bootstrap step, or report which servers are missing."""
         expect, delay = options.expect, options.majority_after
         is_late = delay is not None and self._now >= self._started_at + delay
         following = next_bootstrap_state(memory, expect, self.servers, accept_majority=is_late)
@@ -411,16 +412,16 @@ class NodeMachine(SerfAgent):
 
     @property
     def takes_part(self) -> bool:
-        """Whether our server may act in the store: not while another may run on the same disk."""
+        """Whether this server is active in Raft; false while a clone may be running."""
         return self._clone_detector.is_clear
 
     @property
     def copy_of(self) -> str:
-        """The name of the member that runs on a copy of our disk; "" if there is none."""
+        """The name of the member that is a clone of this server; "" if there is none."""
         return self._clone_detector.twin if self._clone_detector.has_answered else ""
 
     def set_tags(self, tags: Mapping[str, str], now: float) -> None:
-        """Replace the application's tags; see `SerfEvents.set_tags`. The tag `shoal` is ours."""
+        """Replace the application's tags; see `SerfEvents.set_tags`. `shoal` is reserved."""
         before, self._tags = self._tags, check_tags(tags)
         try:
             super().set_tags(self._all_tags(), now)
@@ -435,7 +436,7 @@ class NodeMachine(SerfAgent):
             self._clone_detector.members_changed(find_clone(members, self._memory.id, self.name))
 
     def _all_tags(self) -> dict[str, str]:
-        """Return the application's tags and ours, which has only what is on the disk."""
+        """Return the application's tags plus the server tag, which shows only persisted state."""
         if self._memory is None or self._server_options is None:
             return dict(self._tags)
         keeping = self._server_options

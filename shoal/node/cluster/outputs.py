@@ -1,4 +1,4 @@
-"""The outputs of a node's machine beside those of its parts."""
+"""The outputs that `NodeMachine` adds to the outputs of its parts."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class SaveBootstrapState:
 
     Attributes:
         number: The argument of `bootstrap_state_saved`.
-        memory: Replaces all that was written before.
+        memory: The new state, which replaces the previous one.
     """
 
     number: int
@@ -25,8 +25,8 @@ class ClusterEntered:
     """An event: the server belongs to a cluster from now on.
 
     Attributes:
-        cluster: Its name.
-        founders: The founders' ids if it founds the cluster now; () if it joins or comes back.
+        cluster: The cluster ID.
+        founders: The IDs of the initial voters when bootstrapping; () when joining or restarting.
     """
 
     cluster: str
@@ -35,11 +35,11 @@ class ClusterEntered:
 
 @frozen
 class BootstrapStuck:
-    """An event: enough servers are present, but too few that we pledged to before.
+    """An event: enough servers are alive, but too few from an earlier bootstrap promise.
 
     Attributes:
-        missing: The ids of the absent ones; if they never come back, this server has to begin with
-            an empty disk.
+        missing: The IDs of the absent servers. If they never return, this server must be restarted
+            with an empty directory.
     """
 
     missing: tuple[str, ...]
@@ -50,8 +50,8 @@ class ClusterForeign:
     """An event: a server of another cluster is present; the two clusters can't be merged.
 
     Attributes:
-        name: The name of its member.
-        cluster: Its cluster.
+        name: The other server's member name.
+        cluster: The other server's cluster ID.
     """
 
     name: str
@@ -60,11 +60,11 @@ class ClusterForeign:
 
 @frozen
 class DirectoryCopied:
-    """An event: another member runs on a copy of our disk, so our server takes no part any more.
+    """An event: another member is a clone of this server, so this server is now inactive.
 
     Attributes:
         name: The name of the member.
-        was_first: Whether our server had taken part before.
+        was_first: Whether this server had already been active.
     """
 
     name: str

@@ -1,7 +1,7 @@
-"""What a server does for its cluster besides Raft: it knows the members, which Raft doesn't.
+"""Reconciles Raft with gossip membership, which Raft does not know about.
 
-Owns the election when a cluster begins or comes back, the changes of membership that `autopilot`
-wants, and the reports of foreign clusters.
+The reconciler starts an early election after a bootstrap or a restart, proposes the autopilot's
+configuration changes, and reports servers of other clusters.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from shoal.node.state.replicated_store import ReplicatedStore
 
 
 class Reconciler:
-    """The care of one server for its cluster.
+    """Reconciles one server's Raft state with gossip membership.
 
     Args:
         store: The server's store.
-        memory: The cluster that it belongs to.
+        memory: The server's bootstrap state.
         roster: The operator's decisions about who votes; None if the autopilot decides.
 
     Attributes:
-        hurries: Whether `care` is due again at once.
+        hurries: Whether `care` is due again immediately.
     """
 
     def __init__(
@@ -39,13 +39,14 @@ class Reconciler:
         timeout = store.raft.config.election_timeout
         self._autopilot = Autopilot(memory.cluster, timeout, store.replica.may_vote, roster)
         self._knew_leader = False  # since the start
-        # The last configuration that all were told to be committed. None is before the first one.
+        # The index of the last configuration whose commit was announced to all servers. The initial
+        # configuration is at index 1.
         self._confirmed = 1
         self._reported: set[str] = set()
         self.hurries = False
 
     def care(self, servers: Mapping[str, ServerInfo], now: float) -> Iterator[ClusterForeign]:
-        """Do what is needed now, and return which servers of other clusters are new."""
+        """Run one reconciliation, and yield newly discovered servers of other clusters."""
         self.hurries = False
         self._knew_leader = self._knew_leader or self._store.raft.leader is not None
         if not self._knew_leader:
@@ -60,17 +61,17 @@ class Reconciler:
                 yield ClusterForeign(known.name, server.cluster)
 
     def _hurry_election(self, servers: Mapping[str, ServerInfo], now: float) -> None:
-        """Have the first of the living voters elected at once when a cluster begins or comes back.
+        """Make the first live voter campaign immediately after a bootstrap or a restart.
 
-        Gossip knows the living servers before Raft's election timers run out. If this election
-        fails, the timers start the next.
+        Gossip discovers the live servers before Raft's election timers expire. If this election
+        fails, the timers start the next one.
         """
         store = self._store
         if store.raft.role is not raft.Role.FOLLOWER:
             return
         voters = store.raft.configuration.voters
         if not voters and self._memory.founders:
-            self.hurries = True  # the first configuration is on its way to the disk
+            self.hurries = True  # the initial configuration is being persisted
             return
         here = [
             id_
@@ -84,7 +85,7 @@ class Reconciler:
                 store.campaign(now)
 
     def _change_membership(self, servers: Mapping[str, ServerInfo], now: float) -> None:
-        """Propose the next change that the autopilot wants; it is wanted again if that fails."""
+        """Propose the autopilot's next change; a failed change is proposed again later."""
         status = self._store.raft.status()
         changed_at = status.configuration_index
         if changed_at > self._confirmed and self._store.confirm_change(now):

@@ -1,6 +1,6 @@
-"""The tag in which a server announces itself; gossip carries it to all members.
+"""The gossip tag in which a server advertises itself to all members.
 
-So addresses are configured only once: membership knows the servers of the store.
+Members discover the store's servers from these tags, so addresses are configured only once.
 """
 
 from __future__ import annotations
@@ -16,39 +16,40 @@ if TYPE_CHECKING:
     from serfevents import Member
     from shoal.member.remote_member import RemoteMember
 
-#: The tag of servers. Other tags are the application's.
+#: The name of the server tag. All other tags belong to the application.
 TAG: Final = "shoal"
 
 
 class Stage(Enum):
-    """How far a server is on its way into a cluster; the value is its text in the tag."""
+    """A server's progress in joining a cluster; the value is the string in the tag."""
 
     NEW = "new"
-    """It belongs to no cluster."""
+    """The server belongs to no cluster."""
     PLEDGED = "pledged"
-    """It has pledged to found a cluster with certain others."""
+    """The server has promised to bootstrap a cluster with a specific set of servers."""
     FOUNDING = "founding"
-    """It has seen the same pledge of all of them, and waits for a leader."""
+    """All servers in the set have made the same promise; the server is waiting for a leader."""
     MEMBER = "member"
-    """Its cluster has had a leader."""
+    """The server's cluster has had a leader."""
     REGRESSED = "regressed"
-    """It is a member whose disk has lost entries, and may not vote until it was a learner."""
+    """The server's log has lost entries; it must catch up as a learner before it votes again."""
     LOOKING = "looking"
-    """It has a disk that was used before, and looks whether another server runs on a copy."""
+    """The server has existing data and is checking for a clone."""
 
 
 class ServerTag(NamedTuple):
     """A server, as its tag describes it.
 
     Attributes:
-        id: Its id in Raft's configuration; a new disk gets a new id.
+        id: The server's ID in Raft's configuration; a new disk gets a new ID.
         port: The TCP port that serves the store.
-        expect: How many servers found a cluster; 0 for a server that only joins one.
-        stage: How far it is on its way into a cluster.
-        cluster: The cluster that it belongs to or is about to found; "" if there is none.
-        ballot: The ballot of its last pledge; 0 if it has not pledged.
-        takes_tls: Whether its port takes encrypted connections. The tag says so by a 0 before the
-            port, which servers of the release before read as the same number.
+        expect: Number of servers needed to bootstrap a cluster; 0 for a server that only joins one.
+        stage: The server's progress in joining a cluster.
+        cluster: The cluster that the server belongs to or is about to bootstrap; "" if there is
+            none.
+        ballot: The ballot of the server's latest promise; 0 if there is none.
+        takes_tls: Whether the port accepts encrypted connections; encoded as a 0 before the port,
+            which older servers parse as the same number.
         has_objects: Whether the server runs replicated objects; encoded as a 0 before `expect`.
 
     >>> tag = ServerTag("n1.8f03", 8300, 3, Stage.PLEDGED, "c4d2", 1).encode()
@@ -66,7 +67,7 @@ class ServerTag(NamedTuple):
     has_objects: bool = False
 
     def encode(self) -> str:
-        """Return the tag's text."""
+        """Return the tag's value."""
         stage, cluster = self.stage.value, self.cluster or "-"
         port = f"0{self.port}" if self.takes_tls else self.port
         expect = f"0{self.expect}" if self.has_objects else self.expect
@@ -75,7 +76,7 @@ class ServerTag(NamedTuple):
 
 def parse_server(text: str) -> ServerTag | None:
     """Return the server that a tag describes, or None if the tag is malformed."""
-    parts = text.split(" ", 5)  # the id is last, as names may have blanks
+    parts = text.split(" ", 5)  # the ID is last, because names may contain spaces
     if len(parts) != 6:
         return None
     port, expect, stage, cluster, ballot, id_ = parts
@@ -98,7 +99,7 @@ def parse_server(text: str) -> ServerTag | None:
 
 
 def name_in(id_: str) -> str:
-    """Return the name of the member that a server's id was made for.
+    """Return the member name contained in a server ID.
 
     >>> name_in("n1.8f03")
     'n1'
@@ -107,7 +108,7 @@ def name_in(id_: str) -> str:
 
 
 def _number(text: str) -> int:
-    """Return a small number, or -1."""
+    """Parse a non-negative number of up to 15 digits; return -1 if it is invalid."""
     return int(text) if text.isascii() and text.isdecimal() and len(text) < 16 else -1
 
 
@@ -115,7 +116,7 @@ class ServerInfo(NamedTuple):
     """A server and its member.
 
     Attributes:
-        server: What the tag says.
+        server: The contents of the server tag.
         name: The member's name.
         host: The member's host.
         status: The member's status.
@@ -128,25 +129,25 @@ class ServerInfo(NamedTuple):
 
     @property
     def address(self) -> Address:
-        """The address that serves its store."""
+        """The address of the server's store port."""
         return self.host, self.server.port
 
     @property
     def is_alive(self) -> bool:
-        """Whether membership believes that it runs."""
+        """Whether gossip considers the member alive."""
         return self.status is Status.ALIVE
 
     @property
     def rank(self) -> int:
-        """How much it counts among members with one id."""
+        """The precedence of this member among members with the same server ID."""
         return self.is_alive + (self.is_alive and self.server.stage is not Stage.LOOKING)
 
 
 def known_servers(members: Iterable[Member | RemoteMember]) -> dict[str, ServerInfo]:
-    """Return the servers among members by their ids, in the order of ids.
+    """Return the servers among the members, keyed and sorted by ID.
 
-    Of two members with one id the living one counts, as the server has moved or was renamed; of two
-    living ones, that which takes part in the store.
+    If two members have the same ID, the live one wins, because the server has moved or was renamed.
+    If both are alive, the one that is active in Raft wins.
     """
     found: dict[str, ServerInfo] = {}
     for member in members:
@@ -161,7 +162,7 @@ def known_servers(members: Iterable[Member | RemoteMember]) -> dict[str, ServerI
 
 
 def find_clone(members: Iterable[Member], id_: str, own: str) -> str:
-    """Return the name of a living member but our own that takes part under an id; "" for none."""
+    """Return the name of another live, active member with this ID; "" if there is none."""
     for member in members:
         if member.name != own and member.status is Status.ALIVE:
             server = parse_server(member.tags.get(TAG, ""))

@@ -1,4 +1,4 @@
-"""A server's cluster and bootstrap promises (`BootstrapState`), in two files beside its log.
+"""A server's cluster and bootstrap promises (`BootstrapState`), in two files next to its log.
 
 Each change appends a record to `cluster` and then to `cluster.copy`, so a crash can only lose a
 record that was not announced yet. A torn record stays in the file and is skipped. If one file is
@@ -67,7 +67,7 @@ class BootstrapFile:
 
 
 def id_suffix(log_id: bytes) -> str:
-    """Return the end of the ID of the server that owns a log."""
+    """Return the suffix of the ID of the server that owns a log."""
     return f".{log_id.hex()[:12]}"
 
 
@@ -89,7 +89,7 @@ def encode_bootstrap_state(memory: BootstrapState) -> bytes:
 
 
 def decode_bootstrap_state(data: bytes) -> BootstrapState:
-    """Return the argument of `encode_bootstrap_state`. The caller has verified the checksum."""
+    """Decode the output of `encode_bootstrap_state`. The caller has verified the checksum."""
     id_, pledges, cluster, founds = msgpack.unpackb(data, use_list=False)
     return BootstrapState(id_, tuple(Promise(*pledge) for pledge in pledges), cluster, founds)
 

@@ -1,8 +1,8 @@
-"""A connection that a server or a client has opened to us, and the limits of what it may cost.
+"""An inbound connection from a server or a client, with its resource limits.
 
 A new connection must complete the handshake within `HANDSHAKE_TIMEOUT` seconds. If the cluster has
-an encryption key, only peers that hold the key can complete it.
-`ConnectionLimiter` has the limits of all connections together.
+an encryption key, only peers that hold the key can complete it. `ConnectionLimiter` enforces the
+limits that apply across connections.
 """
 
 from __future__ import annotations
@@ -19,56 +19,56 @@ from shoal.node.wire.framing import FRAME_BYTES_MAX, FrameParser, WireError
 from shoal.node.wire.messages import Hello, RequestKind, decode_hello, decode_request, encode_reply
 from shoal.node.wire.responses import Answer, Done, Retry
 
-#: The most requests that one client may have under way.
+#: Maximum number of requests in flight per client.
 REQUESTS_MAX: Final = 4096
 
-#: The most bytes of a greeting.
+#: Maximum size of a handshake frame, in bytes.
 GREETING_BYTES_MAX: Final = 1024
 
-#: Seconds in which a frame has to be complete once it has begun.
+#: Seconds allowed for receiving a frame, from its first byte.
 FRAME_TIME: Final = 60.0
 
 
 class Host(Protocol):
-    """What a connection needs of its server; `StoreService` is one."""
+    """What a connection needs from its server; `StoreServer` implements it."""
 
     security: TlsPolicy
     limiter: ConnectionLimiter
     warnings: RateLimitedLog
 
     def take_in(self, receive: Callable[[bytes], None], data: bytes) -> None:
-        """Have bytes received, and what follows from them done."""
+        """Call `receive(data)`, and handle the resulting outputs."""
 
     def connected(self, connection: InboundConnection) -> None:
-        """Note a connection."""
+        """Register a new connection."""
 
     def disconnected(self, connection: InboundConnection) -> None:
-        """Forget a connection."""
+        """Unregister a connection."""
 
     def answered(self, connection: InboundConnection) -> None:
-        """Have a connection's answers sent soon."""
+        """Schedule the sending of a connection's responses."""
 
     def admit(self, greeting: Hello) -> bool:
-        """Return whether a server's messages are for us."""
+        """Return whether to accept a server's Raft messages."""
 
     def receive(self, server: str, body: bytes) -> None:
         """Receive a server's message."""
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:
-        """Return why a request is not answered; None if it is."""
+        """Return the response that rejects a request; None if the request is allowed."""
 
     def cover(self, kind: int, answer: Answer) -> Answer:
-        """Return an answer without what a connection may not see."""
+        """Return a response with the data removed that a connection may not see."""
 
     def submit(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
-        """Begin a request; `reply` is called once. Return the number for `forget`."""
+        """Start a request and return its number, for `forget`. `reply` is called once."""
 
     def forget(self, number: int) -> None:
         """Drop a request."""
 
 
 class InboundConnection(FramedConnection):
-    """A connection that a server or a client opened to us."""
+    """An inbound connection from a server or a client."""
 
     def __init__(self, server: Host) -> None:
         super().__init__()
@@ -77,39 +77,39 @@ class InboundConnection(FramedConnection):
         self._greeting: Hello | None = None
         self._has_begun = False
         self._epoch = 0  # see `TlsPolicy`
-        # The client's requests under way: our numbers by the client's.
+        # The requests in flight: maps the client's request numbers to the server's.
         self._requests: dict[int, int] = {}
-        # Closes the connection if its greeting, or a frame, is not complete in time.
+        # Closes the connection if the handshake, or a frame, is not complete in time.
         self._deadline: asyncio.TimerHandle | None = None
-        self._gathered = 0  # that of the parser when the incomplete frame began
+        self._gathered = 0  # the parser's count when the incomplete frame began
 
     @property
     def host(self) -> str:
-        """Where the connection comes from."""
+        """The peer's IP address."""
         assert self.transport is not None
         peer = self.transport.get_extra_info("peername")
         return str(peer[0]).removeprefix("::ffff:") if peer else ""
 
     @property
     def number(self) -> int:
-        """The number of its open file; -1 without one."""
+        """The file descriptor; -1 without one."""
         own = None if self.transport is None else self.transport.get_extra_info("socket")
         return -1 if own is None else int(own.fileno())
 
     @property
     def is_idle(self) -> bool:
-        """Whether it is a client's that asks nothing at the moment."""
+        """Whether this is a client connection with no request in flight."""
         is_client = self._greeting is not None and self._greeting.role == "client"
         return is_client and not self._requests and not self._parser.waiting
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Wait for the greeting (asyncio calls this)."""
+        """Wait for the handshake (called by asyncio)."""
         super().connection_made(transport)
         self._server.connected(self)
         self._close_in(HANDSHAKE_TIMEOUT)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
-        """Forget all requests (asyncio calls this)."""
+        """Drop all pending requests (called by asyncio)."""
         self._close_in(None)
         self._server.disconnected(self)
         for number in self._requests.values():
@@ -124,7 +124,7 @@ class InboundConnection(FramedConnection):
         self._deadline = None if seconds is None else loop.call_later(seconds, self.close)
 
     def data_received(self, data: bytes) -> None:
-        """Receive bytes; the first ones say whether they are encrypted (asyncio calls this)."""
+        """Receive bytes; the first bytes show whether TLS is used (called by asyncio)."""
         if not self._has_begun:
             self._has_begun = True
             try:
@@ -135,14 +135,14 @@ class InboundConnection(FramedConnection):
                 self.close()
                 return
         elif self._is_outdated():
-            self.close()  # who has a present key connects again
+            self.close()  # a peer that has a current key reconnects
             return
         self._server.take_in(super().data_received, data)
         if self._greeting is not None and (self._parser.waiting or self._deadline is not None):
             self._limit_frame()
 
     def _limit_frame(self) -> None:
-        """Have an incomplete frame end in time, and count it; the next one has its own time."""
+        """Set a deadline for each incomplete frame, and report its size to the limiter."""
         size, gathered = self._parser.waiting, self._parser.gathered
         if not size:
             self._close_in(None)
@@ -155,13 +155,13 @@ class InboundConnection(FramedConnection):
         return self.session is not None and self._epoch != self._server.security.epoch
 
     def check(self) -> None:
-        """End a plain connection that would no longer be taken."""
+        """Close a plaintext connection that would no longer be accepted."""
         greeting, security = self._greeting, self._server.security
         if self.session is None and greeting and not security.admits_plain(greeting, self.host):
             self.close()
 
     def want_to_write(self) -> None:
-        """Have the answers sent with those of others."""
+        """Schedule the responses to be sent in one batch with other connections' responses."""
         self._server.answered(self)
 
     def malformed(self, error: WireError) -> None:
@@ -169,7 +169,7 @@ class InboundConnection(FramedConnection):
         self._server.warnings.tell(str(error), asyncio.get_running_loop().time())
 
     def received(self, body: bytes) -> None:
-        """Handle a greeting, a server's message or a client's request."""
+        """Handle a handshake, a server's message or a client's request."""
         greeting = self._greeting
         if greeting is None:
             self._greet(decode_hello(body))
@@ -186,14 +186,14 @@ class InboundConnection(FramedConnection):
         self._parser.limit = FRAME_BYTES_MAX
         self._server.limiter.greeted(self)
         if greeting.role == "server" and not self._server.admit(greeting):
-            self.close()  # it connects again, and by then we may belong to its cluster
+            self.close()  # the peer reconnects; this server may have joined by then
 
     def _request(self, kind: int, number: int, data: bytes) -> None:
         requests = self._requests
         if kind == RequestKind.CANCEL:
             if number in requests:
                 self._server.forget(requests.pop(number))
-        elif kind == RequestKind.PING:  # several have one number after a pause of the network
+        elif kind == RequestKind.PING:  # after a network pause, pings may share a number
             self._reply_now(number, Done(b""))
         elif number in requests:
             raise WireError("two requests have the same request number")

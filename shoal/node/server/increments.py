@@ -20,7 +20,7 @@ from shoal.node.state.replicated_store import ReplicatedStore
 
 _MARK: Final = MARK.encode()
 
-#: No attempt is larger; larger requests are not searched for the mark.
+#: Maximum size of an increment request; larger requests are not searched for the mark.
 _REQUEST_MAX: Final = 8192
 
 

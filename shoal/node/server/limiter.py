@@ -1,12 +1,12 @@
-"""Which connections to a server give way when there are too many, or when they hold too much.
+"""Evicts a server's inbound connections when there are too many or they buffer too much.
 
-| connections | |
+| connections | limit |
 |---|---|
-| that have not greeted | are at most `unauthenticated_max`: the oldest gives way to a further one |
-| of clients that ask nothing at the moment | end, the oldest first, while few files are left |
-| whose frames are incomplete | hold at most `PARTS_BYTES_MAX`: the most silent one gives way |
+| before the handshake | at most `unauthenticated_max`; the oldest is evicted |
+| of idle clients | closed, oldest first, when file descriptors run low |
+| with incomplete frames | `PARTS_BYTES_MAX` in total; the least recently active is evicted |
 
-A client connects again with its next request, and repeats one that was cut off.
+A client reconnects with its next request, and retries a request that was interrupted.
 """
 
 from __future__ import annotations
@@ -19,10 +19,11 @@ from typing import Final, Protocol
 from shoal.net.limiter import Evictor, files_max, files_reserved
 from shoal.node.wire.framing import FRAME_BYTES_MAX
 
-#: The most connections that have not greeted: a thousand members may come at once after a restart.
+#: Maximum number of connections before the handshake. A thousand members may connect concurrently
+#: after a restart.
 UNAUTHENTICATED_MAX: Final = 1000
 
-#: The most bytes of incomplete frames of all connections together.
+#: Maximum total size of the incomplete frames of all connections, in bytes.
 PARTS_BYTES_MAX: Final = 4 * FRAME_BYTES_MAX
 
 
@@ -42,27 +43,27 @@ class Limited(Protocol):
 
 
 class ConnectionLimiter:
-    """The connections to one server."""
+    """Enforces the limits on the inbound connections of one server."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._evictor = Evictor(
             lambda: len(self._strangers) > unauthenticated_max(), self._oldest_surplus, self._end
         )
-        # Those that have not greeted, with the time since when; and those that have.
+        # Connections before the handshake, with their start time; and connections after it.
         self._strangers: dict[Limited, float] = {}
         self._guests: dict[Limited, None] = {}
-        # How much of an incomplete frame each has sent; who sent something last is the last one.
+        # The size of each connection's incomplete frame, with the most recently active last.
         self._parts: dict[Limited, int] = {}
         self._parts_size = 0
 
     def entered(self, connection: Limited) -> None:
-        """Give a new connection a place."""
+        """Register a new connection, and evict others if a limit is exceeded."""
         self._strangers[connection] = self._loop.time()
         self._evictor.check()
         files = files_max()
         kept = files_reserved(files)
-        if connection.number < files - kept:  # a new file gets the lowest number that is free
+        if connection.number < files - kept:  # descriptors are assigned lowest first
             return
         idle = [*islice((guest for guest in self._guests if guest.is_idle), 2)]
         if not idle and connection.number >= files - kept // 4:
@@ -71,12 +72,12 @@ class ConnectionLimiter:
             self._end(each)
 
     def greeted(self, connection: Limited) -> None:
-        """Note that a connection has said whose it is."""
+        """Record that a connection has completed the handshake."""
         self._strangers.pop(connection, None)
         self._guests[connection] = None
 
     def holds(self, connection: Limited, size: int) -> None:
-        """Note how many bytes of an incomplete frame a connection has sent."""
+        """Record the size of a connection's incomplete frame."""
         self._parts_size += size - self._parts.pop(connection, 0)
         if size:
             self._parts[connection] = size
@@ -98,5 +99,5 @@ class ConnectionLimiter:
 
 
 def unauthenticated_max() -> int:
-    """Return how many connections that have not greeted there may be at once."""
+    """Return the maximum number of connections that have not completed the handshake."""
     return min(UNAUTHENTICATED_MAX, files_max() // 4)

@@ -20,10 +20,10 @@ from kvstore.watches.values import WaitDone
 from kvstore.watches.watches import Watches
 from shoal.node.wire.responses import Answer, Done
 
-#: Seconds that the first in line has to take a free lock, before the next is told as well.
+#: Seconds that the first waiter has to acquire a free lock before the next waiter is notified.
 TURN: Final = 0.5
 
-#: Where the numbers of waiting clients begin: no wait or watch gets there.
+#: The first number for queued clients, above the number of any wait or watch.
 _NUMBERS: Final = 1 << 48
 
 
@@ -31,13 +31,13 @@ _NUMBERS: Final = 1 << 48
 class _Queue:
     """The clients that wait for one lock, by their numbers, in order of arrival.
 
-    An ordered dict finds its first entry at once; a plain one passes all that were removed before.
+    An `OrderedDict` finds its first entry in constant time; a `dict` scans the removed entries.
     """
 
     look: Get
     actor: str | None
     replies: OrderedDict[int, Callable[[Answer], None]]
-    #: The wait for the next change, which they share.
+    #: The blocking query that the queued clients share.
     wait: int = 0
 
 
@@ -45,7 +45,7 @@ class LockQueues:
     """The queues for locks at one server.
 
     Args:
-        watches: The watches of the server's copy.
+        watches: The watches of the server's replica.
         clock: Returns the time in seconds.
     """
 
@@ -60,13 +60,13 @@ class LockQueues:
     def join(
         self, look: Get, index: int, actor: str | None, reply: Callable[[Answer], None]
     ) -> int:
-        """Tell a client when it is its turn to take a lock; return its number.
+        """Queue a client, to be notified when it may try to acquire a lock; return its number.
 
         Args:
             look: The read of the lock's key.
-            index: The `index` of an answer that showed the lock taken.
-            actor: Who asks.
-            reply: Gets the key as it is then.
+            index: The `index` of a response that showed the lock as held.
+            actor: The identity for access control.
+            reply: Called with the key's state when the client is notified.
 
         Raises:
             TypeError, ValueError: The read or the index is malformed.
@@ -94,13 +94,13 @@ class LockQueues:
         return True
 
     def changed(self, done: WaitDone) -> None:
-        """Take in the end of a wait of ours: tell the next client if its lock is free."""
+        """Handle a completed blocking query: notify the next client if the lock is free."""
         queue = self._by_wait.pop(done.wait)
         found = done.result
         if isinstance(found, GetOk):
             is_free = found.entry is None or not found.entry.lock_session
             told = [next(iter(queue.replies))] if is_free else []
-        else:  # they may no longer read it, for example
+        else:  # for example, the read permission was revoked
             told = list(queue.replies)
         answer = Done(encode_result(found))
         for number in told:

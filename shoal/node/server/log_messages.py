@@ -1,4 +1,4 @@
-"""The events of a server as lines for people; routine events have none."""
+"""Formats a server's events as log messages; routine events are not logged."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from raft import (
     SnapshotInstalled,
 )
 
-#: Seconds from one complaint about connections to the next of the same kind.
+#: Minimum seconds between two connection warnings with the same reason.
 REPEAT_INTERVAL: Final = 60.0
 
 
@@ -46,15 +46,15 @@ def narrate(event: object) -> str:
 
 
 class RateLimitedLog:
-    """Why connections were closed: each reason once a minute, as strangers may be many."""
+    """Logs why connections were closed, at most once a minute for each reason."""
 
     def __init__(self, logger: logging.Logger, name: str) -> None:
         self._logger = logger
         self._name = name
-        self._next: dict[str, float] = {}  # when each may be logged again
+        self._next: dict[str, float] = {}  # when each reason may be logged again
 
     def tell(self, reason: str, now: float) -> None:
-        """Log a reason, unless it was logged a moment ago."""
+        """Log a reason, unless it was logged within `REPEAT_INTERVAL`."""
         if self._next.get(reason, now) <= now:
             self._next[reason] = now + REPEAT_INTERVAL
             self._logger.warning("%s: closed a connection: %s", self._name, reason)

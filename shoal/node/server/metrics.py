@@ -12,13 +12,13 @@ from shoal.node.wire.responses import Answer, Done
 
 
 class Timings:
-    """The times of one server, in seconds.
+    """The latency and traffic measurements of one server; times are in seconds.
 
     Attributes:
-        syncs: Until entries were durable on our disk.
-        commits: From a request to its answer, which needs a majority. One request at a time is
-            measured, as all that come together take as long.
-        elections: From the loss of a leader until the next one was known.
+        syncs: Time to make entries durable on the local disk.
+        commits: Time from a write request to its response, including replication. Only one request
+            is measured at a time, because the requests of a batch take equally long.
+        elections: Time from the loss of a leader until the next one was known.
         request: The request that is measured, or None.
         sent: Bytes of Raft messages to other servers, by their IDs.
         received: Bytes of Raft messages from other servers, by their IDs.
@@ -32,22 +32,22 @@ class Timings:
         self.sent: Counter[str] = Counter()
         self.received: Counter[str] = Counter()
         self._requested_at = now
-        # Since when there is no leader; None while there is one.
+        # When the leader was lost; None while there is a leader.
         self._leaderless_since: float | None = now
 
     def requested(self, request: int, now: float) -> None:
-        """Note that a write began."""
+        """Record the start of a write."""
         if self.request is None:
             self.request, self._requested_at = request, now
 
     def answered(self, answer: Answer, now: float) -> None:
-        """Note the answer to `request`."""
+        """Record the response to `request`."""
         self.request = None
         if isinstance(answer, Done):  # else the entry was not committed
             self.commits.observe(now - self._requested_at)
 
     def leader_changed(self, event: LeaderChanged, now: float) -> None:
-        """Note that another server leads, or none."""
+        """Record a leader change, or the loss of the leader."""
         if event.leader is None:
             self._leaderless_since = now
         elif self._leaderless_since is not None:
@@ -56,7 +56,7 @@ class Timings:
 
 
 def store_metrics(store: ReplicatedStore, timings: Timings) -> Iterator[Family]:
-    """Yield the state of a server's Raft and of its copy of the store."""
+    """Yield the metrics of a server's Raft instance and replica."""
     raft, status = store.raft.stats, store.raft.status()
     yield gauge(
         "shoal_store_leads", "Whether this server is the leader.", int(status.role is Role.LEADER)

@@ -1,4 +1,4 @@
-"""Our connections to the other servers, for Raft's messages."""
+"""Outbound connections to the other servers, for Raft messages."""
 
 from __future__ import annotations
 
@@ -23,21 +23,21 @@ from shoal.node.wire.framing import FrameParser, WireError
 from shoal.node.wire.messages import Hello, encode_hello
 from shoal.node.wire.tls import TlsStream
 
-#: Seconds after which it is told that a server's store can't be reached. If the server has crashed,
-#: gossip suspects it by then.
+#: Seconds before an unreachable store port is logged. If the server has crashed, gossip suspects it
+#: by then.
 UNREACHED: Final = 5.0
 
 
 class PeerConnection(FramedConnection):
-    """Our connection to one server for Raft's messages. A message that can't be sent is dropped.
+    """An outbound Raft connection to one server. Messages that can't be sent are dropped.
 
     Args:
-        greeting: The first frame, as bytes.
+        greeting: The encoded handshake frame.
         find: Returns the server's address, or None.
         on_lost: Called when the connection breaks.
-        encrypt: Returns what encrypts the next connection; None for a plain one.
+        encrypt: Returns the TLS stream for the next connection, or None for plaintext.
         on_failed: Called when the server could not be reached, with its address, the seconds since
-            the first attempt of a row that failed, and the reason.
+            the first of the consecutive failed attempts, and the reason.
 
     Attributes:
         dropped: Frames that could not be sent.
@@ -62,14 +62,14 @@ class PeerConnection(FramedConnection):
         self._attempt: asyncio.Task[None] | None = None
         self._address: Address | None = None
         self._next_at = 0.0
-        # Done when the present attempt has succeeded, or its connection is lost.
+        # Done when the current attempt has succeeded, or its connection is lost.
         self._begun: asyncio.Future[None] = self._loop.create_future()
-        # Sent once the connection is made: the first request for votes comes before that.
+        # Frames queued while connecting, such as the first vote request.
         self._early: list[bytes] = []
         self.dropped = 0
 
     def send(self, frames: list[bytes]) -> None:
-        """Send frames by one write; connect first if need be."""
+        """Send frames in a single write, connecting first if needed."""
         transport = self.transport
         if transport is None or self._attempt is not None:
             self._connect()
@@ -94,14 +94,14 @@ class PeerConnection(FramedConnection):
         self.close()
 
     def end(self) -> None:
-        """Never connect again."""
+        """Close the connection permanently."""
         self._on_lost = lambda: None
         self._find = lambda: None
         self._give_up()
         self.close()
 
     def _give_up(self) -> None:
-        """End the present attempt. A task that is cancelled before it begins cleans up nothing."""
+        """Cancel the connection attempt. A task cancelled before it starts runs no cleanup."""
         attempt, self._attempt = self._attempt, None
         if attempt is not None:
             attempt.cancel()
@@ -112,12 +112,12 @@ class PeerConnection(FramedConnection):
         self._early.clear()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin (asyncio calls this)."""
+        """Start the handshake (called by asyncio)."""
         super().connection_made(transport)
         self.begin()
 
     def ready(self) -> None:
-        """Greet."""
+        """Send the handshake frame and the queued frames."""
         self.write(b"".join((self._greeting, *self._early)))
         self._early.clear()
         self._attempt = self._failing_since = None
@@ -125,18 +125,18 @@ class PeerConnection(FramedConnection):
             self._begun.set_result(None)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
-        """Report it (asyncio calls this)."""
+        """Report the lost connection (called by asyncio)."""
         self.transport = None
         if not self._begun.done():
             self._begun.set_result(None)
         self._on_lost()
 
     def received(self, body: bytes) -> None:  # noqa: ARG002 - any frame is an error
-        """Refuse: the server sends nothing on this connection."""
+        """Reject the frame: the peer must send nothing on this connection."""
         raise WireError("a server sent a frame on a send-only connection")
 
     def pause_writing(self) -> None:
-        """Read on: `send` drops messages when too many bytes wait."""
+        """Keep reading; `send` drops messages when the write buffer is full."""
 
     def _connect(self) -> None:
         address = self._find()
@@ -161,7 +161,7 @@ class PeerConnection(FramedConnection):
             reason = os.strerror(error.errno) if error.errno else str(error) or "no answer"
             self._on_failed(address, self._loop.time() - since, reason)
         finally:
-            if self._attempt is asyncio.current_task():  # else there is a later one
+            if self._attempt is asyncio.current_task():  # otherwise a newer attempt has started
                 self._attempt = None
                 self._drop_early()
 
@@ -170,9 +170,9 @@ class PeerConnections:
     """The connections of one server to all others.
 
     Args:
-        machine: The node's machine, which knows the servers.
+        machine: The node's state machine, which knows the servers.
         security: Decides which connections are encrypted.
-        logger: Where it is told that a server can't be reached.
+        logger: The logger for warnings about unreachable servers.
         on_lost: Called with the id of a server whose connection broke.
     """
 
@@ -188,23 +188,23 @@ class PeerConnections:
         self._logger = logger
         self._on_lost = on_lost
         self._links: dict[str, PeerConnection] = {}
-        self._alive: set[str] = set()  # the servers that gossip believes alive
-        self._unreached: set[Address] = set()  # those that were told
+        self._alive: set[str] = set()  # the servers that gossip considers alive
+        self._unreached: set[Address] = set()  # the addresses already logged
 
     def send(self, server: str, frames: list[bytes]) -> None:
-        """Send messages to a server; connect first if need be."""
+        """Send messages to a server; connect first if needed."""
         link = self._links.get(server)
         if link is None:
             link = self._links[server] = self._make(server)
         link.send(frames)
 
     def end(self) -> None:
-        """Close all for good."""
+        """Close all connections permanently."""
         for link in self._links.values():
             link.end()
 
     def servers_changed(self) -> None:
-        """Connect again to servers that have moved, or that gossip has found again."""
+        """Reconnect to servers that have moved, or that gossip considers alive again."""
         servers = self._machine.servers
         alive = {id_ for id_, known in servers.items() if known.is_alive}
         found, self._alive = alive - self._alive, alive

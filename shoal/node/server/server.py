@@ -1,8 +1,8 @@
-"""A server's store on asyncio: its disk, its connections, and the requests under way.
+"""Runs a server's store on asyncio: its disk, its connections and its pending requests.
 
-Every decision is the machine's. Its outputs are fetched once a turn of the event loop (`_flush`),
-after any number of inputs, so that what came together is written, sent and answered together. A
-request that comes alone doesn't wait for that.
+The state machine makes every decision. Its outputs are fetched once per event-loop iteration
+(`_flush`), after any number of inputs, so that disk writes, messages and responses are batched. A
+lone request is handled without waiting for the next iteration.
 """
 
 from __future__ import annotations
@@ -41,36 +41,36 @@ from shoal.storage.log_directory import LogDirectory
 if TYPE_CHECKING:
     from shoal.node.objects.service import ObjectService
 
-#: Where the numbers of relayed requests begin: no other request gets there.
+#: The first number for relayed requests, above the number of any other request.
 _RELAYED: Final = 1 << 62
 
 
 class Answering(Protocol):
-    """A connection that has answers to write."""
+    """A connection that has responses to write."""
 
     def write_frames(self) -> None:
-        """Write them."""
+        """Write the queued responses."""
 
 
 class StoreServer:
     """The part of a node that only servers have.
 
     Args:
-        machine: The node's machine.
+        machine: The node's state machine.
         disk: The directory of the log.
-        memory: The file with the server's cluster and pledges.
+        memory: The file with the server's cluster ID and bootstrap promises.
         pump: Handles the member's outputs, and arms its timer.
-        wake_by: Has `handle_timeout` called at the given time at the latest.
+        wake_by: Schedules `handle_timeout` for no later than the given time.
         logger: Where events of the store are logged.
         on_failure: Called with the error if a write to the disk fails.
-        relay: Answers requests for another cluster; it never raises.
+        relay: Handles requests for another cluster; it never raises.
         security: Decides which connections are encrypted.
         log_writer: The class that writes to the disk.
 
     Attributes:
-        timings: How long its disk, its writes and its elections took.
-        is_over: Whether it has been halted.
-        limiter: Limits what inbound connections cost.
+        timings: The latencies of disk syncs, writes and elections.
+        is_over: Whether the server has been halted.
+        limiter: Limits the resources of inbound connections.
         warnings: Logs why a connection was closed, each reason once a minute.
         objects: Serves the replicated objects; None if the replica has no support for them.
     """
@@ -108,7 +108,7 @@ class StoreServer:
         self._connections: set[InboundConnection] = set()
         self.limiter = ConnectionLimiter()
         self.warnings = RateLimitedLog(logger, machine.name)
-        self._is_sealed = False  # whether plain connections were closed for good
+        self._is_sealed = False  # whether plaintext is permanently disabled
         self._answered: list[Answering] = []
         self._waiting: dict[int, Reply] = {}
         self._relayed: dict[int, asyncio.Task[None]] = {}
@@ -125,11 +125,12 @@ class StoreServer:
         self._server = await self._loop.create_server(
             lambda: InboundConnection(self), sock=listener
         )
-        # asyncio has just set it to 100, which strangers fill: members would wait for seconds.
+        # asyncio has just set the backlog to 100. Unauthenticated connections could fill that, and
+        # members would then wait for seconds.
         listener.listen(BACKLOG)
 
     def hand_over(self) -> None:
-        """Have another server lead from now on."""
+        """Transfer leadership to another server, if this server is the leader."""
         self._machine.hand_over(self._loop.time())
         self._is_member_due = True
         self._flush()
@@ -149,7 +150,7 @@ class StoreServer:
             self._server.close()
 
     async def close(self) -> None:
-        """Close everything, after the writes under way. It may be cancelled."""
+        """Close everything after the writes in flight. The call may be cancelled."""
         self.halt()
         await self._log_writer.close()
         if self._server is not None:
@@ -158,7 +159,7 @@ class StoreServer:
     # --- requests, from connections and from this process
 
     def submit(self, kind: int, data: bytes, reply: Reply) -> int:
-        """Begin a request; `reply` is called once, later. Return the number for `forget`."""
+        """Start a request and return its number, for `forget`. `reply` is called once, later."""
         now = self._loop.time()
         store = self._store
         if not self._machine.takes_part:
@@ -210,7 +211,7 @@ class StoreServer:
         )
 
     def _absence(self) -> Answer:
-        """Return why our server doesn't take part in the store."""
+        """Return the response that explains why this server is inactive."""
         if name := self._machine.copy_of:
             return Refused(f"{name} runs on a copy of this server's directory")
         return Retry(
@@ -218,7 +219,7 @@ class StoreServer:
         )
 
     def forget(self, number: int) -> None:
-        """Drop a request, whose answer is no longer needed."""
+        """Drop a request whose response is no longer needed."""
         if number < 0:
             self._watches.forget(-number)
         elif number in self._relayed:
@@ -227,26 +228,27 @@ class StoreServer:
             self._waiting[number] = lambda _: None
 
     async def _pass_on(self, data: bytes, reply: Reply) -> None:
-        """Have a request answered by another cluster."""
+        """Relay a request to another cluster."""
         reply(await self._relay(data))
 
     # --- the machine
 
     def schedule_flush(self) -> None:
-        """Have `_flush` called, once for all inputs of this turn of the loop."""
+        """Schedule one `_flush` for all inputs of this event-loop iteration."""
         if not self._is_scheduled:
             self._is_scheduled = True
             self._loop.call_soon(self._flush)
 
     def _schedule_member(self) -> None:
-        """Have the member's outputs handled as well, after an input for both."""
+        """Schedule a flush that also handles the member's outputs."""
         self._is_member_due = True
         self.schedule_flush()
 
     def take_in(self, receive: Callable[[bytes], None], data: bytes) -> None:
-        """Have a connection's bytes received, and handle the outputs.
+        """Call `receive(data)`, and handle the resulting outputs.
 
-        At once if no other request waits: another turn of the loop would gather nothing.
+        The outputs are handled immediately if no other request is pending, because there would be
+        nothing to batch.
         """
         if self._is_scheduled:
             receive(data)
@@ -262,7 +264,7 @@ class StoreServer:
             self._flush()
 
     def _flush(self) -> None:
-        """Fetch and handle all outputs: answers first, then messages to servers and the disk."""
+        """Handle all outputs: responses first, then messages to servers, then disk writes."""
         if self.is_over:
             self._write_answers()
             return
@@ -294,7 +296,7 @@ class StoreServer:
             client.write_frames()
 
     def take(self, output: object) -> None:
-        """Handle one output, or gather it for the end of this turn."""
+        """Handle one output, or queue it for the next flush."""
         match output:
             case SendMessage():
                 data = frame(encode(output.message))
@@ -335,7 +337,7 @@ class StoreServer:
         self.schedule_flush()
 
     def servers_changed(self) -> None:
-        """Note that other servers are known, or have moved."""
+        """Handle a change in the known servers or their addresses."""
         if self.security.is_sealed and not self._is_sealed:
             self._is_sealed = True
             self._peers.end_plain()
@@ -344,7 +346,7 @@ class StoreServer:
         self._peers.servers_changed()
 
     def admit(self, greeting: Hello) -> bool:
-        """Return whether a server's messages are for us."""
+        """Return whether to accept a server's Raft messages."""
         self._machine.connected(greeting.id, self._loop.time())
         admitted = self._machine.admit(greeting.id, greeting.cluster, self._loop.time())
         self._schedule_member()
@@ -363,7 +365,7 @@ class StoreServer:
         self.schedule_flush()
 
     def connected(self, connection: InboundConnection) -> None:
-        """Note a connection, to close it at the end; after `halt` it is closed at once."""
+        """Register a connection; after `halt`, close it immediately."""
         self._connections.add(connection)
         if self.is_over:
             connection.close()
@@ -371,20 +373,20 @@ class StoreServer:
             self.limiter.entered(connection)
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:
-        """Return why the state can't be asked this by a connection; None if it can."""
+        """Return the replica's rejection of a connection's request; None if it is allowed."""
         return self._store.replica.refuse(kind, data)
 
     def cover(self, kind: int, answer: Answer) -> Answer:
-        """Return an answer for a connection, without what it may not show."""
+        """Return a response with the data removed that a connection may not see."""
         is_covered = kind == RequestKind.WAIT and not self._store.replica.tells_waiting
         return Done(b"") if is_covered and isinstance(answer, Done) else answer
 
     def answered(self, client: Answering) -> None:
-        """Have a connection's answers sent at the end of this turn."""
+        """Schedule the sending of a connection's responses with the next flush."""
         self._answered.append(client)
         self.schedule_flush()
 
     def disconnected(self, connection: InboundConnection) -> None:
-        """Forget a connection."""
+        """Unregister a connection."""
         self._connections.discard(connection)
         self.limiter.left(connection)

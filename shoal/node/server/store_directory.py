@@ -35,7 +35,7 @@ from shoal.storage.log_directory import Directory, LogDirectory, sync_path
 
 LOGGER = logging.getLogger("shoal.node")
 
-#: The minimum number of voters of which a majority remains without one of them.
+#: The minimum number of voters for which a majority remains after losing one.
 VOTERS_TO_REPAIR: Final = 3
 
 
