@@ -138,6 +138,7 @@ class Server(FrontendServer):
         self.node.on_change = lambda: self._changed(backend, watching)
         self._begin(cluster.reconcile())
         self._begin(guard.monitor())
+        self._begin(backend.monitor_quota())
         self._begin(publish_checksums(backend))
         self._begin(verify_checksums(backend))
         self._begin(compact_always(backend, self.settings.retention))

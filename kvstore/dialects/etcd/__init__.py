@@ -18,6 +18,7 @@ It differs from etcd 3.4:
 - compacting at revision 1 forgets nothing and may be repeated; etcd allows it once;
 - a watch from the compacted revision on reports a deletion made there, which etcd loses;
 - equal values stay in the order of keys when sorted; in etcd they have any order;
+- a watch that starts at a later revision gets no progress report before that, as in etcd 3.5;
 - lease ids that it chooses are counted, not drawn at random.
 """
 

@@ -35,6 +35,9 @@ VERSION: Final = "3.5.24"
 #: Bytes that the state may have by default: etcd's 2 GiB.
 QUOTA: Final = 2 << 30
 
+#: Seconds between two comparisons of the size with the quota.
+QUOTA_INTERVAL: Final = 0.5
+
 #: Requests that are refused when there is no space.
 _GROWING: Final = ("Put", "Txn", "LeaseGrant", f"{LARGE}Put", f"{LARGE}Txn")
 
@@ -165,11 +168,23 @@ class Backend:
 
         Before that all servers are told to refuse writes.
         """
+        await self._raise_nospace()
+        return await self.node.begin_change(request, self._answer)
+
+    async def monitor_quota(self) -> None:
+        """Raise NOSPACE when writes through other servers exceed this quota, until cancelled."""
+        size = self.size
+        while True:
+            await asyncio.sleep(QUOTA_INTERVAL)
+            previous, size = size, self.size
+            if 0 < self.quota < size and size > previous:
+                await self._raise_nospace()
+
+    async def _raise_nospace(self) -> None:
         if (self.member_id, NOSPACE) not in self.copy.state.alarms:
             alarm = pb.AlarmRequest(action="ACTIVATE", memberID=self.member_id, alarm="NOSPACE")
             with suppress(ShoalError):
                 await self.node.change(encode_request("Alarm", ROOT, encoded(alarm)))
-        return await self.node.begin_change(request, self._answer)
 
     def read(
         self, method: str, message: bytes, caller: Caller, *, is_local: bool = False
