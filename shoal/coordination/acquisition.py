@@ -26,8 +26,8 @@ RELEASE_TIMEOUT: Final = 1.0
 #: Seconds that the first attempt may take even if the caller's timeout is shorter.
 FIRST_ATTEMPT: Final = 1.0
 
-#: Seconds after which a holder starts to watch its key, so that a short hold needs no watch.
-#: Meanwhile its ticket keeps the next contender waiting.
+#: Seconds after which a holder starts to watch its key, so that a short hold needs no watch. Until
+#: then, its ticket keeps the next contender waiting.
 MONITOR_DELAY: Final = 0.1
 
 
@@ -59,8 +59,8 @@ class Resource:
 
     Args:
         store: The store.
-        kind: What it is, for messages.
-        name: Its name.
+        kind: The kind of resource, such as "lock", for messages.
+        name: The resource's name.
         make_claim: Returns a new contender that uses a borrowed session.
         ttl: The TTL of the sessions.
         timeout: Seconds that a `with` block waits for it; None for no limit.
@@ -113,7 +113,7 @@ class Resource:
         return own + [each for each in holds if each.owner != owner]
 
     def current(self, owner: Hashable) -> Acquisition | None:
-        """Return the hold that a task or a thread means; the last one if there is none now."""
+        """Return the hold that applies to a task or thread; the last hold if none is active."""
         return next(iter(self._candidates(owner)), self._last)
 
     def remove(self, owner: Hashable, *, is_block: bool) -> Acquisition:
@@ -130,12 +130,12 @@ class Resource:
 
 
 class Acquisition:
-    """One hold.
+    """One hold of a resource, from the request to its release or loss.
 
     Attributes:
-        claim: The granted claim; None before.
+        claim: The granted claim; None until the hold is granted.
         ended: Set when the hold is released or lost.
-        loss: Why it was lost; None if it was not.
+        loss: Why the hold was lost; None if it was not lost.
     """
 
     def __init__(self, resource: Resource, owner: Hashable, *, is_block: bool) -> None:
@@ -160,7 +160,7 @@ class Acquisition:
 
     @property
     def fencing(self) -> int:
-        """The fencing token; 0 from a loss until the release."""
+        """The fencing token; 0 if the hold was lost and has not been released yet."""
         claim = self.claim
         return claim.fencing if claim is not None and (self._is_released or self.is_held) else 0
 

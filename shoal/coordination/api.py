@@ -26,7 +26,7 @@ from shoal.coordination.session import Session
 from shoal.coordination.view import View
 from shoal.parsing.arguments import check_count
 
-#: The most permits of a semaphore or parties of a barrier: one response lists their tickets.
+#: Maximum permits of a semaphore or parties of a barrier, so that all tickets fit in one response.
 PERMITS_MAX = 2000
 
 _T = TypeVar("_T")
@@ -48,7 +48,8 @@ class CoordinationAPI(KeyValueAPI):
 
         The lock is reusable and can be shared by tasks or threads; it is not reentrant. If it is
         lost, an `async with` block is cancelled and raises `LockLost`. A `with` block of
-        `shoal.sync` cannot be interrupted: `is_held` turns false, and its end raises `LockLost`.
+        `shoal.sync` cannot be interrupted: `is_held` turns false, and exiting the block raises
+        `LockLost`.
 
         Args:
             name: The key that is locked.
@@ -139,7 +140,7 @@ class CoordinationAPI(KeyValueAPI):
         return Queue(self._backend, check_name("queue", name), check_ttl(ttl))
 
     def register(self, key: str, value: bytes, *, ttl: float = 5.0) -> Registration:
-        """Return a context manager that keeps a key in the store while this process lives.
+        """Return a context manager that keeps a key in the store while this process is alive.
 
         The key is renewed in the background, and written again after an outage or a deletion.
 

@@ -12,28 +12,28 @@ TTL_MIN: Final = 1.0
 
 
 def check_text(argument: str, text: object) -> str:
-    """Return a key or a prefix."""
+    """Validate and return a key or a prefix."""
     if not isinstance(text, str):
         raise TypeError(f"{argument} must be a str, not {type(text).__name__}")
     return text
 
 
 def check_name(kind: str, name: str) -> str:
-    """Return the name of a recipe."""
+    """Validate and return the name of a recipe."""
     if not check_text(f"the name of a {kind}", name) or "\0" in name[1:]:
         raise ValueError(f"the name of a {kind} must not be empty or contain NUL: {name!r}")
     return name
 
 
 def check_value(value: bytes) -> bytes:
-    """Return a value to store."""
+    """Validate and return a value to store."""
     if type(value) is not bytes:
         raise TypeError(f"a value must be bytes, not {type(value).__name__}: encode it")
     return value
 
 
 def check_ttl(ttl: float) -> float:
-    """Return the TTL of a session."""
+    """Validate and return the TTL of a session."""
     milliseconds("ttl", ttl)
     if ttl < TTL_MIN:
         raise ValueError(f"ttl must be at least {TTL_MIN:g} second, not {ttl}")
@@ -41,7 +41,7 @@ def check_ttl(ttl: float) -> float:
 
 
 def check_timeout(timeout: float | None) -> float | None:
-    """Return seconds to wait; None for no limit."""
+    """Validate and return a timeout in seconds; None means no limit."""
     if timeout is None:
         return None
     if isinstance(timeout, bool) or not isinstance(timeout, int | float):

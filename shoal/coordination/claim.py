@@ -1,8 +1,8 @@
-"""The waiting line behind locks, semaphores, elections and queues.
+"""The wait queue (line) on which locks, semaphores, elections and work queues are built.
 
 Each contender writes one ticket, a key that its session owns. Tickets are served in the order of
 their creation. A contender watches only the ticket that blocks it, so a release wakes only the next
-contenders. Earlier tickets can only disappear, so a stale read that shows none is proof enough.
+contenders. Earlier tickets can only disappear, so a stale read that shows none is sufficient.
 
 Source: the lock recipes of ZooKeeper and of etcd's `concurrency` package.
 """
@@ -92,11 +92,11 @@ class Ticket:
         return result
 
     def cleanup(self) -> Txn:
-        """Return a repeatable transaction that removes the key; its condition is "still held"."""
+        """Return an idempotent transaction that removes the key; its condition is "still held"."""
         return Txn((Check(self.key),), (Delete(self.key),))
 
     async def release(self) -> bool | None:
-        """Remove the key and return the session; return whether it was held, None if unknown."""
+        """Remove the key, release the session, and return whether it was held (None if unknown)."""
         if not self.is_written:
             self.session.remove_user()
             return None
@@ -152,7 +152,7 @@ class Claim(Ticket):
         return (self.session,)
 
     async def acquire(self, on_wait: OnWait) -> bool:
-        """Wait for this contender's turn; return False if that takes a wait and `on_wait` is None.
+        """Wait for this contender's turn; if `on_wait` is None, return False instead of waiting.
 
         Raises:
             TicketLost: Release the claim, and start again with a new one.
@@ -176,7 +176,7 @@ class Claim(Ticket):
                 return False
             on_wait()
             has_waited = True
-            with suppress(NoAnswer):  # the ticket keeps its place for as long as its session lasts
+            with suppress(NoAnswer):  # the ticket keeps its position while its session is alive
                 ahead, revision = await self._advance(blocker, len(ahead), revision)
         if has_waited and self._permits > 1:  # the next contender is first now: wake it
             expect(await self.update(Put(self.key, keep_value=True, force=True)), TxnOk)
@@ -256,7 +256,7 @@ class Claim(Ticket):
 
 
 def is_only_key(key: str, prefix: str) -> tuple[Check, Check]:
-    """Return the conditions that no key other than `key` has a prefix."""
+    """Return the conditions that `key` is the only key with the prefix."""
     return (
         Check(start=prefix, end=key, operand=False),
         Check(start=f"{key}\0", end=prefix_end(prefix), operand=False),

@@ -19,7 +19,7 @@ from shoal.coordination.store import Store, expect
 #: The operand of the marking condition begins with this text, and the increment follows.
 MARK: Final = "shoal increment by "
 
-#: Seconds of the first and of the longest random pause between two conflicting attempts.
+#: The initial and the maximum random backoff after a conflict, in seconds.
 _BACKOFF: Final = (0.002, 0.25)
 
 _NUMBER: Final = re.compile(rb"\s*[-+]?[0-9]{1,19}\s*")
@@ -40,7 +40,7 @@ def added(value: bytes | None, by: int) -> bytes:
 
 
 def attempt(key: str, value: bytes | None, by: int) -> Txn:
-    """Return the transaction that increments a counter if it has this value, and else reads it."""
+    """Return a transaction that increments a counter if it has this value, or else reads it."""
     is_unchanged = Check(key, operand=False) if value is None else Check(key, "value", "=", value)
     mark = Check(key, "owner", "!=", f"{MARK}{by}")
     return Txn((is_unchanged, mark), (Put(key, added(value, by)),), (Get(key),))

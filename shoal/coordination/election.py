@@ -1,4 +1,4 @@
-"""Leader election: the candidates form a line, and the first in line is the leader."""
+"""Leader election: the candidates wait in a queue, and the first one is the leader."""
 
 from __future__ import annotations
 

@@ -22,10 +22,10 @@ class OutcomeUnknown(ShoalError, TimeoutError):
 
 
 class StoreRefused(Refused):
-    """The store refused the command, and has changed nothing.
+    """The store rejected the command, which had no effect.
 
     Attributes:
-        refusal: The refusal of `kvstore`; None if the command could not be read.
+        refusal: The `kvstore.Refusal`; None if the command could not be decoded.
     """
 
     def __init__(self, why: str, refusal: object = None) -> None:
@@ -34,7 +34,7 @@ class StoreRefused(Refused):
 
 
 class Conflict(StoreRefused):
-    """Another client has changed the key meanwhile: read it again."""
+    """Another client has changed the key since it was read: read it again."""
 
 
 class ResponseTooLarge(ShoalError):

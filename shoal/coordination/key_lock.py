@@ -52,7 +52,7 @@ _LINES: Final = "\0shoal/lock/"
 #: key's lock session alone does not identify the holder.
 _FIRST: Final = b"first"
 
-#: How the ID of a group session begins. Its TTL in milliseconds follows.
+#: The prefix of a group session's ID. The TTL in milliseconds follows.
 _GROUP: Final = "shoal readers "
 
 
@@ -115,7 +115,7 @@ class ExclusiveKeyLock(_KeyLock):
         self._displaced: bytes | None = None  # the stored value that `value` replaces
 
     def _try_unseen(self) -> tuple[Operation, ...]:
-        """Return the operations that lock the key in the usual cases, without a read before."""
+        """Return the operations that lock the key in the usual cases, without reading it first."""
         name, value = self._name, self._key_value
         is_stored = Check(name, "lock", "=", ""), Check(name, "flags", "!=", LOCK_ONLY)
         keep = (Txn(is_stored, (Lock(name, self._locker),)),) if value is None else ()

@@ -33,7 +33,7 @@ class KeyValueAPI:
     """The keys of a replicated store.
 
     Every call finds the leader, waits while there is none, and is executed once. A write raises
-    `StoreRefused` if the store refuses it, and `OutcomeUnknown` if no response arrives in time. A
+    `StoreRefused` if the store rejects it, and `OutcomeUnknown` if no response arrives in time. A
     call can be cancelled at any time.
     """
 
@@ -47,7 +47,7 @@ class KeyValueAPI:
 
         Args:
             key: The key.
-            stale: Read the nearest copy, which may be behind.
+            stale: Read from the nearest replica, which may be out of date.
         """
         return expect(await self._backend.read(Get(key), stale=stale), GetOk).entry
 
@@ -104,7 +104,8 @@ class KeyValueAPI:
 
         Args:
             prefix: The prefix.
-            separator: Cut each key after it, like the names in a directory, and remove duplicates.
+            separator: Truncate each key after the first separator that follows the prefix, and
+                remove duplicates, as in a directory listing.
         """
         names: list[str] = []
         after = revision = None
@@ -161,15 +162,15 @@ class KeyValueAPI:
     def watch_all(self, prefix: str = "", *, after: int | None = None) -> Watch:
         """Watch all keys that begin with a prefix; see `watch`.
 
-        The current entries come first, in the order of their revisions. Every later change comes
-        once and in order, whichever servers fail meanwhile.
+        The current entries come first, in the order of their revisions. Every later change is
+        delivered once and in order, even if servers fail.
         """
         return Watch(self._backend, under(check_text("prefix", prefix)), after)
 
     # --- commands of `kvstore`
 
     async def execute(self, command: Command, *, actor: str | None = None) -> Result:
-        """Write any command of `kvstore`, once, and return its result, which may be a refusal.
+        """Apply any `kvstore` command once, and return its result, which may be a `Refusal`.
 
         Args:
             command: The command.
@@ -184,8 +185,8 @@ class KeyValueAPI:
 
         Args:
             command: The command.
-            stale: Read the nearest copy, which may be behind. Otherwise the result includes every
-                write that was acknowledged before the call.
+            stale: Read from the nearest replica, which may be out of date. Otherwise the result
+                includes every write that was acknowledged before the call.
             actor: The accessor of a token, where access is controlled.
         """
         return await self._backend.read(command, stale=stale, actor=actor)

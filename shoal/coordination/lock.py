@@ -225,7 +225,7 @@ def _current_task() -> asyncio.Task[object] | None:
 
 
 async def _take(lock: Lock, tell: Callable[[], None]) -> None:
-    """Acquire a lock, and call `tell` if it is lost."""
+    """Acquire a lock, and call `tell` if the lock is lost."""
     await lock.acquire()
     acquisition = lock._resource.current(_current_task())  # noqa: SLF001 - a method of `Lock`
     assert acquisition is not None

@@ -99,7 +99,7 @@ class JobState(HoldState):
 
     @property
     def attempt(self) -> int:
-        """How often the job was taken, including this time."""
+        """The number of times the job has been taken, including this time."""
         return self._entry.version - 1
 
     @property

@@ -1,4 +1,4 @@
-"""A key that exists for as long as its process lives."""
+"""A key that exists for as long as its process is alive."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ RENEWALS: Final = 4
 #: Maximum seconds between two checks of the clock that keeps running during system suspend.
 CLOCK_INTERVAL: Final = 1.0
 
-#: Seconds between a failed request and its repetition.
+#: Seconds between a failed request and its retry.
 RETRY_PAUSE: Final = 0.05
 
 #: Maximum users of one session. Each owns up to three keys, and the store limits their number.
@@ -90,7 +90,7 @@ class Session:
         return self.remaining > 0
 
     def has_room(self, margin: float) -> bool:
-        """Return whether it accepts another user, with at least `margin` seconds to renew it."""
+        """Return whether the session can take another user and lasts `margin` more seconds."""
         return not self._is_retired and self._users < USERS_MAX and self.remaining > margin
 
     async def open(self, name: str) -> None:

@@ -85,7 +85,7 @@ class Store(ABC):
     async def read(
         self, command: Operation, *, stale: bool = False, actor: str | None = None
     ) -> Result:
-        """Execute a read, linearizably unless `stale`; a refusal is a result.
+        """Execute a read, linearizably unless `stale`; a `Refusal` is returned, not raised.
 
         Raises:
             NoAnswer: No server responded in time.
@@ -94,11 +94,11 @@ class Store(ABC):
 
     @abstractmethod
     async def write(self, command: Command, *, actor: str | None = None) -> Result:
-        """Apply a command at most once; a refusal is a result.
+        """Apply a command at most once; a `Refusal` is returned, not raised.
 
         Raises:
             NoAnswer: The command was not applied.
-            OutcomeUnknown: It may have been applied, or may still be.
+            OutcomeUnknown: The command may have been applied, or may still be.
             NotRunning: The client is closed.
         """
 
@@ -137,7 +137,7 @@ class Store(ABC):
         return Position(revision)
 
     async def append(self, prefix: str, value: bytes) -> None:
-        """Create a key that sorts after all keys that completed calls created under a prefix."""
+        """Create a key under a prefix that sorts after the keys of all completed `append` calls."""
         key = f"{prefix}{await self.revision():020d}-{uuid4().hex}"
         expect(await self.write(Put(key, value)), PutOk)
 
@@ -165,7 +165,7 @@ class Store(ABC):
             task.result()  # a bug: let the event loop log it
 
     def end(self, reason: str) -> None:
-        """Lose every hold and stop the background tasks. Call this when the client closes."""
+        """Mark every hold as lost and stop the background tasks, when the client closes."""
         self.sessions.end(reason)
         for task in self._tasks:
             task.cancel()
@@ -195,7 +195,7 @@ class Store(ABC):
         timeout: float,
         matches: Callable[[Event], bool] = lambda _: True,
     ) -> int | None:
-        """Return the revision of the next matching change; None if the caller must read to know."""
+        """Return the revision of the next matching change; None on a timeout or a lost watch."""
         position = self.position(after)
         with suppress(TimeoutError, WatchLost):
             async with asyncio.timeout(timeout):

@@ -69,17 +69,17 @@ def missing(key: str) -> Check:
 
 
 def value_is(key: str, value: bytes) -> Check:
-    """The condition that a key has a value."""
+    """The condition that a key has the given value."""
     return Check(check_text("key", key), "value", "=", check_value(value))
 
 
 def revision_is(key: str, revision: int) -> Check:
-    """The condition that a key has a `mod_revision`; 0 for an absent key."""
+    """The condition that a key has the given `mod_revision`; 0 for an absent key."""
     return Check(check_text("key", key), "mod", "=", revision)
 
 
 def holding(hold: HoldState) -> Check:
-    """The condition that the store still counts a hold, as yielded by a `with` block.
+    """The condition that a hold, as yielded by a `with` block, is still valid in the store.
 
     A write with this condition is never applied after the next holder has been admitted.
     """

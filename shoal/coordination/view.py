@@ -1,7 +1,7 @@
 """A cached mapping of the keys with a prefix.
 
 A background task follows the store and collects raw entries. Readers decode them, so that the
-application's decoder never runs on the thread of the protocols.
+application's decoder never runs on the background I/O thread.
 """
 
 from __future__ import annotations
@@ -196,10 +196,10 @@ class Cache(Mapping[str, _T]):
         return follower
 
     def _next_change(self, after: int) -> Latch | None:
-        """Return what is set at the next change; None if there was a change after a revision."""
+        """Return the latch for the next change; None if there was a change since `after`."""
         with self._guard:
             follower = self._refresh()
-        changed = follower.changed  # first, because a change increases the revision first
+        changed = follower.changed  # read first: a change increases the revision before this
         if follower.revision > after:
             return None
         if follower.stopped.is_set:

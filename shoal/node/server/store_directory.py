@@ -72,7 +72,7 @@ def check_bootstrap_state(state: BootstrapState | None, log_id: bytes, stored: S
     """Verify that a bootstrap state and a log belong together.
 
     Raises:
-        WalDamaged: They do not.
+        WalDamaged: The state and the log do not match.
     """
     file = bootstrap_file.NAME
     if state is not None and state.cluster:

@@ -1,9 +1,9 @@
-"""Which connections of the store are encrypted, and for how long plain ones are still taken.
+"""Decides which store connections are encrypted, and when plaintext is still accepted.
 
-With certificates both sides of a connection prove who they are. Servers of the release before know
-only plain connections. They get and may open those while encrypted gossip shows that one of them
-lives, so that a cluster can be upgraded one server at a time. Once all voters are of this release
-that is over: `is_sealed`.
+With certificates, both sides of a connection authenticate each other. Older servers support only
+plaintext. Plaintext connections to and from them are allowed while encrypted gossip shows that such
+a server is alive, so that a rolling upgrade works. Once all voters support TLS, plaintext between
+servers is disabled permanently; see `is_sealed`.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from shoal.node.wire.framing import WireError
 from shoal.node.wire.messages import Hello
 from shoal.node.wire.tls import HELLO, TlsStream
 
-if TYPE_CHECKING:  # its module takes long to load, and commands only ask
+if TYPE_CHECKING:  # slow to import, and commands do not need it
     from shoal.node.cluster.machine import NodeMachine
 
 
 class TlsPolicy:
-    """The rules for the connections of one node.
+    """The encryption policy for the connections of one node.
 
     Args:
-        certificates: None if the cluster has neither a key nor certificates: all may connect.
-        machine: The node's machine, which knows the members.
-        mark: A tag that all members of this release have, if there is one: then clients of the
-            release before are awaited as well, and not only servers.
+        certificates: None if the cluster has neither a key nor certificates: anyone may connect.
+        machine: The node's state machine, which knows the members.
+        mark: A tag that all members with TLS support have. If it is set, plaintext is also accepted
+            from older clients, not only while older servers exist.
         others: Returns the members of other clusters that may connect, too.
     """
 
@@ -50,11 +50,11 @@ class TlsPolicy:
 
     @property
     def is_sealed(self) -> bool:
-        """Whether plain connections between servers are over for good."""
+        """Whether plaintext connections between servers are permanently disabled."""
         if not self._is_sealed and self._certificates is not None:
             store, servers = self._machine.store, self._machine.servers
             voters = () if store is None else store.raft.configuration.voters
-            # Only encrypted gossip can be believed.
+            # Only encrypted gossip can be trusted.
             self._is_sealed = not self._machine.keys or bool(
                 voters and all(id_ in servers and servers[id_].server.takes_tls for id_ in voters)
             )
@@ -62,7 +62,7 @@ class TlsPolicy:
 
     @property
     def epoch(self) -> int:
-        """A number that grows when a key is removed: earlier connections may be by that key."""
+        """A counter that increases when a key is removed, which invalidates older connections."""
         keys = self._machine.keys
         if keys != self._keys:
             self._epoch += not set(self._keys) <= set(keys)
@@ -70,7 +70,7 @@ class TlsPolicy:
         return self._epoch
 
     def connecting(self, known: ServerInfo | None) -> TlsStream | None:
-        """Return what encrypts a connection to a server; None for a plain one."""
+        """Return the TLS stream for a connection to a server; None for plaintext."""
         if self._certificates is None:
             return None
         if known is not None and not known.server.takes_tls and not self.is_sealed:
@@ -78,10 +78,11 @@ class TlsPolicy:
         return self._certificates.connecting()
 
     def accepting(self, data: bytes) -> TlsStream | None:
-        """Return what encrypts a connection that begins with these bytes; None for a plain one.
+        """Return the TLS stream for a connection that starts with `data`; None for plaintext.
 
         Raises:
-            WireError: It has to be encrypted, or can't be.
+            WireError: The connection is plaintext but TLS is required, or uses TLS but this node
+                has no certificates.
         """
         if self._certificates is None:
             if data[0] == HELLO:
@@ -94,7 +95,7 @@ class TlsPolicy:
         return None
 
     def admits_plain(self, greeting: Hello, host: str) -> bool:
-        """Return whether a plain connection is that of a member of the release before."""
+        """Return whether to accept a plaintext connection, as from a member of an older version."""
         if self._certificates is None or self._certificates.allows_plain:
             return True
         if greeting.role == "server":

@@ -1,6 +1,7 @@
-"""Requests that wait for changes of a server's copy; the next one may go to another server.
+"""Watches and blocking queries that are waiting at a server.
 
-Owns the waiting requests, and how many changes one answer has; `watch_codec` has the bytes.
+This module holds the pending requests and limits the size of each response. A client may send its
+next request to any server. `shoal.node.wire.watch_messages` defines the encoding.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from shoal.node.wire.watch_messages import (
     encode_watch_response,
 )
 
-#: The most bytes that an event has beside its key and its value.
+#: Maximum size of an event in bytes, excluding its key and value.
 _EVENT_BYTES: Final = 128
 
 #: Maximum seconds that a watch waits at a server that has not reached its position. The client
@@ -39,12 +40,12 @@ Reply: TypeAlias = Callable[[Answer], None]
 
 
 def next_response(watches: Watches, number: int, place: Cursor) -> WatchResponse | None:
-    """Return the next changes of a watch, as many as fit into an answer; None if there are none.
+    """Return a watch's next changes, as many as fit in a response; None if there are none.
 
     Args:
-        watches: The watches of the copy; this one may have ended afterwards.
+        watches: The replica's watches; the call may end this watch.
         number: The watch, which begins with the revision of `place`.
-        place: The next change for the client.
+        place: The cursor of the client's next change.
     """
     known = place.seen
     while (batch := watches.poll(number)) is not None:
@@ -63,7 +64,7 @@ def next_response(watches: Watches, number: int, place: Cursor) -> WatchResponse
 
 
 def _cut(events: Sequence[Event], batch: WatchBatch, place: Cursor) -> WatchResponse:
-    """Return the first events, as many as fit, and the place of the next."""
+    """Return as many events as fit in a response, with the cursor of the next event."""
     size = 0
     for at, event in enumerate(events):
         size += _EVENT_BYTES + len(event.key)
@@ -76,7 +77,7 @@ def _cut(events: Sequence[Event], batch: WatchBatch, place: Cursor) -> WatchResp
 
 
 def _behind(sent: Sequence[Event], revision: int, place: Cursor) -> Cursor:
-    """Return the place after the events in `sent`, when the next event is of this revision."""
+    """Return the cursor after the events in `sent`, given the revision of the next event."""
     count = sum(event.revision == revision for event in sent)
     return Cursor(revision, count + (place.seen if revision == place.revision else 0))
 
@@ -85,12 +86,12 @@ def _behind(sent: Sequence[Event], revision: int, place: Cursor) -> Cursor:
 
 
 class PendingWatches:
-    """The requests that wait for changes of one server's copy.
+    """The requests that are waiting for changes to one server's replica.
 
     Args:
-        watches: The watches of the copy.
+        watches: The replica's watches.
         schedule: Schedules a call of `answer`.
-        revision: Returns the current revision of the copy.
+        revision: Returns the current revision of the replica.
     """
 
     def __init__(
@@ -104,12 +105,13 @@ class PendingWatches:
         self._schedule = schedule
         self._loop = asyncio.get_running_loop()
         self._locks = LockQueues(watches, self._loop.time)
-        # By the numbers of `watches`; the place is that of a `WATCH`, None for a `WAIT`.
+        # Keyed by the numbers from `watches`. The cursor is set for a `WATCH` and None for a
+        # `WAIT`.
         self._replies: dict[int, tuple[Reply, Cursor | None]] = {}
         self._timer: asyncio.TimerHandle | None = None
 
     def wait(self, data: bytes, reply: Reply) -> int:
-        """Begin a read that waits for a change; return its number, or 0 if it is refused."""
+        """Start a blocking query; return its number, or 0 if it is rejected."""
         index, timeout, encoded = decode_wait(data)
         command, _, actor = read_command(encoded)
         try:
@@ -129,7 +131,7 @@ class PendingWatches:
         return number
 
     def watch(self, data: bytes, reply: Reply) -> int:
-        """Begin to wait for the changes after a place; return its number, or 0 if it is refused."""
+        """Start a watch from a cursor; return its number, or 0 if it is rejected."""
         start, end, place, timeout = decode_watch(data)
         if place.revision > self._revision() + 1:
             timeout = min(timeout, AHEAD_TIME)
@@ -149,14 +151,14 @@ class PendingWatches:
         return number
 
     def forget(self, number: int) -> None:
-        """Drop a request, whose answer is no longer needed."""
+        """Drop a request whose response is no longer needed."""
         if self._locks.leave(number):
             return
         if self._replies.pop(number, None) is not None:
             self._watches.cancel(number)
 
     def answer(self) -> None:
-        """Answer the requests that are ready, and set the timer for the next."""
+        """Respond to the requests that are ready, and set the timer for the next timeout."""
         watches = self._watches
         if not len(watches):
             return

@@ -1,7 +1,7 @@
-"""The time of a replicated store: what its leader proposes so that keys and sessions end.
+"""The entries that a leader proposes so that keys and sessions expire.
 
-All servers take the time from the log. So a leader puts it there when something is due, and ties it
-to its own clock first.
+All replicas take the time from the log. A new leader first aligns the store's clock with its own
+(`Rebase`), and then proposes a `Tick` whenever a deadline is due.
 """
 
 from __future__ import annotations
@@ -16,34 +16,35 @@ from raft.statemachine import ReplicatedStateMachine
 from raft.statemachine.state import milliseconds
 from shoal.node.state.replica import Replica
 
-#: The least seconds between two `Tick`s of a leader, which end the sessions and keys that are due.
+#: Minimum seconds between two `Tick` entries, which expire the sessions and keys that are due.
 TICK_INTERVAL: Final = 0.5
 
 
 class ExpiryProposer:
-    """The entries that one server proposes by itself while it leads.
+    """Proposes the clock entries while its server is the leader.
 
     Args:
         machine: The server's replicated state machine.
-        replica: Its state, which knows the deadlines.
-        now: The present time.
+        replica: The replica, which knows the deadlines.
+        now: The current time.
 
     Attributes:
-        due: When to propose the next `Tick`; None if there are no deadlines, or we don't lead.
+        due: When to propose the next `Tick`; None if there are no deadlines, or this server is not
+            the leader.
     """
 
     def __init__(self, machine: ReplicatedStateMachine, replica: Replica, now: float) -> None:
         self._machine = machine
         self._raft = machine.raft
         self._replica = replica
-        # The last term in which we proposed `Rebase`, which ties the store's clock to ours.
+        # The last term in which this server proposed `Rebase`, which aligns the store's clock.
         self._rebased_term = 0
         self.due: float | None = None
         # No `Tick` before this time: the last one takes a while to apply.
         self._from = now
 
     def tick(self, now: float) -> bool:
-        """Propose a `Tick` if it is due; return whether it was."""
+        """Propose a `Tick` if one is due; return whether one was due."""
         if self.due is None or self.due > now:
             return False
         self._from = now + TICK_INTERVAL
@@ -54,7 +55,7 @@ class ExpiryProposer:
         """Set the time of the next `Tick`.
 
         Args:
-            now: The present time.
+            now: The current time.
             has_applied: Whether the deadlines may have changed since the last call.
         """
         if self._raft.role is not Role.LEADER:
@@ -73,6 +74,6 @@ class ExpiryProposer:
                 self.due = max(seconds, self._from, now)
 
     def propose(self, command: Command, now: float) -> None:
-        """Propose a command of our own; if it is dropped, the next leader proposes it."""
+        """Propose an internal command; if it is dropped, the next leader proposes it again."""
         with suppress(ProposalDropped):
             self._machine.propose_internal(encode_command(command, now=milliseconds(now)), now)

@@ -1,7 +1,7 @@
 """The replicated state: a key-value store behind the session table of `raft.statemachine`.
 
 The same entries lead to the same state on all replicas. `raft.statemachine.state` defines the
-formats of entries and snapshots. The commands inside them are those of `kvstore.encode_command`,
+formats of entries and snapshots. The commands inside them are encoded by `kvstore.encode_command`,
 and the application's part of a snapshot is the store's own snapshot. A command runs at the time
 that its entry carries, because a replica must not read a clock.
 
@@ -40,8 +40,8 @@ from shoal.errors import ShoalError
 from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused
 from shoal.node.wire.skip import SKIP, decode_skip
 
-#: The most bytes of an answer, unless `answer_max` allows more. As answers are kept, one command
-#: could fill the table of sessions otherwise.
+#: Maximum size of a response in bytes, unless `answer_max` allows more. Responses are cached in the
+#: session table, which a single command could otherwise fill.
 ANSWER_BYTES_MAX: Final = 1 << 20
 
 
@@ -70,11 +70,11 @@ def upkeep_entry(command: Command, milliseconds: int) -> bytes:
 
 
 class Replica(SessionState):
-    """One copy of the state.
+    """One replica of the state.
 
     Attributes:
-        store: The keys. Read it; only `apply` may change it.
-        sessions: The clients' sessions, with the answers to their last requests.
+        store: The key-value store. Only `apply` may modify it.
+        sessions: The clients' sessions, with the responses to their last requests.
         index: The index of the last applied entry.
 
     >>> from raft.sessions import Register, encode_request
@@ -85,7 +85,7 @@ class Replica(SessionState):
 
     __slots__ = ("store",)
 
-    #: Whether another node may be told what it waited for; otherwise only that it has changed.
+    #: Whether a remote blocking query receives its result; otherwise it only learns of a change.
     tells_waiting = True
 
     def __init__(self) -> None:
@@ -93,9 +93,9 @@ class Replica(SessionState):
         self.store = Store()
 
     def apply(self, index: int, payload: bytes) -> Answer | None:
-        """Apply an entry and return the client's answer, or None for upkeep.
+        """Apply an entry and return the client's response, or None for an internal entry.
 
-        A malformed entry is answered too, and by all replicas in the same way: no entry can stop a
+        A malformed entry gets the same error response on every replica, so no entry can crash a
         replica.
         """
         outcome = self.begin(index, payload)
@@ -109,30 +109,30 @@ class Replica(SessionState):
         return _answer(outcome)
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002 - for subclasses
-        """Return whether a server may get a vote once it has caught up.
+        """Return whether a server may be promoted to voter once it has caught up.
 
         Args:
-            server: Its id.
-            replaces: Whether its member has a vote already, with an earlier disk.
+            server: The server's ID.
+            replaces: Whether the same member is already a voter with a previous disk.
         """
         return True
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:  # noqa: ARG002 - for subclasses
-        """Return why another node may not ask this, by the kind of its request, or None."""
+        """Return the response that rejects another node's request; None to allow it."""
         return None
 
     def query(self, data: bytes) -> Answer:
-        """Answer a read from the present state."""
+        """Execute a read against the current state."""
         if data.startswith(SKIP):
             return Done(SKIP)
         command, _, actor = read_command(data)
-        # The store refuses commands that change it.
+        # The store rejects commands that would modify it.
         largest = answer_max(self.store, data)
         return _done(_encode(self.store.query(command, actor=actor, answer_max=largest), largest))
 
     @property
     def has_grown(self) -> bool:
-        """Whether a snapshot is due before as many entries were applied as usual."""
+        """Whether the state has grown enough to need a snapshot earlier than usual."""
         return False
 
     @property
@@ -148,7 +148,7 @@ class Replica(SessionState):
     # --- snapshots
 
     def snapshot_pieces(self) -> Iterator[bytes]:
-        """Return the present state in pieces; entries may be applied meanwhile."""
+        """Return the current state in chunks; entries may be applied during the iteration."""
         return chain((self.header(),), SnapshotWriter(self.store.view()))
 
     def snapshot(self) -> bytes:
@@ -188,7 +188,7 @@ class Replica(SessionState):
     # --- internals
 
     def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
-        """Execute a command at the time of its proposer; return the encoded answer."""
+        """Execute a command at its proposer's timestamp; return the encoded result."""
         index = max(index, self.store.applied_index + 1)  # the store is ahead after a skip
         if data.startswith(SKIP):
             self.store.apply(Noop(), index=max(index, decode_skip(data)))
@@ -196,7 +196,7 @@ class Replica(SessionState):
         command, own_time, actor = read_command(data)
         now = own_time if milliseconds is None else milliseconds
         if now is not None and now > TIME_MAX:
-            # No clock of a proposer is so late: leave the logical clock as it is.
+            # The timestamp is implausibly large, so leave the logical clock unchanged.
             now = None
         largest = answer_max(self.store, data)
         applied = self.store.apply(command, index=index, now=now, actor=actor, answer_max=largest)
@@ -204,12 +204,12 @@ class Replica(SessionState):
 
 
 def answer_max(store: Store, request: bytes) -> int:
-    """Return the most bytes of an answer: any value can be read, and what is written returned."""
+    """Return the maximum response size: enough to read any value or echo the request."""
     return max(ANSWER_BYTES_MAX, 2 * store.config.value_size_max, 2 * len(request))
 
 
 def _encode(result: Result, largest: int) -> bytes:
-    """Return the bytes of an answer, or b"" if it is too large to keep or send."""
+    """Return the encoded result, or b"" if it is too large to cache or send."""
     if isinstance(result, AnswerTooLarge):
         return b""
     data = encode_result(result)
@@ -217,7 +217,7 @@ def _encode(result: Result, largest: int) -> bytes:
 
 
 def _answer(outcome: _NotExecuted) -> Answer:
-    """Return the answer to a request that needs no execution."""
+    """Return the response to a request that needs no execution."""
     match outcome:
         case Duplicate(_, _, response):
             return _done(response)

@@ -64,19 +64,19 @@ class ReplicatedStore:
         id: As for `Raft`.
         config: As for `Raft`.
         rng: As for `Raft`.
-        now: The present time.
+        now: The current time.
         stored: The log on disk; the state begins with its snapshot.
-        compact_every: The fewest entries between two snapshots; a large state waits for more, so
-            that snapshots cost no more than the entries.
-        replica: The state to begin with; another class may execute more than the store's commands.
+        compact_every: Minimum number of entries between two snapshots; a large state waits for
+            more, so that snapshots cost no more than the entries.
+        replica: The initial state; a subclass may support additional commands.
 
     Attributes:
         machine: The replicated state machine. The context of a write is its request number; the
             context of a query is a list of request numbers with their commands.
         raft: The server's Raft: for queries only, inputs go through the methods here.
         replica: The state: for queries only.
-        watches: The watches of this server's copy. They have their own timers, which `next_timeout`
-            leaves out: a driver that offers watches calls them itself.
+        watches: The watches of this server's replica. They have their own timers, which
+            `next_timeout` leaves out: a driver that offers watches calls them itself.
     """
 
     def __init__(
@@ -148,7 +148,7 @@ class ReplicatedStore:
         return due if own is None else own if due is None else min(due, own)
 
     def handle_timeout(self, now: float) -> None:
-        """Do what is due at `now`; earlier calls change nothing."""
+        """Fire the timers that are due at `now`; a call before the deadline has no effect."""
         due = self.next_timeout()
         self.machine.handle_timeout(now)
         if due is None or self.machine.now < due:
@@ -165,33 +165,33 @@ class ReplicatedStore:
         self._upkeep()
 
     def persisted(self, seq: int, now: float) -> None:
-        """Note that everything up to `Persist(seq)` is durable."""
+        """Record that everything up to `Persist(seq)` is durable."""
         self.machine.persisted(seq, now)
         self._upkeep()
 
     def unreachable(self, peer: str, now: float) -> None:
-        """Note that a server can't be reached."""
+        """Report that a server can't be reached."""
         self.machine.unreachable(peer, now)
         self._upkeep()
 
     # --- inputs from operators, as for `Raft`
 
     def bootstrap(self, configuration: Configuration, now: float) -> None:
-        """Found a cluster."""
+        """Bootstrap a cluster with an initial configuration."""
         self.machine.bootstrap(configuration, now)
         self._upkeep()
 
     def change(self, change: Change, now: float) -> LogId:
-        """Change the membership; only the leader can."""
+        """Propose a membership change; only the leader can do this."""
         log_id = self.machine.change(change, now)
         self._upkeep()
         return log_id
 
     def confirm_change(self, now: float) -> bool:
-        """Have all servers write down that the last change of the membership is committed.
+        """Make all servers persist that the last membership change is committed.
 
-        They do so with the next entry only. If all lost their power before that, they would still
-        ask the voters before the change, whose disks may be gone.
+        Servers persist the commit index only with the next entry. If all of them lost power before
+        then, they would still need the votes of the old configuration, whose disks may be gone.
 
         Returns:
             Whether the entry was accepted.
@@ -202,31 +202,32 @@ class ReplicatedStore:
         return self.raft.last_index > last_index
 
     def campaign(self, now: float) -> None:
-        """Try to be elected without waiting."""
+        """Start an election without waiting for the election timeout."""
         self.machine.campaign(now)
         self._upkeep()
 
     def transfer(self, to: str, now: float) -> None:
-        """Have another server lead."""
+        """Transfer leadership to another server."""
         self.machine.transfer(to, now)
         self._upkeep()
 
     def step_down(self, now: float) -> None:
-        """Stop leading, and have the server with the longest log elected."""
+        """Step down, and transfer leadership to the server with the longest log."""
         self.machine.step_down(now)
         self._upkeep()
 
     # --- inputs from clients
 
     def execute(self, request: bytes, now: float) -> int:
-        """Execute a request of a session, once; only the leader can.
+        """Execute a session's request exactly once; only the leader can do this.
 
         Args:
-            request: The request, as `raft.sessions` encodes it. Malformed bytes are answered too.
-            now: The present time.
+            request: The request, as `raft.sessions` encodes it. Malformed bytes also get a
+                response.
+            now: The current time.
 
         Returns:
-            A number that `Answered` repeats, unless the server crashes before.
+            The request number. An `Answered` with this number follows, unless the server crashes.
         """
         number = self._count + 1
         try:
@@ -241,17 +242,17 @@ class ReplicatedStore:
         return number
 
     def query(self, command: bytes, now: float) -> int:
-        """Answer a read, linearizably, from this server's copy.
+        """Start a linearizable read from this server's replica.
 
         Reads between two polls share one read index, and the timeout of the first of them.
 
         Args:
-            command: A command that only reads, as `kvstore.encode_command` encodes it.
-                Malformed bytes are answered too.
-            now: The present time.
+            command: A command that only reads, as `kvstore.encode_command` encodes it. Malformed
+                bytes also get a response.
+            now: The current time.
 
         Returns:
-            A number that `Answered` repeats, unless the server crashes before.
+            The request number. An `Answered` with this number follows, unless the server crashes.
         """
         if type(command) is not bytes:
             raise TypeError("a command must be bytes")
@@ -271,9 +272,10 @@ class ReplicatedStore:
 
     @property
     def is_alone(self) -> bool:
-        """Whether all that was ever acknowledged is applied here: it leads, with the only vote.
+        """Whether this server is the only voter, is the leader, and has applied its term.
 
-        Then a read is linearizable if it just asks `replica`.
+        Every acknowledged write is then applied here, so reading `replica` directly is
+        linearizable.
         """
         raft = self.raft
         is_first = self._applied_term == raft.term and raft.role is Role.LEADER

@@ -48,7 +48,7 @@ class Snapshots:
     def is_due(self, entries: int, size: int, snapshot_size: int) -> bool:
         """Return whether the entries since the last snapshot justify another one.
 
-        They do if they are as many as the keys, or as large as that snapshot.
+        A snapshot is due once the entries outnumber the keys, or are as large as the last snapshot.
         """
         if self._replica.index < self._retry_at:
             return False
@@ -99,14 +99,14 @@ class _Writing:
         self.task = task
         self.source = source
         self.data = BytesIO()  # unlike a list of pieces, it returns the whole without a copy
-        # When the last piece was begun, or the snapshot; None once we know how long it took.
+        # When the last piece, or the snapshot, was started; None once its duration is known.
         self._begun: float | None = None
         self.due: float | None = None
 
     def is_due(self, now: float) -> bool:
         """Return whether to encode a piece at `now`.
 
-        We have no clock: the first call after a piece tells how long that took at most.
+        There is no clock, so the first call after a piece gives an upper bound for its duration.
         """
         if self.due is None:
             self._begun, self.due = now, now + PIECE_TIME_MIN

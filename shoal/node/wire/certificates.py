@@ -1,8 +1,9 @@
-"""The certificates of the connections between nodes: from the cluster's key, or from files.
+"""Certificates for connections between nodes, derived from the cluster key or read from files.
 
-Who has the key can make the private key of an authority from it, the same everywhere, and with that
-sign a certificate. So nodes with one key trust each other, and nobody handles a file. While keys
-are being changed, a node has a certificate by the first of its keys, and trusts those by any.
+Every holder of the cluster key derives the same certificate authority (CA) from it, and signs its
+own certificate with that CA. Nodes with the same key therefore trust each other without any
+certificate files. During a key rotation, a node's certificate comes from its primary key, and the
+node trusts certificates from any of its keys.
 
 Source: RFC 5869 (HKDF), RFC 8446 (TLS 1.3).
 """
@@ -30,10 +31,10 @@ from shoal.node.wire.tls import TlsStream
 if TYPE_CHECKING:
     from shoal.node.cluster.server_tag import ServerInfo
 
-#: Separates this use of a key from all others.
+#: Domain separation for the key derivation.
 _PURPOSE: Final = b"shoal: authority for connections between nodes"
 
-#: Certificates are valid whatever the clock says: a key has no date either.
+#: The certificates never expire, like the key from which they are derived.
 _FROM: Final = datetime(2000, 1, 1, tzinfo=UTC)
 _UNTIL: Final = datetime(9999, 12, 31, tzinfo=UTC)
 
@@ -41,42 +42,42 @@ Files: TypeAlias = tuple[str | PathLike[str], str | PathLike[str], str | PathLik
 
 
 class Certificates(Protocol):
-    """What encrypts new connections."""
+    """A source of TLS streams for new connections."""
 
     @property
     def allows_plain(self) -> bool:
-        """Whether anybody may connect without encryption."""
+        """Whether plaintext connections are accepted from anyone."""
 
     def accepting(self) -> TlsStream:
-        """Return what encrypts a connection that another node opens."""
+        """Return the TLS stream for an inbound connection."""
 
     def connecting(self) -> TlsStream | None:
-        """Return what encrypts a connection to a server; None for a plain one."""
+        """Return the TLS stream for a connection to a server; None for plaintext."""
 
 
 class Pair:
-    """Certificates as a pair of contexts, for connections from others and to them."""
+    """Certificates as a pair of SSL contexts, for inbound and outbound connections."""
 
     allows_plain = False
 
     def contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-        """Return the present contexts."""
+        """Return the current inbound and outbound contexts."""
         raise NotImplementedError
 
     def accepting(self) -> TlsStream:
-        """Return what encrypts a connection that another node opens."""
+        """Return the TLS stream for an inbound connection."""
         return TlsStream(self.contexts()[0], accepts=True)
 
     def connecting(self) -> TlsStream | None:
-        """Return what encrypts a connection to a server."""
+        """Return the TLS stream for a connection to a server."""
         return TlsStream(self.contexts()[1], accepts=False)
 
 
 class KeyCertificates(Pair):
-    """Certificates from the keys of gossip.
+    """Certificates derived from the gossip encryption keys.
 
     Args:
-        keys: Returns the present keys, the primary first.
+        keys: Returns the current keys, the primary first.
     """
 
     def __init__(self, keys: Callable[[], Sequence[bytes]]) -> None:
@@ -85,7 +86,7 @@ class KeyCertificates(Pair):
         self._contexts: tuple[ssl.SSLContext, ssl.SSLContext] | None = None
 
     def contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-        """Return the present contexts."""
+        """Return the current inbound and outbound contexts."""
         keys = tuple(self._keys())
         if self._contexts is None or keys != self._made_for:
             self._contexts = mutual_contexts()
@@ -100,10 +101,10 @@ class FileCertificates(Pair):
     """Certificates from files, which are read again when they have changed.
 
     Args:
-        files: The authority, our certificate, and its private key, in PEM.
+        files: The CA certificate, this node's certificate, and its private key, as PEM files.
 
     Raises:
-        OSError, ssl.SSLError: They can't be read.
+        OSError, ssl.SSLError: The files can't be read.
     """
 
     def __init__(self, files: Files) -> None:
@@ -112,13 +113,13 @@ class FileCertificates(Pair):
         self._contexts = self._read()
 
     def contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-        """Return the present contexts."""
+        """Return the current inbound and outbound contexts."""
         try:
             state = self._look()
             if state != self._state:
                 self._contexts, self._state = self._read(), state
         except (OSError, ssl.SSLError):
-            pass  # they are being replaced: the next connection looks again
+            pass  # the files are being replaced; the next connection checks again
         return self._contexts
 
     def _look(self) -> tuple[tuple[int, int], ...]:
@@ -130,26 +131,26 @@ class FileCertificates(Pair):
         contexts = mutual_contexts()
         for context in contexts:
             context.load_verify_locations(authority)
-            context.load_cert_chain(certificate, key, password="")  # else it would ask for one
+            context.load_cert_chain(certificate, key, password="")  # never prompt for a password
         return contexts
 
 
 class GivenContext(Pair):
-    """A context of the application's own, for both directions."""
+    """An SSL context supplied by the application, used for both directions."""
 
     def __init__(self, context: ssl.SSLContext) -> None:
         self._context = context
 
     def contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-        """Return it for both directions."""
+        """Return the same context for both directions."""
         return self._context, self._context
 
 
 def read_tls(tls: object, *, serves: bool) -> Certificates:
-    """Return the certificates that the argument `tls` of a node stands for.
+    """Return the certificates that a node's `tls` argument specifies.
 
     Raises:
-        ValueError, TypeError: It is neither a context that fits nor three files that can be read.
+        ValueError, TypeError: `tls` is neither a suitable context nor three readable files.
     """
     if isinstance(tls, ssl.SSLContext):
         if tls.verify_mode is not ssl.CERT_REQUIRED:
@@ -174,7 +175,7 @@ def read_tls(tls: object, *, serves: bool) -> Certificates:
 
 
 def encrypting(certificates: Certificates | None) -> Callable[[ServerInfo], TlsStream | None]:
-    """Return what encrypts connections to the servers that take it; others get plain ones."""
+    """Return a function that gives the TLS stream for a server, or None if it lacks TLS."""
 
     def encrypt(known: ServerInfo) -> TlsStream | None:
         takes = certificates is not None and known.server.takes_tls
@@ -184,29 +185,29 @@ def encrypting(certificates: Certificates | None) -> Callable[[ServerInfo], TlsS
 
 
 def mutual_contexts() -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """Return contexts for both directions, in which each side has to prove who it is."""
+    """Return inbound and outbound contexts that require mutual authentication."""
     contexts = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     for context in contexts:
         context.minimum_version = ssl.TLSVersion.TLSv1_3
-        context.check_hostname = False  # addresses change; the authority signs nodes only
+        context.check_hostname = False  # addresses change; the CA signs only nodes
         context.verify_mode = ssl.CERT_REQUIRED
-    contexts[0].num_tickets = 0  # nobody resumes a session
+    contexts[0].num_tickets = 0  # sessions are never resumed
     return contexts
 
 
 def certify(context: ssl.SSLContext, key: bytes) -> None:
-    """Give a context a new certificate by a key's authority."""
+    """Load a new certificate, signed by the CA of a cluster key, into a context."""
     signed, private = _signed_by(key)
     password = os.urandom(32).hex().encode()
     with tempfile.TemporaryDirectory() as folder:  # `ssl` reads only files
         file = Path(folder) / "node.pem"
         file.write_bytes(_encrypted(private, password) + _text(signed).encode())
         context.load_cert_chain(file, password=password)
-    context.set_ecdh_curve("X25519")  # a handshake takes a third of the time, by OpenSSL 3.0
+    context.set_ecdh_curve("X25519")  # makes handshakes three times faster with OpenSSL 3.0
 
 
 def trust(context: ssl.SSLContext, keys: Sequence[bytes]) -> None:
-    """Have a context trust the certificates by some keys' authorities."""
+    """Make a context trust the CAs derived from the given cluster keys."""
     context.load_verify_locations(cadata="".join(_text(_authority(key)) for key in keys))
 
 
@@ -219,14 +220,14 @@ def _private(key: bytes) -> Ed25519PrivateKey:
 
 
 def _authority(key: bytes) -> x509.Certificate:
-    """Return the certificate of a key's authority."""
+    """Return the CA certificate derived from a cluster key."""
     private = _private(key)
     name = _name(private.public_key())
     return _certificate(name, private.public_key(), name, private, is_authority=True)
 
 
 def _signed_by(key: bytes) -> tuple[x509.Certificate, Ed25519PrivateKey]:
-    """Return a new certificate by a key's authority, and its private key."""
+    """Return a new certificate signed by the CA of a cluster key, and its private key."""
     own, authority = Ed25519PrivateKey.generate(), _private(key)
     issuer = _name(authority.public_key())
     subject = _name(own.public_key())
@@ -234,7 +235,7 @@ def _signed_by(key: bytes) -> tuple[x509.Certificate, Ed25519PrivateKey]:
 
 
 def _name(public: Ed25519PublicKey) -> x509.Name:
-    """Return a name that no other key has."""
+    """Return an X.509 name that is unique to a public key."""
     digest = x509.SubjectKeyIdentifier.from_public_key(public).digest
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"shoal {digest.hex()}")])
 

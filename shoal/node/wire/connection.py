@@ -1,6 +1,6 @@
-"""TCP connections between nodes: they receive and send frames.
+"""Framed TCP connections between nodes.
 
-Owns the sockets and the limits of what may wait in them. Knows nothing of what frames mean.
+This module owns the sockets and limits their buffers. It does not interpret frames.
 """
 
 from __future__ import annotations
@@ -13,25 +13,25 @@ from typing import Final, cast
 from shoal.node.wire.framing import FrameParser, WireError
 from shoal.node.wire.tls import TlsStream
 
-#: The most bytes that wait for a socket. Beyond them Raft's messages are dropped, which Raft allows
-#: for, and clients have to ask again.
+#: Maximum bytes buffered for one socket. Beyond this, Raft messages are dropped, which Raft
+#: tolerates, and clients must retry.
 BACKLOG_MAX: Final = 32 << 20
 
 #: How many connections may wait to be accepted.
 BACKLOG: Final = 1024
 
-#: The most frames that wait for a connection to be made.
+#: Maximum number of frames queued while a connection is being established.
 EARLY_MAX: Final = 64
 
-#: Seconds that a new connection has to send its greeting.
+#: Seconds that a new connection has to complete the handshake.
 HANDSHAKE_TIMEOUT: Final = 5.0
 
-#: Seconds that a connection may take to be made. The system repeats a lost request after 1 s, and
-#: then waits longer each time; so a new attempt gets through sooner once a network is back.
+#: The connect timeout in seconds. The kernel retransmits a lost SYN after 1 s and then backs off,
+#: so a new attempt succeeds sooner once the network recovers.
 CONNECT_TIMEOUT: Final = 2.0
 
-#: Seconds after which a connection breaks if the other side doesn't acknowledge what was sent. The
-#: system would try for 15 minutes, less and less often.
+#: Seconds after which a connection is closed if the peer does not acknowledge sent data. By default
+#: the kernel would retransmit for 15 minutes.
 SILENCE_MAX: Final = 2.0
 
 #: Seconds from one attempt to reach a server to the next.
@@ -41,11 +41,11 @@ RECONNECT: Final = 0.2
 class FramedConnection(asyncio.Protocol):
     """One connection; subclasses define what a frame means.
 
-    While the other side doesn't read what we send, we don't read from it either.
+    While the peer is not reading, this side stops reading too, which provides backpressure.
 
     Attributes:
-        transport: None before the connection is made, and after its end.
-        session: Encrypts the connection; None for a plain one.
+        transport: None before the connection is made, and after it is closed.
+        session: Encrypts the connection; None for plaintext.
     """
 
     def __init__(self) -> None:
@@ -56,7 +56,7 @@ class FramedConnection(asyncio.Protocol):
         self._frames_size = 0
 
     def write_soon(self, data: bytes) -> None:
-        """Send a frame together with all others of this turn of the loop: by one system call."""
+        """Queue a frame; all frames of one event-loop iteration are sent in one system call."""
         if not self._frames:
             self.want_to_write()
         self._frames.append(data)
@@ -64,21 +64,21 @@ class FramedConnection(asyncio.Protocol):
 
     @property
     def unread(self) -> int:
-        """How many bytes wait because the other side doesn't read them."""
+        """The number of bytes that are buffered for sending."""
         waiting = 0 if self.transport is None else self.transport.get_write_buffer_size()
         return waiting + self._frames_size
 
     def want_to_write(self) -> None:
-        """Have `write_frames` called at the end of this turn of the loop."""
+        """Schedule `write_frames` for the end of this event-loop iteration."""
         asyncio.get_running_loop().call_soon(self.write_frames)
 
     def write_frames(self) -> None:
-        """Send the gathered frames."""
+        """Send the queued frames."""
         frames, self._frames, self._frames_size = self._frames, [], 0
         self.write(b"".join(frames))
 
     def write(self, data: bytes) -> None:
-        """Send frames at once."""
+        """Send frames immediately."""
         if self.transport is None or self.transport.is_closing():
             return
         if self.session is not None:
@@ -87,15 +87,15 @@ class FramedConnection(asyncio.Protocol):
         self.transport.write(data)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin (asyncio calls this)."""
+        """Configure the new transport (called by asyncio)."""
         self.transport = cast("asyncio.Transport", transport)
         self.transport.set_write_buffer_limits(high=1 << 20)
         own: socket.socket | None = transport.get_extra_info("socket")
-        if own is not None and hasattr(socket, "TCP_USER_TIMEOUT"):  # Linux; else gossip tells
+        if own is not None and hasattr(socket, "TCP_USER_TIMEOUT"):  # only on Linux
             own.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(SILENCE_MAX * 1000))
 
     def begin(self) -> None:
-        """Begin a connection that we have opened: `ready` is called once it may carry frames."""
+        """Start an outbound connection; `ready` is called once it can carry frames."""
         if self.session is None:
             self.ready()
         elif self.transport is not None:
@@ -103,10 +103,10 @@ class FramedConnection(asyncio.Protocol):
             self.transport.write(self.session.take())
 
     def ready(self) -> None:
-        """Called when the other side has proved who it is, or at once without encryption."""
+        """Called after the TLS handshake, or immediately on a plaintext connection."""
 
     def data_received(self, data: bytes) -> None:
-        """Receive bytes, and end the connection if they are malformed (asyncio calls this)."""
+        """Receive bytes, and close the connection if they are malformed (called by asyncio)."""
         try:
             for body in self._parser.feed(data if self.session is None else self._decrypt(data)):
                 if self.transport is None or self.transport.is_closing():
@@ -127,7 +127,7 @@ class FramedConnection(asyncio.Protocol):
                 getattr(error, "verify_message", "") or error.reason or "the connection is closed"
             )
             raise WireError(f"TLS: {reason}") from None
-        finally:  # an answer of the handshake, or the reason of its failure
+        finally:  # send the handshake response, or the TLS alert
             if self.transport is not None and (answer := session.take()):
                 self.transport.write(answer)
         if session.is_ready and not was_ready:
@@ -142,16 +142,16 @@ class FramedConnection(asyncio.Protocol):
         """Called with the reason before the connection is closed."""
 
     def pause_writing(self) -> None:
-        """Stop reading, as the other side has stopped (asyncio calls this)."""
+        """Stop reading, because the peer has stopped reading (called by asyncio)."""
         if self.transport is not None and not self.transport.is_closing():
             self.transport.pause_reading()
 
     def resume_writing(self) -> None:
-        """Read again (asyncio calls this)."""
+        """Resume reading (called by asyncio)."""
         if self.transport is not None and not self.transport.is_closing():
             self.transport.resume_reading()
 
     def close(self) -> None:
-        """End the connection at once."""
+        """Close the connection immediately."""
         if self.transport is not None:
             self.transport.abort()

@@ -1,4 +1,4 @@
-"""Frames: how a stream of bytes is cut into messages. It knows no sockets and no meaning.
+"""Length-prefixed framing of a byte stream, without I/O.
 
 frame      length (4 bytes, big-endian), body
 """
@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import evolve
 
-#: The most bytes of a frame. What is sent is far smaller by default: see `limits`.
+#: Maximum size of a frame in bytes. Frames are far smaller by default; see `ENTRY_BYTES_MAX`.
 FRAME_BYTES_MAX: Final = 64 << 20
 
 _LENGTH: Final = 4
 
 
 class WireError(Exception):
-    """Malformed bytes: the connection that they came from has to be closed.
+    """Malformed data was received, so the connection must be closed.
 
-    The message never quotes them, as any host can send them.
+    The message never quotes the data, because any host can send it.
     """
 
 
@@ -40,10 +40,10 @@ class FrameParser:
     It keeps at most one incomplete frame.
 
     Args:
-        limit: The most bytes of a frame.
+        limit: Maximum size of a frame, in bytes.
 
     Attributes:
-        limit: The same; it may change.
+        limit: Maximum size of a frame, in bytes; may be changed.
         gathered: How many bodies came in several pieces, or with others.
 
     >>> parser = FrameParser()
@@ -58,14 +58,14 @@ class FrameParser:
 
     @property
     def waiting(self) -> int:
-        """How many bytes of an incomplete frame have come."""
+        """The number of bytes received of an incomplete frame."""
         return len(self._buffer)
 
     def feed(self, data: bytes) -> Iterator[bytes]:
         """Add received bytes, and yield the bodies that are complete now.
 
-        A new `limit` holds from the next body on: a large request may come together with the
-        greeting that allows it.
+        A new `limit` applies from the next body, because a large request may arrive together with
+        the handshake that allows it.
 
         Raises:
             WireError: A frame is too long.
@@ -91,14 +91,14 @@ class FrameParser:
 if TYPE_CHECKING:
     from raft import Config
 
-#: The most bytes of an entry, by default: as many as fit into a frame of the release before, whose
-#: servers may be in the same cluster.
+#: The default maximum size of a log entry in bytes. It fits into the smaller frames of older
+#: servers, which may be in the same cluster.
 ENTRY_BYTES_MAX: Final = (4 << 20) - (1 << 16)
 
-#: What an entry may have besides a client's command: the time, and the session.
+#: Maximum overhead of an entry in addition to the client's command: the time and the session.
 ENTRY_HEAD_MAX: Final = 64
 
-#: What a frame has besides an entry or a part of a snapshot.
+#: Bytes reserved in a frame in addition to an entry or a snapshot chunk.
 _ROOM: Final = 1 << 16
 
 

@@ -1,14 +1,14 @@
-"""The frames between nodes: a greeting, then either Raft's messages or requests and replies.
+"""The frames between nodes: a handshake, then either Raft messages or requests and replies.
 
-Owns the bytes; knows no sockets. Every frame is a length (4 bytes, big-endian) and a body, as
-`frames` has them.
+This module defines the encoding and does no I/O. Every frame is a length (4 bytes, big-endian) and
+a body; see `framing`.
 
     greeting   version, role ("server" or "client"), id, cluster: the first frame of a connection
     message    of `raft.codec`, from one server to another; nothing comes back
     request    kind (1 byte), number (8 bytes), data
     reply      kind (1 byte), number (8 bytes), data; in any order
 
-Requests and replies have a head of fixed size, as a busy server reads ten thousand a second.
+Requests and replies have a fixed-size header, because a busy server parses ten thousand per second.
 """
 
 from __future__ import annotations
@@ -42,19 +42,19 @@ class RequestKind(IntEnum):
     """A request of a session, as `raft.sessions` encodes it; the leader executes it once."""
     EXECUTE = WRITE  # the name in version 0.1
     READ = 1
-    """A read, answered linearizably by any server."""
+    """A linearizable read, which any server can serve."""
     STALE = 2
-    """A read, answered from the server's own copy, which may be behind."""
+    """A read from the server's local replica, which may be stale."""
     WAIT = 3
-    """A read, answered once the answer may have changed: see `encode_wait` in `watch_messages`."""
+    """A blocking query, which returns once its result may have changed; see `encode_wait`."""
     CANCEL = 4
-    """The client no longer waits for the request of this number. No reply."""
+    """Cancels the request with this number. There is no reply."""
     PING = 5
-    """Answered at once, as a sign of life."""
+    """A liveness check, to which the server replies immediately."""
     WATCH = 6
-    """The changes after a place in the history, once there are some: see `encode_watch`."""
+    """A request for the changes after a cursor, which waits for them; see `encode_watch`."""
     RELAY = 7
-    """A request for another cluster; the application defines how a server answers it."""
+    """A request for another cluster; the application defines how a server handles it."""
 
 
 class Hello(NamedTuple):
@@ -81,10 +81,10 @@ def encode_hello(greeting: Hello) -> bytes:
 
 
 def decode_hello(body: bytes) -> Hello:
-    """Return the greeting in a frame.
+    """Decode a handshake frame.
 
     Raises:
-        WireError: `body` is not a greeting of this version.
+        WireError: `body` is not a handshake frame of this version.
     """
     try:
         parts = msgpack.unpackb(body, use_list=False, max_array_len=8, max_map_len=0)
@@ -127,7 +127,7 @@ def decode_request(body: bytes) -> tuple[int, int, bytes]:
 
 _DONE, _OPENED, _OVERSIZED, _GONE, _REFUSED, _RETRY, _PART = range(7)
 
-#: The most bytes of an answer in one frame; longer ones are sent in parts.
+#: Maximum bytes of a response per frame; longer responses are sent in parts.
 PART_BYTES: Final = 1 << 20
 
 
@@ -163,7 +163,7 @@ def encode_reply(number: int, answer: Answer) -> bytes:
 
 
 def decode_part(body: bytes) -> tuple[int, bytes] | None:
-    """Return the number of a request and a part of its long answer; None for any other frame.
+    """Return the request number and one part of a long response; None for other frames.
 
     >>> decode_part(encode_reply(7, Done(b"." * (PART_BYTES + 1)))[4 : 4 + 9 + PART_BYTES])[0]
     7
@@ -174,7 +174,7 @@ def decode_part(body: bytes) -> tuple[int, bytes] | None:
 
 
 def decode_reply(body: bytes) -> tuple[int, Answer]:
-    """Return the number of a request and its answer, or the last part of a long one.
+    """Return the request number and the response, or the last part of a long response.
 
     Raises:
         WireError: `body` is not a reply.

@@ -1,7 +1,7 @@
-"""The answers to clients' requests.
+"""The responses to client requests.
 
-A busy server makes ten thousand a second, and a short command waits for little else than for its
-modules. So these are plain classes: attrs would take longer for both.
+These are plain classes rather than attrs classes, which are slower to create and to import. A busy
+server creates ten thousand responses per second, and import time dominates short commands.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import ClassVar, TypeAlias
 
 
 class _Answer:
-    """What answers have in common. Treat them as immutable."""
+    """The base class of responses. Treat instances as immutable."""
 
     __slots__ = ()
     __match_args__: ClassVar[tuple[str, ...]] = ()
@@ -37,7 +37,7 @@ class Opened(_Answer):
     """A session was opened.
 
     Attributes:
-        session: Its id.
+        session: The session ID.
     """
 
     __slots__ = __match_args__ = ("session",)
@@ -50,7 +50,7 @@ class Done(_Answer):
     """The request was executed, once.
 
     Attributes:
-        result: The result, as `kvstore.codec.codec.encode_result` encodes it; b"" if it has none.
+        result: The result, as `kvstore.encode_result` encodes it; b"" if it has none.
     """
 
     __slots__ = __match_args__ = ("result",)
@@ -60,22 +60,22 @@ class Done(_Answer):
 
 
 class Oversized(_Answer):
-    """The request was executed, but the answer is too large to be kept or sent: ask for less."""
+    """The request was executed, but its response is too large to cache or send."""
 
     __slots__ = ()
 
 
 class Gone(_Answer):
-    """The session has ended or never existed; the command may have been executed, or not."""
+    """The session has ended or never existed; the command may or may not have been applied."""
 
     __slots__ = ()
 
 
 class Refused(_Answer):
-    """The request is malformed. It changed nothing, and would be refused again.
+    """The request is malformed. It had no effect, and a retry would be rejected too.
 
     Attributes:
-        reason: Why.
+        reason: The error message.
     """
 
     __slots__ = __match_args__ = ("reason",)
@@ -88,7 +88,7 @@ class Retry(_Answer):
     """This attempt failed: send the same request of the session again, perhaps to another server.
 
     Attributes:
-        reason: Why.
+        reason: Why the attempt failed.
         leader: The id of the leader, if it is known.
     """
 
@@ -103,11 +103,11 @@ Answer: TypeAlias = Opened | Done | Oversized | Gone | Refused | Retry
 
 
 class Answered(_Answer):
-    """A request was answered.
+    """The response to a request is available.
 
     Attributes:
         request: The number that `ReplicatedStore.execute` or `query` returned.
-        answer: The answer.
+        answer: The response.
     """
 
     __slots__ = __match_args__ = ("request", "answer")

@@ -1,7 +1,7 @@
-"""TLS on the bytes of one connection; it knows no sockets.
+"""TLS for the bytes of one connection, without I/O.
 
-asyncio's own TLS copies each byte between several buffers and calls back per write. Here the frames
-of one turn of the loop are encrypted together.
+asyncio's TLS transport copies each byte between several buffers and runs a callback per write. This
+module encrypts all frames of one event-loop iteration together.
 """
 
 from __future__ import annotations
@@ -9,10 +9,11 @@ from __future__ import annotations
 import ssl
 from typing import Final
 
-#: The first byte of a connection by TLS. A greeting in plain begins with 0.
+#: The first byte of a TLS connection. A plaintext handshake frame begins with 0.
 HELLO: Final = 0x16
 
-#: The most bytes of a record. To read more costs more: it takes a buffer of that size each time.
+#: Maximum size of a TLS record. Larger reads are slower, because each allocates a buffer of the
+#: requested size.
 _RECORD_BYTES: Final = 1 << 14
 
 
@@ -21,11 +22,11 @@ class TlsStream:
 
     Args:
         context: The certificates.
-        accepts: Whether the other side has opened the connection.
-        name: The name that the other side's certificate has to have; None for any.
+        accepts: Whether this is the server side of the connection.
+        name: The host name that the peer's certificate must contain; None for any.
 
     Attributes:
-        is_ready: Whether the other side has proved who it is, so that `send` may be called.
+        is_ready: Whether the handshake is complete, so that `send` may be called.
     """
 
     def __init__(self, context: ssl.SSLContext, *, accepts: bool, name: str | None = None) -> None:
@@ -35,10 +36,10 @@ class TlsStream:
         self.is_ready = False
 
     def receive(self, data: bytes) -> bytes:
-        """Return the plain bytes in those that came; `take` may have an answer afterwards.
+        """Decrypt received bytes. Afterwards, `take` may have handshake data to send.
 
         Raises:
-            ssl.SSLError: The other side is not trusted, has ended, or sends nonsense.
+            ssl.SSLError: The peer is not trusted, has closed the connection, or sent invalid data.
         """
         self._incoming.write(data)
         if not self.is_ready:
@@ -59,7 +60,7 @@ class TlsStream:
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
     def begin(self) -> None:
-        """Begin the handshake, on the side that has opened the connection."""
+        """Start the handshake on the client side."""
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
@@ -72,5 +73,5 @@ class TlsStream:
             sent += self._tls.write(memoryview(data)[sent:])
 
     def take(self) -> bytes:
-        """Return the bytes for the other side, and forget them."""
+        """Return and remove the bytes that must be sent to the peer."""
         return self._outgoing.read() if self._outgoing.pending else b""

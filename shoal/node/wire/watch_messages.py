@@ -1,10 +1,10 @@
-"""Requests for changes of the store, and their answers, as bytes.
+"""The encoding of watches, blocking queries and their responses.
 
     wait     a read that is answered when its answer may have changed, as Consul's blocking queries
     watch    every change of a selection from a place in the history on, in order
 
-A server keeps nothing between two requests: each names the place to begin with, and is answered
-once, with all changes since. So any server can continue a watch.
+A server keeps no state between requests. Each request contains its starting position and gets one
+response with the changes since then, so any server can continue a watch.
 """
 
 from __future__ import annotations
@@ -18,17 +18,17 @@ from kvstore.change import Cause, Event
 from kvstore.entry import Entry
 from shoal.node.wire.framing import WireError
 
-#: The most seconds that a request may wait.
+#: Maximum time that a request may wait, in seconds.
 WAIT_MAX: Final = 86400.0
 
-#: Marks a wait for a lock in the field of its timeout. A server of an earlier release reads a day
-#: there, and tells all that wait at each change, which is right as well.
+#: The timeout value that marks a wait for a lock. An older server reads it as one day and notifies
+#: every waiter at each change, which is also correct.
 _FOR_LOCK: Final = 1 << 63
 
 
 @frozen
 class Cursor:
-    """A place in the history: the next change for a client.
+    """A position in the history, which identifies a client's next change.
 
     Attributes:
         revision: The revision of that change.
@@ -41,7 +41,7 @@ class Cursor:
 
 @frozen
 class WatchResponse:
-    """The answer to a watch.
+    """The response to a watch request.
 
     Attributes:
         events: The changes, in order; () if there were none in time.
@@ -56,9 +56,9 @@ def encode_wait(index: int, timeout: float | None, command: bytes) -> bytes:
     """Return the data of a `WAIT`.
 
     Args:
-        index: The `index` of an earlier answer: wait for a later change.
-        timeout: Seconds after which it is answered in any case; None to be told when a lock is
-            free and it is our turn to take it.
+        index: The `index` of an earlier result: wait for a later change.
+        timeout: Seconds after which the server responds in any case; None to wait until a lock is
+            free and this client is first in its queue.
         command: The read, encoded.
 
     >>> decode_wait(encode_wait(7, 2.5, b"get a"))
@@ -71,10 +71,10 @@ def encode_wait(index: int, timeout: float | None, command: bytes) -> bytes:
 
 
 def decode_wait(data: bytes) -> tuple[int, float | None, bytes]:
-    """Return the arguments of `encode_wait`.
+    """Decode the output of `encode_wait`.
 
     Raises:
-        WireError: It is too short.
+        WireError: `data` is too short.
     """
     if len(data) < 16:
         raise WireError("not a blocking query")
@@ -93,7 +93,7 @@ def encode_watch(start: str, end: str | None, place: Cursor, timeout: float) -> 
 
 
 def decode_watch(data: bytes) -> tuple[str, str | None, Cursor, float]:
-    """Return the arguments of `encode_watch`.
+    """Decode the output of `encode_watch`.
 
     Raises:
         WireError: `data` is not a watch.
@@ -111,14 +111,14 @@ def decode_watch(data: bytes) -> tuple[str, str | None, Cursor, float]:
 
 
 def encode_watch_response(news: WatchResponse) -> bytes:
-    """Return the answer to a `WATCH` as bytes."""
+    """Encode the response to a `WATCH`."""
     place = news.place
     events = [(event.key, event.revision, event.entry, int(event.cause)) for event in news.events]
     return bytes(msgpack.packb((events, place and (place.revision, place.seen))))
 
 
 def decode_watch_response(data: bytes) -> WatchResponse:
-    """Return the argument of `encode_watch_response`.
+    """Decode the output of `encode_watch_response`.
 
     >>> news = WatchResponse((Event("delete", "a", 7, None, None, Cause.TTL),), Cursor(8))
     >>> decode_watch_response(encode_watch_response(news)) == news
