@@ -1,26 +1,28 @@
 """SWIM membership with Lifeguard, as a pure state machine that speaks memberlist's wire format.
 
-The contract, which every machine of Shoal obeys, counted as in the README:
+Every Shoal state machine follows this contract, numbered as in the README:
 
 1. *Inputs* change state, take `now` as their last positional argument and return None or a
    handle. *Queries* are pure. `poll` pops one output.
-2. After every input, or a batch of them, call `poll` until it returns None. A forgotten poll is a
-   delay, never a loss.
-3. Then sleep until `next_timeout` and call `handle_timeout`: early does nothing, late fires each
-   timer once.
-4. `now` is seconds on any monotonic clock of the caller's; an older one counts as the newest seen.
+2. After every input, or a batch of them, call `poll` until it returns None. Polling late delays
+   outputs but never loses them.
+3. Then sleep until `next_timeout` and call `handle_timeout`: an early call does nothing, and a late
+   call fires each timer once.
+4. `now` is in seconds on any monotonic clock; a value below an earlier one is treated as the
+   highest value seen.
 5. The same arguments, seed and inputs give the same outputs, byte for byte.
 6. Effects (`SendDatagram`, `OpenStream`, `SendStream`, `CloseStream`; or only `SendMessage` for a
    member without an address) are for the driver and may fail; everything
    else is an event for the application.
-7. A peer's bytes never raise: they are used, or dropped with an event and a counter.
-8. A caller's mistake raises before anything changed.
+7. Input from a peer never raises: it is either processed, or dropped with an event and a counter.
+8. An invalid call raises before any state has changed.
 9. Every queue has a named limit in `Config`.
 10. After `MemberlistLeft` inputs are ignored until `rejoin`.
 
-One owner, no callbacks; any input is legal at any time, also while handling an output.
+The state machine has a single owner and delivers no outputs by callback. Any input is allowed at
+any time, even while an output is being handled.
 
-Two members that find each other, with the network done by hand:
+Two members join each other, with their packets delivered by hand:
 
 >>> import random
 >>> from memberlist.testing import Cluster

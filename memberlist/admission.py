@@ -1,6 +1,6 @@
-"""The local rules that refuse members: of versions, sizes, addresses, numbers, and the application.
+"""Local admission rules for members: versions, sizes, addresses, count and the application.
 
-Owns no state. Knows nothing of incarnations or of what is believed.
+The rules are stateless, and independent of incarnations and member states.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from memberlist.node import Node, is_valid_name
 
 
 class Admission:
-    """Says why a record is refused."""
+    """Decides whether a member's record is rejected, and why."""
 
     def __init__(
         self,
@@ -23,13 +23,13 @@ class Admission:
         fits_probe: Callable[[str], bool],
         accept: Callable[[Node], bool],
     ) -> None:
-        """Begin.
+        """Initialise the rules.
 
         Args:
             config: The member's configuration.
             table: The members.
             fits_probe: Whether a ping that names a member fits a packet.
-            accept: The application's veto.
+            accept: The application's filter; False rejects a member.
         """
         self._members_max = config.members_max
         self._table = table
@@ -41,12 +41,12 @@ class Admission:
         )
 
     def refusal(self, node: Node, known: Node | None, others: int = 0) -> str | None:
-        """Return why a record is refused, or None.
+        """Return why a record is rejected, or None.
 
         Args:
             node: The new record.
-            known: The one that it would replace, if there is one.
-            others: Members that were let in and are not in the table yet.
+            known: The record that it would replace, if there is one.
+            others: Members that were admitted and are not in the table yet.
         """
         versions = node.versions
         if len(versions) >= 3 and not 0 < versions[0] <= versions[1]:

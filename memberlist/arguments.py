@@ -1,6 +1,6 @@
-"""Checks of what the application passes to a machine: refused before anything changes.
+"""Argument checks, which reject an invalid call before any state changes.
 
-Knows nothing of the machine. A check that returns a value returns it in the form that is stored.
+A check that returns a value returns it in the form that is stored.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ TIME_MAX: Final = 1e12
 
 
 def check_type(value: object, kind: type[Any], what: str) -> None:
-    """Refuse a value of another class; `what` names it in the message."""
+    """Reject a value of another class; `what` names it in the message."""
     if not isinstance(value, kind):
         raise TypeError(f"{what} must be a {kind.__name__}, not {type(value).__name__}")
 
@@ -39,14 +39,14 @@ def check_bytes(value: bytes, what: str) -> bytes:
 
 
 def check_text(value: str, what: str) -> str:
-    """Return `value`, which must be text; `what` names it in the message."""
+    """Return `value`, which must be a string; `what` names it in the message."""
     if not isinstance(value, str):
         raise TypeError(f"{what} must be a string, not {type(value).__name__}")
     return value
 
 
 def check_name(name: str) -> str:
-    """Return a member's name, which must be text of 1 to `NAME_SIZE_MAX` bytes of UTF-8."""
+    """Return a member's name, which must be a string of 1 to `NAME_SIZE_MAX` bytes of UTF-8."""
     check_text(name, "a name")
     if not 0 < len(name.encode()) <= NAME_SIZE_MAX:
         raise ValueError(f"a name must have 1 to {NAME_SIZE_MAX} bytes, not {name!r}")
@@ -95,13 +95,13 @@ def check_names(names: Sequence[str], seeds: Sequence[Address]) -> list[str]:
 
 
 def check_source(source: Address) -> None:
-    """Refuse a `source` that is not an address: answers go there."""
+    """Reject a `source` that is not an address, because responses are sent to it."""
     if not isinstance(source, tuple):
         raise TypeError(f"source must be an address (host, port), not {source!r}")
 
 
 def check_random(rng: Random) -> None:
-    """Refuse what is not a `random.Random`."""
+    """Reject a value that is not a `random.Random`."""
     if not isinstance(rng, Random):
         raise TypeError(
             f"rng must be a random.Random, not {type(rng).__name__}: Random() where a service "
@@ -112,7 +112,7 @@ def check_random(rng: Random) -> None:
 def check_address(address: Address) -> Address:
     """Return the address that others should use, in the form in which peers send it.
 
-    The form matters: the same IP written otherwise would look like another member of our name.
+    The form matters: the same IP in another notation would look like another member with our name.
 
     >>> check_address(("2001:DB8::0001", 7946)), check_address(("::ffff:10.0.0.1", 7946))
     (('2001:db8::1', 7946), ('10.0.0.1', 7946))
@@ -140,7 +140,7 @@ def check_address(address: Address) -> Address:
 
 
 def check_known(node: Node) -> Node:
-    """Return a member of an earlier life; its fields must be such as a peer could send.
+    """Validate and return a member from an earlier run, by the rules for records from peers.
 
     Its IP is returned in the form in which peers send it, as by `check_address`. A record is
     checked once, however many members share it.
@@ -177,9 +177,9 @@ def check_transport(own: Node, config: Config, known: Sequence[Node]) -> None:
 
 
 def check_time(now: float) -> float:
-    """Return a time, which must be small enough to resolve a millisecond.
+    """Validate and return a time; it must be small enough for millisecond precision.
 
-    So milliseconds or nanoseconds of the wall clock, passed for seconds, are refused.
+    This rejects wall-clock milliseconds or nanoseconds that are passed as seconds by mistake.
     """
     if type(now) is not float and not isinstance(now, (int, float)):
         raise TypeError(f"now must be a number of seconds, not {type(now).__name__}")
@@ -189,7 +189,7 @@ def check_time(now: float) -> float:
 
 
 def check_timeout(timeout: float) -> None:
-    """Refuse what is not a number of seconds to wait."""
+    """Reject a value that is not a valid timeout in seconds."""
     if not isinstance(timeout, (int, float)):
         raise TypeError(f"timeout must be a number of seconds, not {type(timeout).__name__}")
     if not 0 < timeout < math.inf:

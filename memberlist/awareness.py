@@ -1,4 +1,4 @@
-"""Lifeguard's local health multiplier: how far a node doubts itself before it doubts others.
+"""Lifeguard's local health multiplier, which lengthens timeouts on an unhealthy member.
 
 Source: Lifeguard (2018), LHA-Probe; memberlist `awareness.go`.
 """

@@ -1,8 +1,8 @@
 """The queues of messages that still have to be sent: SWIM's infection-style dissemination buffer.
 
-Owns the order in which broadcasts are sent, supersession by key and the transmit limit. Knows
-nothing of packets, members or time. `take` costs O(messages returned), whatever the length of the
-queue: broadcasts lie in tiers by transmits, and in buckets by size within a tier.
+Owns the order in which broadcasts are sent, supersession by key and the transmit limit. Independent
+of packets, members or time. `take` costs O(messages returned), whatever the length of the queue:
+broadcasts are kept in tiers by transmit count, and in buckets by size within a tier.
 
 Source: SWIM section 4.1 (prefer the least-sent); memberlist `queue.go`.
 """
@@ -34,9 +34,9 @@ class Broadcast:
     Attributes:
         message: The bytes, type byte included.
         key: A newer broadcast of this key supersedes it; None if nothing does.
-        number: The owner's number for it.
+        number: The ID that the queue's owner assigned.
         transmits: How often it was sent.
-        queued: Whether it still waits; False once sent enough, superseded or dropped.
+        queued: Whether it is still queued; False once it is sent enough, superseded or dropped.
     """
 
     __slots__ = ("key", "message", "number", "queued", "transmits")
@@ -117,7 +117,7 @@ class BroadcastQueue:
         self.count += len(broadcasts)
 
     def holds(self, key: str) -> bool:
-        """Whether a broadcast of this key waits."""
+        """Return whether a broadcast with this key is queued."""
         return key in self._keyed
 
     def discard(self, key: str) -> Broadcast | None:
@@ -137,13 +137,13 @@ class BroadcastQueue:
         """Return as many messages as fit, for one packet that is sent to `times` members.
 
         Args:
-            room: Bytes; each message costs its size + 2 (its place in a compound's table).
-            parts: The most messages to return.
+            room: Bytes; each message costs its size + 2 (its entry in a compound's table).
+            parts: The maximum number of messages to return.
             limit: How often a message is sent before it is finished.
             times: How often each message counts as sent now.
 
         Returns:
-            The messages, and the broadcasts that are finished with them.
+            The messages, and the broadcasts that have now reached the transmit limit.
         """
         messages: list[bytes] = []
         taken: list[tuple[int, list[Broadcast]]] = []
@@ -216,7 +216,7 @@ class BroadcastQueue:
         return dropped
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the invariants; for tests."""
         stacked = [b for tier in self._tiers for size in tier.sizes for b in tier.buckets[size]]
         assert sum(b.queued for b in stacked) == self.count
         assert len(stacked) - self.count == self._stale
@@ -330,7 +330,7 @@ class OrderedQueue:
         return dropped
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the invariants; for tests."""
         queued = [broadcast for tier in self._tiers for broadcast in tier.values()]
         assert len(queued) == self.count
         assert self._keyed == {b.key: b.number for b in queued if b.key is not None}

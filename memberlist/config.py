@@ -1,6 +1,6 @@
 """Every setting of a member, with its unit, default and origin, and the valid combinations.
 
-Owns validation: a `Config` that exists is usable. Knows nothing of the machine.
+Validation happens on construction, so every `Config` is valid.
 
 Source: memberlist `config.go`; the presets are its LAN, WAN and local profiles; the paper's names
 where they differ are given beside the field.
@@ -68,50 +68,50 @@ def _count(low: int, high: int) -> _Check:
 class Config:
     """How one member behaves. Durations are seconds, sizes are bytes.
 
-    Use a preset and change what differs: `Config.lan(probe_interval=2.0, probe_timeout=0.8)`.
+    Use a preset and override single fields: `Config.lan(probe_interval=2.0, probe_timeout=0.8)`.
 
     Attributes:
         probe_interval: The protocol period T' of SWIM, in which one member is probed.
-        probe_timeout: Wait for a direct ack before helpers are asked. At most half of
-            `probe_interval`, so that their answers can arrive within the period, unless
-            `slow_helpers`; always less than all of it.
-        slow_helpers: Whether a longer `probe_timeout` is accepted, with which only helpers that
-            are quick themselves can save a member whose direct ack was lost.
-        indirect_checks: Helpers asked when a direct ping fails (k of SWIM).
-        stream_pings: Whether a stream ping runs beside the indirect ones.
+        probe_timeout: Time to wait for a direct ack before sending indirect pings through other
+            members (helpers). At most half of `probe_interval`, so that indirect acks can arrive
+            within the period, unless `slow_helpers` is set; always less than `probe_interval`.
+        slow_helpers: Whether a longer `probe_timeout` is accepted. Only fast helpers can then
+            prevent the suspicion of a member whose direct ack was lost.
+        indirect_checks: Number of helpers used when a direct ping fails (k of SWIM).
+        stream_pings: Whether a stream ping is sent in addition to the indirect ones.
         awareness_max: Health scores run from 0 to this minus 1 (S of Lifeguard, 8).
         suspicion_mult: Minimum suspicion timeout in probe intervals x log10(n) (alpha).
         suspicion_timeout_max_mult: Maximum over minimum of the suspicion timeout (beta).
         buddy_system: Whether a suspected member is notified with the ping that probes it.
         scale_probe_timeout: Paper-exact Lifeguard: the probe timeout and the period grow with
             the health score too. memberlist scales the deadline of a probe only.
-        blame_lateness: Whether a machine that was woken late (a paused process) counts the probe
-            against the peer as memberlist does, and lets suspicions run out while it slept.
-            False: a late probe counts against its own health, and suspects get the least
-            timeout once more.
+        blame_lateness: How a late `handle_timeout` call (a paused process) is treated. True: the
+            failed probe counts against the peer, as in memberlist, and suspicions expire during the
+            pause. False: a late probe counts against the local health score, and suspected members
+            get the minimum timeout again.
         gossip_interval: Period of gossip while there is something to send; 0 turns it off.
         gossip_nodes: Members that each round goes to; 0 turns it off.
         gossip_to_the_dead_time: How long a dead member still gets gossip, and stays in the table.
-        retransmit_mult: Each broadcast is sent this x ceil(log10(n + 1)) times (lambda of SWIM),
-            and to all members of the last round.
+        retransmit_mult: Each broadcast is sent `retransmit_mult` x ceil(log10(n + 1)) times (lambda
+            of SWIM), and to all members of the last round.
         push_pull_interval: Period of full state exchanges, before scaling; 0 turns it off.
-        dead_reclaim_time: A member dead for this long may come back at another address at once.
-            Before that, and always with 0, its old address is asked first.
+        dead_reclaim_time: After a member has been dead this long, it may rejoin at another address
+            immediately. Before that, and always if this is 0, its old address is pinged first.
         heal_interval: Period in which one remembered dead member or configured seed is contacted,
             to heal a partition longer than `gossip_to_the_dead_time`; 0 turns it off.
-        remembered_max: How many dead members that left the table are remembered for that.
+        remembered_max: How many dead members that left the table are remembered for healing.
         remembered_time: How long each of them is remembered.
-        stream_timeout: Limit of every stream, from its opening to its end; only a stream ping
+        stream_timeout: Timeout of every stream, from its opening to its end; only a stream ping
             ends earlier, with its probe.
         datagram_size: The largest packet that we send, all headers counted.
         message_size: For a member without an address: the maximum size of a `SendMessage`. It must
             hold `datagram_size`, the member's name and 3 bytes; larger data is split.
         protocol_version: The version spoken, 1 to 5. 1 encrypts with padding (v0).
         app_versions: The application's protocol: minimum, maximum, current; 0 to 255 each.
-        label: Cluster label, 0 to 255 bytes; packets and streams with another one are refused.
+        label: Cluster label, 0 to 255 bytes; packets and streams with another one are rejected.
         label_check_skipped: Whether a proxy in front of us removes labels from what we receive.
-            With encryption `label` is needed all the same, as it is authenticated with the data.
-        verify_incoming: With a keyring: whether plaintext is refused.
+            With encryption `label` is needed anyway, as it is authenticated with the data.
+        verify_incoming: With a keyring: whether plaintext is rejected.
         verify_outgoing: With a keyring: whether what we send is encrypted.
         compression: Whether to compress (LZW): packets where it makes them smaller, streams
             always, as memberlist does.
@@ -119,28 +119,29 @@ class Config:
         allowed_networks: CIDR networks that members' addresses must lie in; None allows all.
         meta_size_max: Limit of our own metadata; at most memberlist's 512, which always is the
             limit of others.
-        members_max: Members that the table holds, dead ones included.
-        user_broadcasts_max: User broadcasts that wait at once.
-        user_broadcast_share: Share of the packets, 0 to 1, in which user broadcasts go first while
-            membership news compete with them; what goes second gets the room that is left.
-        streams_max: Inbound streams at once; memberlist's limit of push/pulls is 128.
-        outbound_streams_max: Streams that we opened; while there are so many, joins and reliable
-            messages are refused.
+        members_max: Maximum number of members in the table, dead ones included.
+        user_broadcasts_max: Maximum number of queued user broadcasts.
+        user_broadcast_share: Share of the packets, 0 to 1, in which user broadcasts go first when
+            membership updates are also queued; the other kind gets the remaining space.
+        streams_max: Maximum number of concurrent inbound streams; memberlist's limit of push/pulls
+            is 128.
+        outbound_streams_max: Maximum number of concurrent outbound streams; at the limit, joins and
+            reliable messages are rejected.
         requests_remembered_max: For a member without an address: joins, state exchanges and
             reliable messages that are remembered, each for twice `stream_timeout`, to detect
             duplicates. Further requests are dropped until there is room.
-        pending_pings_max: Pings that wait for an ack at once: those of the application, those
-            done for others, and those that ask an old address about a name.
-        parts_max: Parts of one received packet, nested ones counted.
-        nesting_max: Depth of compounds and compressions in a packet.
-        packet_decompressed_max: Size to which one packet may expand; by default that of the
-            largest packet, as senders compress to save bytes, not to send more.
-        streams_buffered_max: Bytes that wait in all streams together for the rest of a message.
-        frame_size_max: Size of an encrypted or compressed stream frame.
-        stream_decompressed_max: Size to which one stream frame may expand.
-        push_pull_nodes_max: Entries of one push/pull.
-        user_state_size_max: Size of the application's part of one push/pull.
-        user_message_size_max: Size of one reliable message.
+        pending_pings_max: Maximum number of pings awaiting an ack: the application's pings,
+            indirect pings for other members, and pings that check a member's old address.
+        parts_max: Maximum number of parts in one received packet, nested ones counted.
+        nesting_max: Maximum depth of compounds and compressions in a packet.
+        packet_decompressed_max: Maximum size to which one packet may expand; by default the maximum
+            packet size, as senders compress to save bytes, not to send more.
+        streams_buffered_max: Maximum bytes of incomplete messages buffered across all streams.
+        frame_size_max: Maximum size of an encrypted or compressed stream frame.
+        stream_decompressed_max: Maximum size to which one stream frame may expand.
+        push_pull_nodes_max: Maximum number of entries of one push/pull.
+        user_state_size_max: Maximum size of the application's part of one push/pull.
+        user_message_size_max: Maximum size of one reliable message.
     """
 
     probe_interval: float = field(default=1.0, validator=_seconds())
@@ -271,7 +272,7 @@ class Config:
 
     @classmethod
     def wan(cls, **changes: Any) -> Config:
-        """Return memberlist's WAN profile: sites far apart, slower and more patient."""
+        """Return memberlist's WAN profile: distant sites, with longer intervals and timeouts."""
         preset: dict[str, Any] = {
             "probe_interval": 5.0,
             "probe_timeout": 3.0,
@@ -288,7 +289,7 @@ class Config:
 
     @classmethod
     def local(cls, **changes: Any) -> Config:
-        """Return memberlist's local profile: members on one machine, quick to react."""
+        """Return memberlist's local profile: members on one host, with short timeouts."""
         preset: dict[str, Any] = {
             "probe_timeout": 0.2,
             "indirect_checks": 1,
@@ -303,5 +304,5 @@ class Config:
         return cls(**(preset | changes))
 
     def changed(self, **changes: Any) -> Config:
-        """Return a copy with some fields changed, validated anew."""
+        """Return a validated copy with some fields changed."""
         return evolve(self, **changes)

@@ -1,6 +1,6 @@
-"""What every part of one machine shares: its clock, randomness, timers, outputs and counters.
+"""State shared by all parts of a `Memberlist`: clock, randomness, timers, outputs and counters.
 
-Owns the queue of outputs and the health score's events. Knows nothing of the protocol.
+Owns the queue of outputs and the health score's events. Independent of the protocol.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from memberlist.timers import Timers
 
 
 class Core:
-    """The common ground of a machine's parts.
+    """The state shared by all parts of a `Memberlist`.
 
     Attributes:
         name: Our own name in the protocol.
         config: The member's configuration.
         rng: The only source of randomness.
-        now: Newest time that any input gave, seconds; only the machine sets it, and never back.
+        now: The latest time passed to any input, in seconds; it never decreases.
         outputs: Not yet fetched outputs, oldest first.
-        timers: The machine's deadlines, of all parts.
-        stats: The machine's counters.
+        timers: The state machine's deadlines, of all parts.
+        stats: The state machine's counters.
         awareness: Our own health score; change it by `adjust_health`, which reports it.
         leaving: Whether `leave` was called: claims that we are dead are then not refuted.
     """
@@ -56,7 +56,7 @@ class Core:
         self.leaving = False
 
     def advance(self, now: float) -> None:
-        """Advance to the caller's time; an older one counts as the newest seen."""
+        """Advance the clock to the caller's time; an earlier time is ignored."""
         if type(now) is float and self.now <= now <= TIME_MAX:
             self.now = now
         elif type(now) is not float or not now <= self.now:  # true for nan as well

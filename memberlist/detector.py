@@ -1,8 +1,8 @@
-"""The failure detector: probing others, helping others to probe, and answering.
+"""The failure detector: sends probes, relays indirect pings, and responds to pings.
 
-Owns the probe that is under way, the pings that wait for an ack, and what a missing answer says
-about us (health) or about the other member (suspicion). Knows nothing of streams but how to request
-one, and leaves what a suspicion means to membership.py.
+Owns the probe in progress and the pings that await an ack, and decides whether a missing response
+affects the local health score or starts a suspicion. It only requests streams, and leaves the
+handling of suspicions to membership.py.
 
 Source: SWIM section 3; Lifeguard (2018), LHA-Probe and Buddy System; memberlist `state.go`.
 """
@@ -51,11 +51,11 @@ _SEQUENCE_MASK = 2**32 - 1
 
 
 def nack_delay(probe_interval: float, probe_timeout: float) -> float:
-    """Return how long a helper waits for an answer to its own ping before it sends a nack.
+    """Return how long a helper waits for a response to its own ping before it sends a nack.
 
     The nack must be back before the prober's period ends: the prober has waited `probe_timeout`
     already. The paper says 80 % of the timeout (footnote 5), which is too late in the WAN preset;
-    memberlist waits all of it, which is too late in both.
+    memberlist waits for the whole timeout, which is too late in both presets.
 
     >>> nack_delay(1.0, 0.5), round(nack_delay(5.0, 3.0), 3)
     (0.4, 1.6)
@@ -64,24 +64,24 @@ def nack_delay(probe_interval: float, probe_timeout: float) -> float:
 
 
 class Probe:
-    """One probe under way.
+    """One probe in progress.
 
     Attributes:
         node: The member, as it was when the probe began.
         sequence: Number of the direct ping and the indirect ones.
         sent_at: When the direct ping went out.
-        health: Our score when it began.
-        timer: Ends the present stage.
-        deadline: When the probe is given up, once helpers are asked.
-        helpers: The members asked for help.
+        health: The local health score when the probe began.
+        timer: Ends the current stage.
+        deadline: When the probe is given up, once indirect pings are sent.
+        helpers: The members that were sent an indirect ping.
         nackers: Addresses of helpers that have sent a nack.
-        nacks_expected: How many helpers can send one.
-        nacks_due: When the nack of the slowest honest helper would have come.
+        nacks_expected: How many helpers can send a nack.
+        nacks_due: When the nack of the slowest healthy helper would have arrived.
         stream: State of the stream ping: off, pending, failed, answered.
         failed: Whether the probe was given up: only nacks count from then on.
     """
 
-    # Most probes are answered at once, and need no more than the class has of these.
+    # Most probes are answered immediately, and need only these class-level defaults.
     deadline: float = math.inf
     helpers: tuple[Node, ...] = ()
     nackers: tuple[Address, ...] = ()
@@ -141,7 +141,7 @@ class _Question:
         address: The address that is asked.
         tries: How often the ping is still to be sent.
         ended: Called with whether it was answered.
-        timer: Ends the present try.
+        timer: Ends the current try.
     """
 
     sequence: int
@@ -153,7 +153,7 @@ class _Question:
 
 
 class FailureDetector:
-    """Probes one member a period, round robin; answers and relays the probes of others."""
+    """Probes one member per period, round robin; responds to pings and relays indirect ones."""
 
     def __init__(
         self,
@@ -184,12 +184,12 @@ class FailureDetector:
     # --- life --------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Begin to probe at a random part of the period, so that members don't march in step."""
+        """Start probing at a random offset in the period, so that members are not synchronised."""
         delay = (1.0 - self._core.rng.random()) * self._core.config.probe_interval
         self._tick_timer = self._core.timers.arm(self._core.now + delay, self._tick)
 
     def stop(self) -> None:
-        """Forget every probe and ping; the machine clears the timers."""
+        """Forget every probe and ping; the state machine clears the timers."""
         for _, waiting in self._waiting.values():
             if isinstance(waiting, _Manual):
                 self._core.emit(PingFailed(waiting.sequence, waiting.name))
@@ -202,15 +202,15 @@ class FailureDetector:
         self._payload = payload
 
     def set_address(self, address: Address) -> None:
-        """Have pings answered to another address of ours."""
+        """Set the address to which acks for our pings are sent."""
         self._own_address = address
         self._source = source_fields(address, self._core.name)
 
     def next_answer(self, notify: Callable[[Node], None]) -> None:
         """Call `notify` once, with the next member that answers a probe.
 
-        That is a random member, as probes go in random order, and one that surely has its address:
-        the table may be out of date, and another member live there.
+        That member is random, because probes go in random order, and it is known to be at its
+        address. The table alone may be out of date, and another member may have taken the address.
         """
         self._wanted = notify
 
@@ -238,8 +238,8 @@ class FailureDetector:
         """Answer a ping that names us, or no member.
 
         Raises:
-            DecodeError: It is malformed; or `wrong-node`: it asks for a member that had our address
-                before.
+            DecodeError: The ping is malformed; or `wrong-node`: it names a member that had our
+                address before.
         """
         sequence, node, reply_to, _ = read_ping(ping)
         if node and node != self._core.name:
@@ -250,10 +250,10 @@ class FailureDetector:
         """End the ping that an ack answers; a late ack, which is normal, ends nothing.
 
         Returns:
-            Whether the ping was not ours, but one of a member that had our address before.
+            Whether the ping was sent by a member that had our address before, and not by us.
 
         Raises:
-            DecodeError: It is malformed.
+            DecodeError: The ack is malformed.
         """
         sequence, payload = read_ack(ack)
         waiting = self._waiting.get(sequence)
@@ -287,7 +287,7 @@ class FailureDetector:
         probe.timer = core.timers.arm(now + timeout, self._ask_helpers, probe)
 
     def _send_with_accusation(self, node: Node, message: bytes) -> None:
-        """Ping by the buddy system: a suspected member learns of it at once, and can refute."""
+        """Ping with the suspect message attached, so that the member can refute (buddy system)."""
         accusation = encode_suspect(node.incarnation, node.name, self._core.name)
         both = encode_compound([message, accusation])
         if len(both) > self._news.room:  # Long names: the ping matters more.
@@ -321,7 +321,7 @@ class FailureDetector:
         self._tick_timer = core.timers.move(probe.timer, at, self._tick)
 
     def _ask_helpers(self, probe: Probe) -> None:
-        """No direct ack came: ask helpers, and try a stream beside them."""
+        """After the direct ping timed out, send indirect pings and a stream ping."""
         core = self._core
         config = core.config
         probe.deadline = probe.sent_at + config.probe_interval * (probe.health + 1)
@@ -356,11 +356,11 @@ class FailureDetector:
             self._open_stream_ping(probe)
 
     def stream_ping_ended(self, probe: Probe, answered: bool) -> None:
-        """Note how the stream ping ended. That counts only when the probe ends."""
+        """Record the result of the stream ping, which is evaluated when the probe ends."""
         probe.stream = "answered" if answered else "failed"
 
     def nacked(self, nack: Nack, source: Address) -> None:
-        """Note that a helper lives and got no answer either; each helper counts once."""
+        """Record a nack: the helper is alive but got no ack either. Each helper counts once."""
         probe = self._nacks.get(nack.sequence)
         if probe is None or source in probe.nackers or len(probe.nackers) >= probe.nacks_expected:
             return
@@ -422,7 +422,7 @@ class FailureDetector:
     # --- helping others ----------------------------------------------------------------------
 
     def relay(self, request: IndirectPing, source: Address) -> None:
-        """Ping a member for another one."""
+        """Ping a member on behalf of another member."""
         core = self._core
         if len(request.node) > NAME_SIZE_MAX or not self._news.fits_probe(request.node):
             core.reject(source, "name-too-large", "a ping with it would not fit a packet")
@@ -464,10 +464,10 @@ class FailureDetector:
     # --- pings of the application, and questions ---------------------------------------------
 
     def require_room(self) -> None:
-        """Check that one more ping may wait.
+        """Check that there is room for one more pending ping.
 
         Raises:
-            QueueFull: Too many pings wait already.
+            QueueFull: Too many pings are pending.
         """
         limit = self._core.config.pending_pings_max
         if len(self._waiting) >= limit:
@@ -497,16 +497,16 @@ class FailureDetector:
     def ask(
         self, name: str, address: Address, ended: Callable[[bool], None], *, tries: int
     ) -> bool:
-        """Ask an address whether it answers to a name; return False if that is impossible now.
+        """Check by ping whether a member is at an address; return False if no ping can be sent.
 
-        The ping carries no news: a member of another cluster may live there, and would believe
-        them.
+        The ping carries no gossip, because a member of another cluster may be at the address and
+        would accept it.
 
         Args:
             name: The name.
-            address: The address that is asked.
+            address: The address to ping.
             ended: Called once, with whether the ping was answered.
-            tries: How often the ping is sent before silence counts as a no.
+            tries: The number of pings to send before concluding that the member is not there.
         """
         if len(self._waiting) >= self._core.config.pending_pings_max:
             return False
@@ -536,7 +536,7 @@ class FailureDetector:
         question.ended(False)
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the invariants; for tests."""
         # Our own probe comes on top of the limit.
         assert len(self._waiting) <= self._core.config.pending_pings_max + 1
         assert all(probe.nacks_expected >= len(probe.nackers) for probe in self._nacks.values())

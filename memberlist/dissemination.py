@@ -1,7 +1,7 @@
-"""Getting news out: gossip rounds, piggybacking, and fair shares of each packet's room.
+"""Dissemination: gossip rounds, piggybacking, and fair sharing of each packet's space.
 
-Owns both broadcast queues (membership news and the application's) and every datagram that leaves.
-Knows nothing of what a message means.
+Owns both broadcast queues (membership updates and the application's) and every datagram that is
+sent. Independent of what a message means.
 
 Source: SWIM section 4.1; memberlist `state.go` (gossip), `broadcast.go`, `net.go` (rawSendMsg).
 """
@@ -29,17 +29,17 @@ from memberlist.wire.packet import (
     encode_compound,
 )
 
-#: Most bytes of an indirect ping, the larger of both pings, beside the two names in it.
+#: Maximum size of an indirect ping, the larger kind of ping, excluding its two names.
 PROBE_SIZE = 128
 
 
 class Dissemination:
-    """Queues of news, and the packets that carry them."""
+    """The broadcast queues, and the packets that carry their messages."""
 
     def __init__(
         self, core: Core, table: MemberTable, packets: PacketCodec, transport: Sockets | Messages
     ) -> None:
-        """Wire the queues.
+        """Initialise the queues.
 
         Args:
             core: Clock, timers and outputs.
@@ -55,7 +55,7 @@ class Dissemination:
         self.room = core.config.datagram_size - packets.overhead
         # Largest message that fits a compound.
         self.message_size_max = self.room - COMPOUND_OVERHEAD - COMPOUND_PART_OVERHEAD
-        # Longest name, in bytes, that fits a ping beside ours.
+        # Longest name, in bytes, that fits a ping together with our name.
         self._name_size_max = self.message_size_max - PROBE_SIZE - len(core.name.encode())
         self._membership = BroadcastQueue()
         # The application's queues by priority; invariant: `_priorities` is descending.
@@ -78,7 +78,7 @@ class Dissemination:
     # --- single packets ----------------------------------------------------------------------
 
     def send(self, to: Address, message: bytes) -> None:
-        """Send one message, with as much news as fits beside it."""
+        """Send one message, and piggyback as many broadcasts as fit."""
         if self._membership.count or self._user_count:
             parts = self._collect(self.message_size_max - len(message), COMPOUND_PARTS_MAX - 1)
             if parts:
@@ -96,7 +96,7 @@ class Dissemination:
     # --- news --------------------------------------------------------------------------------
 
     def announce(self, name: str, message: bytes) -> None:
-        """Gossip a membership message; it supersedes older news of the same member."""
+        """Gossip a membership message; it supersedes older ones about the same member."""
         if len(message) > self.message_size_max:
             self._core.stats.reject("too-large-to-gossip")
             self._membership.discard(name)
@@ -105,7 +105,7 @@ class Dissemination:
         self.wake()
 
     def announce_newcomers(self, nodes: Iterable[Node]) -> None:
-        """Gossip that members are alive of which there is no news yet."""
+        """Gossip alive messages for members that have no queued broadcast yet."""
         fitting = []
         for node in nodes:
             message = node.wire or encode_alive(node)
@@ -117,7 +117,7 @@ class Dissemination:
         self.wake()
 
     def withdraw(self, name: str) -> None:
-        """Remove the news of a member."""
+        """Remove the queued broadcast about a member."""
         self._membership.discard(name)
 
     def announce_alive(self, node: Node) -> None:
@@ -128,8 +128,8 @@ class Dissemination:
         """Check that a broadcast of the application can be queued.
 
         Raises:
-            PayloadTooLarge: It would not fit a packet.
-            QueueFull: Too many wait already.
+            PayloadTooLarge: The payload would not fit a packet.
+            QueueFull: The queue is full.
         """
         if len(payload) >= self.message_size_max:  # A type byte comes in front.
             raise PayloadTooLarge(len(payload), self.message_size_max - 1)
@@ -140,7 +140,7 @@ class Dissemination:
             raise QueueFull("user broadcasts", limit)
 
     def broadcast(self, payload: bytes, key: str | None, priority: int) -> int:
-        """Queue a broadcast of the application that was checked, and return its number."""
+        """Queue an application broadcast that has been validated, and return its number."""
         queue = self._user.get(priority)
         if queue is None:
             queue = self._user[priority] = OrderedQueue()
@@ -166,21 +166,21 @@ class Dissemination:
 
     @property
     def membership_count(self) -> int:
-        """Membership messages that wait."""
+        """The number of queued membership messages."""
         return self._membership.count
 
     @property
     def user_count(self) -> int:
-        """User broadcasts that wait."""
+        """The number of queued user broadcasts."""
         return self._user_count
 
     # --- gossip ------------------------------------------------------------------------------
 
     def wake(self) -> None:
-        """Arm the gossip timer if there is news and a member to send it to.
+        """Arm the gossip timer if there are broadcasts and a member to send them to.
 
-        An idle member does not wake at all. The first round after a pause comes at a random part
-        of the interval, as a free-running ticker's would.
+        An idle member does not wake at all. The first round after a pause comes at a random offset
+        in the interval, as a free-running ticker's would.
         """
         if self._gossip_timer is not None:
             return
@@ -192,7 +192,7 @@ class Dissemination:
             self._gossip_timer = self._core.timers.arm(self._core.now + delay, self._gossip)
 
     def _gossip(self, _: object) -> None:
-        """Send the news to a few random members, and repeat that while there is some."""
+        """Send broadcasts to a few random members, and repeat while any are queued."""
         config = self._core.config
         leaving = self._core.leaving  # Our farewell goes to suspected members too.
         receivers = []
@@ -212,10 +212,10 @@ class Dissemination:
             self._gossip_timer = self._core.timers.arm(at, self._gossip)
 
     def _accuse(self, node: Node) -> None:
-        """Send a member the accusation against it, so that it can refute if it lives.
+        """Send a member the suspect or dead message about it, so that it can refute if alive.
 
         It gets nothing else: a member of another cluster may have its address by now, and would
-        believe our news.
+        accept our gossip.
         """
         accuse = encode_suspect if node.state is SUSPECT else encode_dead
         accusation = accuse(node.incarnation, node.name, self._core.name)
@@ -239,8 +239,8 @@ class Dissemination:
 
         While both have messages, they take turns in going first.
 
-        Deviation: memberlist gives the application only what its own news leave, so that user
-        messages starve under churn (memberlist #299).
+        Deviation: memberlist gives the application only the space that membership updates leave, so
+        that user messages starve under churn (memberlist #299).
         """
         limit = self._retransmit_limit()
         if not self._user_count:
@@ -259,7 +259,7 @@ class Dissemination:
         return messages + second(room, parts - len(messages), limit, times)
 
     def _retransmit_limit(self) -> int:
-        """Return the limit for the present size of the cluster, computed once a size."""
+        """Return the limit for the current size of the cluster, computed once a size."""
         n = len(self._table)
         if n != self._limit_for[0]:
             self._limit_for = (n, retransmit_limit(self._core.config.retransmit_mult, n))
@@ -311,7 +311,7 @@ class Dissemination:
         self._core.emit(BroadcastFinished(broadcast.number, outcome, broadcast.transmits))
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the invariants; for tests."""
         self._membership.check_invariants()
         for queue in self._user.values():
             queue.check_invariants()

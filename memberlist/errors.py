@@ -1,7 +1,7 @@
-"""What can be refused, and how: one small tree of exceptions.
+"""The exceptions of the `memberlist` package.
 
 A command that raises has changed nothing. `DecodeError` is raised by the codec's functions only;
-inside the machine it becomes a `PacketRejected` or `StreamRejected` event.
+inside the state machine it becomes a `PacketRejected` or `StreamRejected` event.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ class MemberlistError(Exception):
 
 
 class DecodeError(MemberlistError):
-    """Bytes of a peer that are not what the protocol allows, or exceed a named limit.
+    """Input from a peer violates the protocol or exceeds a configured limit.
 
     Attributes:
         reason: A short stable word for counters and events, such as `truncated` or `too-large`.
@@ -50,7 +50,7 @@ class PayloadTooLarge(MemberlistError):
 
 
 class QueueFull(MemberlistError):
-    """A bounded queue has no room; try again after some of it was sent.
+    """A bounded queue is full; retry after some of its entries have been sent.
 
     Attributes:
         limit: Entries that the queue holds.
@@ -67,7 +67,7 @@ class KeyringError(MemberlistError):
 
 
 class NotRunning(MemberlistError):
-    """The machine has left, or is leaving: only `rejoin` brings it back."""
+    """The member has left or is leaving; only `rejoin` reactivates it."""
 
 
 def _restore(kind: type[Exception], args: tuple[object, ...]) -> Exception:

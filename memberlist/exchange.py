@@ -1,8 +1,8 @@
 """Streams: joins, push/pulls, reliable messages and fallback pings, one exchange each.
 
-Owns every stream that is open and its deadline, joins under way, and the periodic push/pull.
-Knows nothing of sockets (the driver's) or bytes (streams.py), and leaves what a peer's state means
-to membership.py.
+Owns every stream that is open and its deadline, joins in progress, and the periodic push/pull.
+Independent of sockets (the driver's) or bytes (streams.py), and leaves the merging of a peer's
+state to membership.py.
 
 Source: SWIM does not have this; memberlist `net.go` (streams), `state.go` (push/pull).
 """
@@ -43,7 +43,7 @@ from memberlist.wire.streams import (
     seal_stream,
 )
 
-#: Seeds of one join that are contacted at once.
+#: Seeds of one join that are contacted concurrently.
 JOIN_CONCURRENCY = 8
 #: Seconds without a byte after which an accepted stream gives way to another if there are too many.
 SILENCE_MAX = 1.0
@@ -76,7 +76,7 @@ SERVE, PUSH_PULL, USER, PING = _Purpose
 
 @define(eq=False)
 class _Join:
-    """A join under way; `outcomes` fill up in any order.
+    """A join in progress; `outcomes` is filled in any order.
 
     With `names` each seed is asked for its member first, and contacted only if that answers.
     """
@@ -105,7 +105,7 @@ class _Stream:
         peer: The other side.
         purpose: The kind of its exchange.
         decoder: Reads what the other side sends.
-        timer: Ends it when its time is over.
+        timer: Closes the stream when it times out.
         opened: Whether it is connected.
         heard_at: When it was made, or a part of a message came.
         join: The join it belongs to; `seed` is the place of its seed there.
@@ -147,18 +147,18 @@ class Exchanges:
         contacted: Callable[[Address, bool], None],
         announce: Callable[[Address], None],
     ) -> None:
-        """Wire the exchanges.
+        """Initialise the exchanges.
 
         Args:
             core: Clock, timers and outputs.
             table: The members.
-            membership: Decides what is believed of peers' states.
+            membership: Merges peers' states.
             transport: Carries the streams.
             keyring: Shared with the application, which may change its keys at any time.
             entropy: Returns random bytes for nonces.
             user_state: Returns the application's part of a push/pull; True is passed for a join.
-            ask: Asks an address, twice if need be, whether it answers to a name, and calls back
-                with the result; returns False when it is impossible now.
+            ask: Pings an address, twice if necessary, to check whether a named member is there, and
+                calls back with the result; returns False if no ping can be sent now.
             stream_ping_ended: Called with how a fallback ping ended.
             next_answer: Calls back with the next member that answers a probe.
             contacted: Called with each seed, and whether states were exchanged with it.
@@ -206,7 +206,7 @@ class Exchanges:
     # --- life --------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Begin the periodic push/pulls, at a random part of the first period.
+        """Begin the periodic push/pulls, at a random offset in the first period.
 
         Deviation: memberlist does not scale the first period. A large cluster whose members start
         from a snapshot (`known`) would have as many push/pulls at once as it has members.
@@ -236,7 +236,7 @@ class Exchanges:
             self._arm_push_pull(delay)
 
     def stop(self) -> None:
-        """Close every stream and open no other: the machine is over."""
+        """Close every stream and open no more, because the member has left."""
         for stream in list(self._streams.values()):
             if stream.join is not None:
                 stream.join.give_up("left")
@@ -254,10 +254,10 @@ class Exchanges:
     # --- what the application asks for -------------------------------------------------------
 
     def require_room(self) -> None:
-        """Check that the application may have one more stream opened.
+        """Check that the application may open one more stream.
 
         Raises:
-            QueueFull: Too many streams that we opened are under way.
+            QueueFull: Too many outbound streams are open.
         """
         limit = self._core.config.outbound_streams_max
         if len(self._streams) - self._accepted >= limit:
@@ -286,7 +286,7 @@ class Exchanges:
         return stream.number
 
     def stream_ping(self, probe: Probe) -> None:
-        """Ping a member on a stream, while the probe's deadline lasts."""
+        """Ping a member on a stream, until the probe's deadline."""
         timeout = max(probe.deadline - self._core.now, 0.001)
         stream = self._open(probe.node.address, PING, timeout)
         stream.probe = probe
@@ -295,8 +295,9 @@ class Exchanges:
     def push_pull_next(self) -> None:
         """Exchange states with the next member that answers a probe.
 
-        Deviation: memberlist chooses any member that it believes alive. If that has just died, and
-        a member of another cluster got its address, the exchange would merge both clusters.
+        Deviation: memberlist chooses any member that it considers alive. If that member has just
+        died, and a member of another cluster got its address, the exchange would merge both
+        clusters.
         """
         self._next_answer(self._push_pull)
 
@@ -375,9 +376,9 @@ class Exchanges:
     # --- what the driver reports -------------------------------------------------------------
 
     def accepted(self, source: Address) -> int:
-        """Accept a stream that a peer opened; over the limit it is refused at once.
+        """Accept an inbound stream; above the limit it is rejected immediately.
 
-        But strangers who say nothing keep no member out: they give way.
+        The oldest stream is evicted instead if it has been silent for `SILENCE_MAX` seconds.
         """
         number = self._next_accepted
         self._next_accepted += 2
@@ -445,7 +446,7 @@ class Exchanges:
         return message
 
     def closed(self, number: int) -> None:
-        """Process the end of a stream: for a user message the peer's receipt, else a failure."""
+        """Process the end of a stream: it confirms a user message, and fails any other exchange."""
         stream = self._streams.get(number)
         if stream is None:
             return
@@ -565,7 +566,7 @@ class Exchanges:
         self.push_pull_next()
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the invariants; for tests."""
         serving = [stream for stream in self._streams.values() if stream.purpose is SERVE]
         assert len(serving) == self._accepted <= self._core.config.streams_max
         assert all(stream.timer is not None for stream in self._streams.values())

@@ -1,17 +1,16 @@
-"""Coming together again after a partition that lasted until both sides had forgotten each other.
+"""Heal a partition that lasted so long that both sides have forgotten each other.
 
-Owns the list of lost members and of the seeds of joins. An address is not a member: another one may
-live there by now, even of another cluster. So a lost member is asked by its name, with one small
-packet, and states are exchanged only if it answers. Two kinds of seeds are contacted without that
-question: those at which no member was ever reached, and host names, which may lead elsewhere each
-time that a driver resolves them.
+Owns the list of lost members and the seeds of joins. An address does not identify a member: another
+member, even of another cluster, may have taken it. A lost member is therefore pinged by name, with
+one small packet, and states are exchanged only if it responds. Two kinds of seeds are contacted
+without that ping: seeds at which no member was ever reached, and host names, which may resolve to a
+different address each time.
 
-The rates are those of the whole cluster: each of n members does an n-th of the work, so that
-neither a seed nor the address of a dead member gets more packets from a thousand members than from
-three.
+The rates apply to the whole cluster: each of n members does an n-th of the work, so that neither a
+seed nor the address of a dead member gets more packets from a thousand members than from three.
 
 Source: foca's periodic announce to down members; ScaleCube's sync with seeds. memberlist has
-nothing like it: its halves stay apart for ever (memberlist #222).
+nothing like it: its halves stay apart forever (memberlist #222).
 """
 
 from __future__ import annotations
@@ -51,7 +50,7 @@ class _Seed:
 
 
 class Healer:
-    """Looks for lost members and seeds, once each `heal_interval` at most."""
+    """Tries to contact lost members and seeds, at most once per `heal_interval`."""
 
     def __init__(
         self,
@@ -81,7 +80,7 @@ class Healer:
 
     @property
     def remembered(self) -> tuple[str, ...]:
-        """Names of lost members that are out of the table and still looked for."""
+        """Names of lost members that are no longer in the table but are still contacted."""
         return tuple(self._remembered)
 
     # --- lost members and seeds --------------------------------------------------------------
@@ -97,7 +96,7 @@ class Healer:
         self.wake()
 
     def contacted(self, address: Address, *, reached: bool) -> None:
-        """Note whether a member was reached at an address, if that is a seed."""
+        """Record whether a member was reached at an address, if that is a seed."""
         seed = self._seeds.get(canonical(address))
         if seed is None:
             return
@@ -110,8 +109,9 @@ class Healer:
     def remember(self, name: str, address: Address) -> None:
         """Remember a lost member that is not in the table.
 
-        If there are too many, those lost first and last are kept, as a network may split before a
-        day of crashes or after it; and those at seeds, as other members may know no others.
+        If there are too many, the members lost first and last are kept, because a partition may
+        begin before or after a series of crashes. Members at seed addresses are also kept, because
+        they may be the only ones that other members know.
         """
         limit = self._core.config.remembered_max
         self._remembered.pop(name, None)
@@ -124,7 +124,7 @@ class Healer:
         self.wake()
 
     def forget(self, name: str, address: Address | None) -> bool:
-        """Stop looking for a member, and for a seed at its address; return whether we looked."""
+        """Stop contacting a member and any seed at its address; return whether there was either."""
         remembered = self._remembered.pop(name, None)
         if remembered is not None:
             address = remembered[1]
@@ -141,7 +141,7 @@ class Healer:
             self._timer = self._core.timers.arm(self._core.now + delay, self._heal)
 
     def stop(self) -> None:
-        """Stop looking until `wake`."""
+        """Stop contacting lost members and seeds until `wake`."""
         self._core.timers.cancel(self._timer)
         self._timer = None
 
@@ -156,8 +156,8 @@ class Healer:
     def _ask_the_lost(self, share: float) -> None:
         """Ask some lost members by name, and exchange states with those that answer.
 
-        The more are lost, the more are asked: so a member that can be found is found as soon among
-        many that are gone for good as among few.
+        The number of members pinged grows with the number lost, so that a reachable member is found
+        equally fast among many permanently lost members as among few.
         """
         random = self._core.rng.random
         lost = self._lost()
@@ -172,7 +172,7 @@ class Healer:
                 self.look_for(name, address)
 
     def look_for(self, name: str, address: Address) -> None:
-        """Ask an address for a member by its name, and exchange states with it if it answers."""
+        """Ping a member by name at an address, and exchange states with it if it responds."""
         self._ask(name, address, partial(self._contact, [address]))
 
     def _lost(self) -> list[tuple[str, Address]]:
@@ -190,7 +190,7 @@ class Healer:
         return {node.address for node in self._table if node.state <= SUSPECT}
 
     def _try_seeds(self, share: float) -> None:
-        """Exchange states with the seeds whose turn it is, unless a known member lives there."""
+        """Exchange states with the seeds whose turn it is, unless a known member is there."""
         alone = not self._table.has_company
         due = [key for key in list(self._seeds) if self._is_due(key, share, alone=alone)]
         inhabited = self._inhabited() if due else set()

@@ -1,6 +1,6 @@
-"""What a packet's messages mean: which part of the machine handles which kind.
+"""Dispatch each message of a packet to the component that handles its type.
 
-Owns the table of message types, and the limits on what one packet may ask for. Knows nothing of
+Owns the table of message types, and the limits on what one packet may request. Independent of
 layers (packet.py) or rules (membership.py, detector.py).
 
 Source: memberlist `net.go` (handleCommand).
@@ -25,8 +25,8 @@ from memberlist.wire.codec import (
 from memberlist.wire.messages import Dead, MessageType, Suspect
 from memberlist.wire.packet import PacketCodec
 
-#: Most pings, direct and indirect, that are served of one packet: each makes us send a packet,
-#: filled up with news, to an address that the ping names.
+#: Maximum number of direct and indirect pings served per packet. Each one makes us send a packet,
+#: filled with gossip, to an address that the ping specifies.
 ASKED_MAX: Final = 16
 
 #: Handles a message with its type byte, given the address that the packet came from. Returns True

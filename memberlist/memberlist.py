@@ -1,8 +1,8 @@
-"""The machine: one member of a cluster, without sockets, clock or threads.
+"""The `Memberlist` state machine: one member of a cluster, without sockets, clock or threads.
 
-Owns the inputs, their checks, and the wiring of the parts. The rules themselves live in
-membership.py (what is believed), detector.py (who is probed), dissemination.py (what is gossiped),
-exchange.py (streams) and healing.py (who is missing).
+Contains the inputs, their validation, and the setup of the components. The protocol rules are in
+membership.py (member states), detector.py (probes), dissemination.py (gossip), exchange.py
+(streams) and healing.py (lost members).
 """
 
 from __future__ import annotations
@@ -85,33 +85,33 @@ def _packet_codec(
 
 
 class Memberlist:
-    """One member: feed it what arrives, send what it puts out, wake it when it asks.
+    """One member: pass in received data, carry out its outputs, and call it on each timeout.
 
     Every input takes the caller's monotonic time in seconds as its last positional argument and
-    queues outputs; `poll` hands them out one by one. Options follow the time.
+    queues outputs; `poll` returns them one by one. Options are keyword arguments.
 
     Args:
-        name: Unique in the cluster, 1 to 512 bytes of UTF-8; Serf wants at most 128.
+        name: Unique in the cluster, 1 to 512 bytes of UTF-8; Serf allows at most 128.
         address: The IP and port at which others reach this member by UDP and TCP. None for a
             transport that delivers messages to named peers: the only effect is then `SendMessage`,
             the only network input is `receive_message`, and every address is `(name, 0)`.
-        config: A preset or a change of one.
-        rng: The only source of randomness in the protocol: `Random()` where a service runs, a
-            seeded one in tests. One number is drawn; with the name it seeds this member's own
-            generator, so that members whose seeds are the same still don't march in step.
-        now: The present time.
+        config: A preset, or a modified preset.
+        rng: The only source of randomness in the protocol: `Random()` in production, a seeded one
+            in tests. One number from it, together with the name, seeds this member's own generator,
+            so that members with the same seed are not synchronised.
+        now: The current time.
         meta: The application's metadata, at most `config.meta_size_max` bytes.
-        incarnation: Highest incarnation of an earlier life, if remembered; this life begins
-            one above it, if there is a higher one, so that no stale record outranks it.
+        incarnation: The highest incarnation of an earlier run, if known. This run starts one above
+            it, unless it is already the maximum, so that no stale record takes precedence.
         keyring: Keys to encrypt with; you may change them at any time. An empty one encrypts
             nothing until a key is added.
         entropy: Returns random bytes for nonces; the operating system's by default.
         user_state: Returns the application's part of a push/pull; True is passed for a join.
-        accept: Vetoes a member that is new or changed; False refuses it.
-        accept_merge: Vetoes a whole join, given the other side's nodes.
+        accept: Called for a new or changed member; False rejects the member.
+        accept_merge: Called with the other side's nodes during a join; False rejects the join.
         stream_ping: Whether a member may be pinged on a stream, if `config.stream_pings`.
         known: Members to treat as alive at the start, as from a snapshot; the failure detector
-            finds those that are gone. Machines that are given one `Roster` share its memory.
+            finds those that are gone. State machines that are given one `Roster` share its memory.
 
     Raises:
         ValueError, TypeError: An argument is out of its range.
@@ -229,7 +229,7 @@ class Memberlist:
 
     @property
     def incarnation(self) -> int:
-        """Our own incarnation; remember it to come back above it."""
+        """Our own incarnation; save it and pass it to the constructor after a restart."""
         return self._table.own.incarnation
 
     @property
@@ -258,12 +258,12 @@ class Memberlist:
 
     @property
     def is_disputed(self) -> bool:
-        """Whether our name is known at another address too, which is being asked."""
+        """Whether our name is also known at another address, which is being checked."""
         return self._membership.is_disputed
 
     @property
     def is_leaving(self) -> bool:
-        """Whether `leave` was called, and `rejoin` not since."""
+        """Whether `leave` was called without a later `rejoin`."""
         return self._core.leaving
 
     @property
@@ -293,7 +293,7 @@ class Memberlist:
         }
 
     def check_invariants(self) -> None:
-        """Assert everything that must always hold; for tests and simulations. O(n)."""
+        """Assert the invariants; for tests and simulations. O(n)."""
         self._core.timers.check_invariants()
         self._table.check_invariants()
         self._news.check_invariants()
@@ -316,7 +316,7 @@ class Memberlist:
         return self._core.timers.next()
 
     def handle_timeout(self, now: float) -> None:
-        """Fire what is due at `now`; early calls do nothing, late ones fire each timer once."""
+        """Fire the timers due at `now`, each once however late; an early call does nothing."""
         self._advance(now)
         if self._over:
             return
@@ -329,9 +329,9 @@ class Memberlist:
     # --- inputs from the network -------------------------------------------------------------
 
     def receive_datagram(self, data: bytes, source: Address, now: float) -> None:
-        """Process one UDP packet, whatever it holds.
+        """Process one UDP packet, which may contain any bytes.
 
-        Outputs: an ack; events of what was believed; or `PacketRejected`, once for each part
+        Outputs: an ack; events for the accepted updates; or `PacketRejected`, once for each part
         that is malformed.
 
         Raises:
@@ -382,7 +382,7 @@ class Memberlist:
         """Accept a TCP stream that another member opened to us.
 
         Returns:
-            Its number, which is odd; -1 if we have left: close the connection.
+            The stream's number, which is odd; -1 if we have left: close the connection.
         """
         if self._messages is not None:
             raise ValueError(_NO_ADDRESS)
@@ -393,12 +393,12 @@ class Memberlist:
         return self._exchanges.accepted(source)
 
     def stream_opened(self, stream: int, now: float) -> None:
-        """Note that a stream of ours is connected. Outputs: what we send on it."""
+        """Record that an outbound stream is connected. Outputs: the data to send on it."""
         self._advance(now)
         self._exchanges.opened(stream)
 
     def stream_received(self, stream: int, data: bytes, now: float) -> None:
-        """Process bytes of a stream, cut anywhere.
+        """Process the next bytes of a stream, split at any position.
 
         Raises:
             TypeError: `data` is not `bytes`.
@@ -409,7 +409,7 @@ class Memberlist:
         self._exchanges.received(stream, data)
 
     def stream_closed(self, stream: int, now: float) -> None:
-        """Note that a stream ended: the peer's EOF, a reset, or a failed connect."""
+        """Record that a stream ended: the peer's EOF, a reset, or a failed connect."""
         self._advance(now)
         self._exchanges.closed(stream)
 
@@ -425,22 +425,22 @@ class Memberlist:
     ) -> int:
         """Exchange states with each seed and return the join's number.
 
-        Outputs: streams, the events of what is learned, at last `JoinFinished`.
+        Outputs: stream effects, events for the members learned, and finally `JoinFinished`.
 
         Args:
             seeds: Addresses; a host may be a name that the driver resolves. For a member without
                 an address: the names of members.
-            now: The present time.
+            now: The current time.
             names: The members at the seeds, one for each, if they are known, as from a snapshot.
-                Each is asked for by name, and if it doesn't answer nothing more is sent: another
-                cluster may have its address by now.
-            remember: Whether seeds, or the members of these names, are looked for again now and
-                then while they are missing.
+                Each is first pinged by name, and nothing more is sent if it doesn't respond,
+                because another cluster may have its address by now.
+            remember: Whether seeds, or the members of these names, are retried periodically while
+                they are missing.
 
         Raises:
-            ValueError: `seeds` is empty or holds something else than addresses; or `names` has
-                another length, or names a member at a host name, not an IP.
-            QueueFull: `config.outbound_streams_max` streams are under way already.
+            ValueError: `seeds` is empty or contains a value that is not an address; or `names` has
+                a different length, or is given for a seed that is not an IP address.
+            QueueFull: `config.outbound_streams_max` streams are in progress already.
             NotRunning: After `leave`.
         """
         self._require_running()
@@ -456,13 +456,13 @@ class Memberlist:
         return self._exchanges.join(seeds, names)
 
     def leave(self, now: float, *, timeout: float = 5.0) -> None:
-        """Announce that we leave; `MemberlistLeft` comes when that was sent to the others.
+        """Announce that this member is leaving; `MemberlistLeft` follows once that is gossiped.
 
         A second call changes nothing.
 
         Args:
-            now: The present time.
-            timeout: Seconds after which we are gone even if it could not be sent to all; > 0.
+            now: The current time.
+            timeout: Seconds after which the leave completes even if it was not fully gossiped; > 0.
         """
         check_timeout(timeout)
         self._advance(now)
@@ -476,10 +476,10 @@ class Memberlist:
         self._leave_timer = self._core.timers.arm(at, self._leave_timed_out)
 
     def rejoin(self, now: float) -> None:
-        """Come back after a `leave`, or call a running one off, in the same object.
+        """Rejoin after a `leave`, or cancel a leave in progress, using the same object.
 
         We announce ourselves with a higher incarnation to the members that we knew, and exchange
-        states with one of them. Call `join` besides if they may be gone.
+        states with one of them. Also call `join` if they may be gone.
 
         Raises:
             ValueError: `leave` was not called before.
@@ -498,7 +498,7 @@ class Memberlist:
         self._exchanges.push_pull_next()
 
     def forget(self, name: str, now: float) -> bool:
-        """Forget a member that is dead or has left, and look for it no more.
+        """Forget a member that is dead or has left, and stop trying to contact it.
 
         A seed of `join` at its address is forgotten too. Others still know it: call this at each
         member that should forget it.
@@ -506,8 +506,8 @@ class Memberlist:
         Outputs: `MemberForgotten`, if it was in the table.
 
         Returns:
-            Whether it was forgotten. False if nothing was known of it, and for a member that is
-            alive or suspect: its next packet would bring it back.
+            Whether the member was forgotten. False if it was unknown, and if it is alive or
+            suspect, because its next packet would add it again.
         """
         check_text(name, "name")
         self._advance(now)
@@ -518,10 +518,11 @@ class Memberlist:
         return self._healer.forget(name, None if node is None else node.address) or known
 
     def look_for(self, name: str, address: Address, now: float) -> None:
-        """Ask an address for a member by its name, and exchange states with it if it answers.
+        """Ping a member by name at an address, and exchange states with it if it responds.
 
-        Lost members are looked for without it, `config.remembered_time` long. Another member at
-        the address gets one ping only, so that no other cluster is joined by mistake.
+        Lost members are contacted automatically for `config.remembered_time`, without this call.
+        Another member at the address gets one ping only, so that no other cluster is joined by
+        mistake.
 
         Raises:
             ValueError: `address` is not an IP and a port.
@@ -548,17 +549,18 @@ class Memberlist:
         self._membership.renew(meta, min(self.incarnation + 1, INCARNATION_MAX))
 
     def update_address(self, address: Address, now: float) -> None:
-        """Announce that we are reached elsewhere from now on, under a new incarnation.
+        """Announce a new address, under a new incarnation.
 
-        The driver listens there already. Members and suspicions stay; others ask the old address
-        first and believe the new one once that keeps silent, after two `config.probe_timeout`. If
-        it still answers they report a `NameConflict`, until each has learnt from us that we moved.
-        Go's memberlist accepts it only after a member left: in a pool with Serf's or Consul's
-        agents call `leave`, wait for `MemberlistLeft`, then call this and `rejoin`.
+        The driver must already listen on the new address. Members and suspicions are kept. Other
+        members first ping the old address, and accept the new one if no response arrives within
+        twice `config.probe_timeout`. If the old address still responds, they report a
+        `NameConflict` until they learn of the move from this member. Go's memberlist accepts a new
+        address only after a member has left: in a pool with Serf or Consul agents, call `leave`,
+        wait for `MemberlistLeft`, then call this method and `rejoin`.
 
         Raises:
             ValueError, TypeError: Others can't reach us at `address`, or it is not an address.
-            PayloadTooLarge: Our metadata would not fit a packet beside the longer address.
+            PayloadTooLarge: Our metadata would not fit a packet together with the longer address.
         """
         if self._messages is not None:
             raise ValueError("this member is addressed by name, and cannot announce an address")
@@ -586,19 +588,19 @@ class Memberlist:
     ) -> int:
         """Gossip a payload to all members and return its number.
 
-        Outputs: `BroadcastFinished` with its outcome, once. Receivers get `MessageReceived`, at
-        times more than once. As in memberlist, their application has to recognise repeats, and to
-        pass on what is new by calling `broadcast` itself.
+        Outputs: `BroadcastFinished` with its outcome, once. Receivers get `MessageReceived`,
+        possibly more than once. As in memberlist, their application has to detect duplicates, and
+        to forward new payloads by calling `broadcast` itself.
 
         Args:
             payload: Bytes; with its headers it must fit a packet.
-            now: The present time.
+            now: The current time.
             key: A later broadcast of the same key and priority supersedes this one.
             priority: 0 to 9; higher ones go first.
 
         Raises:
             PayloadTooLarge: `payload` doesn't fit a packet.
-            QueueFull: `config.user_broadcasts_max` wait already.
+            QueueFull: `config.user_broadcasts_max` broadcasts are already queued.
             NotRunning: After `leave` is complete.
         """
         if self._over:
@@ -631,7 +633,7 @@ class Memberlist:
             to: A member's name, or (best effort only) any address.
             payload: Bytes; a best-effort one must fit a packet, a reliable one
                 `config.user_message_size_max`.
-            now: The present time.
+            now: The current time.
             reliable: Whether to use a stream.
 
         Returns:
@@ -640,7 +642,7 @@ class Memberlist:
         Raises:
             UnknownMember: No alive or suspect member has this name.
             PayloadTooLarge: `payload` is too large for a packet, or for a stream if `reliable`.
-            QueueFull: `reliable`, and `config.outbound_streams_max` streams are under way.
+            QueueFull: `reliable`, and `config.outbound_streams_max` streams are in progress.
             NotRunning: After `leave` is complete.
         """
         if self._over:
@@ -672,7 +674,7 @@ class Memberlist:
 
         Raises:
             UnknownMember: No alive or suspect member has this name.
-            QueueFull: `config.pending_pings_max` wait already.
+            QueueFull: `config.pending_pings_max` pings are already pending.
             NotRunning: After `leave` is complete.
         """
         if self._over:

@@ -1,7 +1,8 @@
 """The table of members and the order in which they are probed and picked at random.
 
-Owns the records, the probe rotation, and since when a member is not alive. Knows nothing of rules
-or messages: it stores what it is given. No method that handling a packet calls scans the table.
+Owns the records, the probe rotation, and the time at which a member stopped being alive.
+Independent of rules or messages: it stores what it is given. No method on the packet-handling path
+scans the table.
 
 Source: SWIM section 4.3 (round robin over a shuffled list); memberlist `state.go`, `util.go`.
 """
@@ -27,8 +28,8 @@ _name: Final = attrgetter("name")
 class MemberTable:
     """Every known member by name, ourselves included.
 
-    The probe rotation is a Fisher-Yates shuffle that takes one step a probe: each round is a
-    uniformly random permutation, a newcomer is due at a random place of the running round, and
+    The probe rotation is a Fisher-Yates shuffle that takes one step per probe: each round is a
+    uniformly random permutation, a newcomer is due at a random position in the current round, and
     no tick pays for shuffling the whole table.
     """
 
@@ -51,7 +52,7 @@ class MemberTable:
         self.own_name = own.name
         self._directory = directory = roster.directory
         self._records: Records = directory.records()
-        # Whether `settle` ever chose the directory: its order is that of names then.
+        # Whether `settle` has ever chosen the directory; if so, it is sorted by name.
         self._settled = False
         #: Look a member up by name; None if unknown. O(1).
         self.get: Callable[[str], Node | None] = self._records.__getitem__
@@ -84,9 +85,9 @@ class MemberTable:
         return nodes
 
     def settle(self) -> None:
-        """Give up the memory of what other tables of the process have too.
+        """Save memory by sharing records with other tables in this process.
 
-        From then on members come in the order of their names, whatever the others have.
+        From then on members are ordered by name, regardless of what the other tables contain.
         """
         records = self._records
         if self._size < _SHARED_FROM or 16 * len(records) <= self._size:
@@ -110,7 +111,7 @@ class MemberTable:
         return own
 
     def since(self, name: str) -> float | None:
-        """When this member came to its state; None while it is alive."""
+        """Return when the member entered its current state; None while it is alive."""
         return self._since.get(name)
 
     def store(self, node: Node, now: float) -> None:
@@ -152,7 +153,7 @@ class MemberTable:
 
     @property
     def versions(self) -> dict[bytes, bool]:
-        """The distinct versions of all members, and whether one that is alive has them."""
+        """The distinct versions of all members, each with whether a live member has them."""
         found: dict[bytes, bool] = {}
         for versions, is_alive in self._kinds:
             found[versions] = is_alive or found.get(versions, False)
@@ -178,7 +179,8 @@ class MemberTable:
     def next_probe(self) -> Node | None:
         """Return the next member to probe: alive or suspect, not ourselves; or None.
 
-        Each candidate comes once a round. Amortised O(1) but for dead members, which are skipped.
+        Each candidate comes once per round. Amortised O(1) except for dead members, which are
+        skipped.
         """
         skipped, limit = 0, 0
         while True:
@@ -212,12 +214,12 @@ class MemberTable:
     ) -> list[Node]:
         """Return up to `k` distinct random members that are alive, without ourselves.
 
-        From a large table names are drawn, at most 3 x `k` times. If these are too few, and in a
-        small table, all members are looked at, so that members are found if there are any.
+        In a large table, at most 3 x `k` names are sampled. If that yields too few, or the table is
+        small, all members are scanned, so that eligible members are always found.
 
         Args:
-            k: How many are wanted; >= 0.
-            exclude: A member that is not wanted.
+            k: The number of members to return; >= 0.
+            exclude: A member to exclude.
             also: Returns whether a member that is not alive may be chosen too; by default it may
                 not.
         """
@@ -264,7 +266,7 @@ class MemberTable:
         return [node for name in self._since if (node := self.get(name)) is not None]
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests. O(n)."""
+        """Assert the invariants; for tests. O(n)."""
         names = [name for name in self._rotation if name in self]
         assert sorted(names) == sorted(node.name for node in self), (
             "a member is missing from the probe order"

@@ -1,11 +1,11 @@
-"""The rules by which claims about members are believed: alive, suspect, dead, left.
+"""The rules for accepting claims about members: alive, suspect, dead, left.
 
-While we run, every change of another member's state passes `_store`, and every record of our
-own is made by `renew` or `leave`. Owns running suspicions, refutation, and the questions that
-decide whether a name may move to another address. Knows nothing of probes, packets or streams.
+While the member runs, every change of another member's state goes through `_store`, and every
+record of its own is made by `renew` or `leave`. Owns running suspicions, refutation, and the checks
+that decide whether a name may move to another address. Independent of probes, packets and streams.
 
-A claim is anything that a message says of a member; an `AddressClaim` is a claim that can't be
-decided before an address was asked.
+A claim is any statement about a member in a message. An `AddressClaim` is a claim that can't be
+decided until an address has been pinged.
 
 Source: SWIM section 4.2; Lifeguard (2018), LHA-Suspicion; memberlist `state.go`.
 """
@@ -66,7 +66,7 @@ class AddressClaim:
     """A name that is announced from another address than the one we know.
 
     Attributes:
-        asked: The address that is asked whether it still answers to the name.
+        asked: The address that is pinged to check whether the member is still there.
         other: The record that is announced.
         reply_to: Where the announcement came from.
     """
@@ -77,7 +77,7 @@ class AddressClaim:
 
 
 class Membership:
-    """What is believed of every member, and why."""
+    """The local view of every member's state, with the evidence for it."""
 
     def __init__(
         self,
@@ -90,16 +90,16 @@ class Membership:
         ask: Callable[[str, Address, Callable[[bool], None]], bool],
         forgotten: Callable[[Node], None],
     ) -> None:
-        """Wire the rules.
+        """Initialise the rules.
 
         Args:
             core: Clock, timers and outputs.
             table: The members.
             news: Where accepted claims are gossiped.
-            accept: The application's veto of one member.
-            accept_merge: The application's veto of a whole join.
-            ask: Asks an address, twice if need be, whether it answers to a name, and calls back
-                with the result; returns False when it is impossible now.
+            accept: The application's filter for one member.
+            accept_merge: The application's filter for a whole join.
+            ask: Pings an address, twice if necessary, to check whether a named member is there, and
+                calls back with the result; returns False if no ping can be sent now.
             forgotten: Called with each dead member that leaves the table.
         """
         self._core = core
@@ -156,7 +156,7 @@ class Membership:
                 self._correct(known, source)
 
     def _welcome(self, node: Node, known: Node | None) -> None:
-        """Believe an alive claim, unless a local rule refuses the member."""
+        """Accept an alive claim, unless a local rule rejects the member."""
         if known is None:
             self._welcome_newcomers([node])
             return
@@ -175,7 +175,7 @@ class Membership:
             self._core.emit(MemberUpdated(node, known))
 
     def _welcome_newcomers(self, nodes: Iterable[Node]) -> None:
-        """Believe that members that are not in the table are alive, unless a rule refuses them."""
+        """Add unknown members as alive, unless a local rule rejects them."""
         accepted: list[Node] = []
         emit = self._core.outputs.append
         for node in nodes:
@@ -210,19 +210,19 @@ class Membership:
 
     @property
     def is_disputed(self) -> bool:
-        """Whether our own name is known at another address too, which is being asked."""
+        """Whether our name is also known at another address, which is being checked."""
         return self._core.name in self._asking
 
     def _moved(self, known: Node, node: Node, source: Address | None) -> None:
         """Apply the claim that a known name has a new address.
 
-        A left name may move at once; a dead one after `dead_reclaim_time`. Otherwise the old
-        address is asked first.
+        A member that left may change its address immediately; a dead one after `dead_reclaim_time`.
+        Otherwise the old address is pinged first.
 
-        Deviation: memberlist has the global timer only (memberlist #307), and believes a lower
-        incarnation with the move; here it must be newer in every case, so that no stale record
-        can move a member. A member that restarted elsewhere with a lower one is sent the known
-        one to outrank, once the old address kept silent.
+        Deviation: memberlist has the global timer only (memberlist #307), and accepts a lower
+        incarnation with the move; here it must be newer in every case, so that no stale record can
+        move a member. A member that restarted elsewhere with a lower one is sent the known
+        incarnation to exceed, once the old address has not responded.
         """
         if node.incarnation > known.incarnation and self._may_move(known):
             self._welcome(node, known)
@@ -240,8 +240,8 @@ class Membership:
     def _dispute(self, claim: AddressClaim) -> None:
         """Have the address of a claim asked, unless one was asked lately for this name.
 
-        Meanwhile the claimant may raise its incarnation to refute others. Its newest record
-        counts then, as it would ignore an accusation of an older one.
+        Meanwhile the claimant may raise its incarnation to refute others. Its newest record counts
+        then, as it would ignore a suspect message for an older incarnation.
         """
         if bool(claim.other.ip) != bool(self._table.own.ip):  # The other kind of transport.
             self._refuse(claim.other, "bad-address")
@@ -277,8 +277,8 @@ class Membership:
             elif claim.other.incarnation > known.incarnation:
                 self._welcome(claim.other, known)
             else:
-                # The name is free, but the claimant's incarnation is too low: an accusation makes
-                # it refute, and so come back with one that is believed.
+                # The name is free, but the claimant's incarnation is too low. Send the claim
+                # against it, so that it refutes with an incarnation that is accepted.
                 accusation = encode_suspect(known.incarnation, known.name, self._core.name)
                 self._news.send_plain(claim.other.address, accusation)
 
@@ -286,7 +286,7 @@ class Membership:
         self._disputed[existing.name] = self._core.now + CONFLICT_QUIET_TIME
         if existing.name != self._core.name:  # It may not know of its double yet.
             self._news.send_plain(existing.address, encode_alive(other))
-            # The other address may belong to another cluster by now, which would believe us.
+            # The other address may belong to another cluster by now, which would accept our record.
             self._ask(existing.name, other.address, partial(self._notify_double, existing, other))
         self._core.stats.reject("name-conflict")
         self._core.emit(NameConflict(existing, other))
@@ -315,7 +315,7 @@ class Membership:
         running = self._running.get(known.name)
         newer = claim.incarnation > known.incarnation
         if known.state is ALIVE or (running is not None and newer):
-            # A newer suspicion proves that the member refuted the older: its time starts anew.
+            # A newer suspicion proves that the member refuted the older: its timeout restarts.
             # Deviation: memberlist counts it as a confirmation and ignores its incarnation.
             self._begin_suspicion(known, claim, probe)
         elif running is not None:
@@ -400,7 +400,7 @@ class Membership:
         Args:
             claim: The claim.
             source: The packet's source; None for a stream or for ourselves.
-            own: Whether the claim is that of our own suspicion timer.
+            own: Whether the claim comes from our own suspicion timer.
         """
         known = self._get(claim.node)
         if known is None or claim.incarnation < known.incarnation:
@@ -441,8 +441,8 @@ class Membership:
         If it had not, as we know of no suspicion or of a fresh one only, the verdict counts as a
         suspicion that lasts the least time.
 
-        Deviation: memberlist believes it. Where a member reaches only some of the others, its
-        suspicions get lost, and the verdict is the first that the accused members receive.
+        Deviation: memberlist accepts the claim. If a member reaches only some of the others, its
+        suspect messages are lost, and its dead message is the first that their subjects receive.
         """
         running = self._running.get(known.name)
         if running is None or verdict.incarnation > known.incarnation:
@@ -481,7 +481,7 @@ class Membership:
             self._forgotten(node)
 
     def forget(self, name: str) -> bool:
-        """Forget a dead or left member at once and for good; return whether there was one."""
+        """Forget a dead or left member immediately and permanently; return whether it was known."""
         if name not in self._reaping:
             return False
         self._core.timers.cancel(self._reaping[name])
@@ -501,7 +501,7 @@ class Membership:
     # --- ourselves ---------------------------------------------------------------------------
 
     def _alive_about_self(self, node: Node, source: Address | None, accuser: str = "") -> None:
-        """Apply a record of ourselves: correct it if it is wrong and others would believe it."""
+        """Apply a record of ourselves: correct it if it is wrong and others would accept it."""
         own = self._table.own
         if self._core.leaving:
             return
@@ -514,7 +514,7 @@ class Membership:
                 self._explain_move(former, source)
                 return
             # Another process with our name, or an old record of ours from another address. That
-            # address is asked which it is, as two processes could refute each other for ever.
+            # address is pinged to find out which, as two processes could refute each other forever.
             self._dispute(AddressClaim(node.address, node, source))
             return
         if node.incarnation < own.incarnation:
@@ -533,11 +533,11 @@ class Membership:
             self._news.send_plain(to, self.own_message())
 
     def _refute(self, claimed: int, accuser: str, claim: str, source: Address | None) -> None:
-        """Announce a higher incarnation than the claim's: at once to its source, by gossip to all.
+        """Announce a higher incarnation than the claim's, directly to its source and by gossip.
 
-        Deviation: memberlist wraps around at the top of u32, which evicts a member for ever
-        (memberlist #358); here the incarnation stays at the top, and accusations at the top are
-        not believed, as their subject could not refute them.
+        Deviation: memberlist wraps around at the top of u32, which evicts a member forever
+        (memberlist #358); here the incarnation stays at the top, and suspect and dead messages at
+        the top are ignored, as their subject could not refute them.
         """
         own = self._table.own
         incarnation = min(max(own.incarnation, claimed) + 1, INCARNATION_MAX)
@@ -555,11 +555,11 @@ class Membership:
             self._news.send_plain(source, self.own_message())
 
     def _remind(self, known: Node | None, source: Address | None) -> None:
-        """Send our record to a member that still spreads an accusation that we refuted long ago.
+        """Send our record to a member that still spreads a claim that we refuted long ago.
 
-        Deviation: memberlist ignores it. A member that lost each copy of the refutation then says
-        we are dead while we answer all its probes (seen at a loss of 30 %). Within a period of the
-        refutation the accusation may just have crossed it.
+        Deviation: memberlist ignores it. A member that lost each copy of the refutation then
+        declares us dead while we answer all its probes (seen at a loss of 30 %). Within a period of
+        the refutation the two messages may just have crossed.
         """
         if known is None or known.name != self._core.name or source is None:
             return
@@ -576,7 +576,7 @@ class Membership:
     def stop(self) -> None:
         """Forget dead and left members, and store suspects as alive, as `rejoin` begins with them.
 
-        Their timers end here; after a `rejoin` the failure detector probes them anew.
+        Their timers end here; after a `rejoin` the failure detector probes them again.
         """
         self._running.clear()
         self._reaping.clear()
@@ -618,7 +618,7 @@ class Membership:
     # --- merging -----------------------------------------------------------------------------
 
     def merge(self, state: PushPull, source: Address) -> str | None:
-        """Apply a peer's full state; return why it was refused as a whole, or None."""
+        """Apply a peer's full state; return why it was rejected as a whole, or None."""
         get = self._get
         news = [node for node in state.nodes if get(node.name) is not node]
         if reason := self._merge_refusal(state, news):
@@ -655,7 +655,7 @@ class Membership:
             self._refute(node.incarnation, accuser, claim, None)
 
     def _merge_not_alive(self, node: Node) -> None:
-        """Believe that a member left; turn dead or suspect into a suspicion of our own.
+        """Accept that a member left; turn dead or suspect into a suspicion of our own.
 
         So no member is declared dead by an exchange of states alone, and each can refute.
         """
@@ -665,7 +665,7 @@ class Membership:
             self.suspect(Suspect(node.incarnation, node.name, self._core.name), None)
 
     def _merge_refusal(self, state: PushPull, news: list[Node]) -> str | None:
-        """Return why to refuse a state as a whole, of which `news` differ from what we know."""
+        """Return why to reject a whole state; `news` are its records that differ from ours."""
         alive = {node.versions for node in news if node.state is ALIVE}
         # In order, as the reason may name the first that does not fit.
         everyone = dict.fromkeys(node.versions for node in news)
@@ -680,7 +680,7 @@ class Membership:
         return None
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests. O(n)."""
+        """Assert the invariants; for tests. O(n)."""
         for node in self._table:
             others = node.name != self._core.name
             assert (node.name in self._running) == (node.state is SUSPECT), node

@@ -1,7 +1,7 @@
-"""What is known of one member: a name, an address, metadata, an incarnation and a state.
+"""The record of one member: name, address, metadata, incarnation and state.
 
-Owns the record that the table, the wire and the application share, and the two conversions
-between an IP's text and its bytes. Knows nothing of rules, queues or time.
+Owns the record that the table, the wire and the application share, and the two conversions between
+an IP's text and its bytes. Independent of rules, queues or time.
 
 Source: SWIM section 4.2 (incarnations), memberlist `state.go`, `net.go`.
 """
@@ -49,7 +49,7 @@ class Node:
     Attributes:
         name: Unique in the cluster; 1 to `NAME_SIZE_MAX` bytes of UTF-8.
         address: Where it receives packets and streams.
-        meta: The application's bytes, at most memberlist's 512.
+        meta: The application's bytes, at most 512 as in memberlist.
         versions: Six bytes: protocol min, max, current; application min, max, current.
         incarnation: 0 to `INCARNATION_MAX`; only the member itself raises it.
         state: A `NodeState`.
@@ -204,7 +204,7 @@ def canonical(address: Address) -> Address:
 
 
 def parse_address(text: str, port: int) -> Address:
-    """Read `host`, `host:port`, `[ipv6]`, `[ipv6]:port` or any of them behind `name/`.
+    """Read `host`, `host:port`, `[ipv6]`, `[ipv6]:port` or any of them after `name/`.
 
     The host may be a DNS name: the driver resolves it when it opens the stream.
 
@@ -213,8 +213,8 @@ def parse_address(text: str, port: int) -> Address:
         port: The port to assume when the text has none; 1 to 65535.
 
     Raises:
-        ValueError: `text` has no host, only a port in its place or several, or a port that is not
-            a number from 1 to 65535.
+        ValueError: `text` has no host, contains only a port or several addresses, or has a port
+            that is not a number from 1 to 65535.
 
     >>> parse_address("web1/[::1]:7000", 7946), parse_address("10.0.0.5", 7946)
     (('::1', 7000), ('10.0.0.5', 7946))

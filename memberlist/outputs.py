@@ -1,7 +1,7 @@
-"""Everything that a machine puts out: effects for the driver, events for the application.
+"""The outputs of a `Memberlist`: effects for the driver, events for the application.
 
-Effects are imperatives and may fail; events are past tense and carry their evidence. They come
-in one queue, in the order in which things happened.
+Effects are named in the imperative and may fail; events are named in the past tense and carry their
+evidence. Both share one queue, in the order in which things happened.
 """
 
 from __future__ import annotations
@@ -34,9 +34,9 @@ class OpenStream:
     """Connect to `to` and report `stream_opened` or `stream_closed` for `stream`.
 
     Attributes:
-        stream: Even number chosen by the machine.
+        stream: Even number chosen by the state machine.
         to: The receiver; for a seed the host may be a name that the driver resolves.
-        timeout: Seconds after which the machine gives the stream up by itself.
+        timeout: Seconds after which the state machine abandons the stream.
     """
 
     stream: int
@@ -91,7 +91,7 @@ class ProbeRecord:
         sent_at: When the direct ping went out, in seconds of the caller's clock.
         ended_at: When the probe was given up or answered.
         helpers: Names of the members that were asked to ping it indirectly.
-        nacks: How many of them reported that they got no answer either.
+        nacks: How many of them reported that they got no response either.
         nacks_expected: How many of them can report that.
         stream: The stream fallback ping: `off`, `pending`, `failed` or `answered`.
         health: Our own health score while it ran; 0 is healthy.
@@ -115,8 +115,8 @@ class Evidence:
         suspected_by: The member that suspected it first; our own name if our probe failed.
         confirmed_by: The members that confirmed it independently, in order.
         since: When the suspicion began here, seconds of the caller's clock.
-        timeout: Seconds that were allowed for a refutation, as of now.
-        probe: Our own failed probe, if that began it.
+        timeout: Seconds that were allowed for a refutation, at the time of this event.
+        probe: Our own failed probe, if it started the suspicion.
         health: Our own health score at this moment.
     """
 
@@ -131,8 +131,8 @@ class Evidence:
 class BroadcastOutcome(Enum):
     """How a user broadcast ended.
 
-    `SENT` as often as the retransmit limit asks, `SUPERSEDED` by a newer one of its key, or
-    `DROPPED` because it was cancelled, or was still queued when this member left.
+    `SENT`: it reached the retransmit limit. `SUPERSEDED`: a newer broadcast with its key replaced
+    it. `DROPPED`: it was cancelled, or was still queued when this member left.
     """
 
     SENT = "sent"
@@ -148,7 +148,7 @@ class SeedOutcome:
         seed: The address as it was given.
         joined: Whether a full exchange with it succeeded.
         reason: Empty if `joined`; else why not (`unreachable`, `timeout`, `refused`, the peer's
-            own words, ...).
+            error message, ...).
     """
 
     seed: Address
@@ -165,7 +165,7 @@ class SeedOutcome:
 
 @frozen
 class MemberJoined:
-    """A member is alive that was unknown, dead or left before."""
+    """A member that was unknown, dead or left is now alive."""
 
     node: Node
 
@@ -182,7 +182,7 @@ class MemberUpdated:
 class MemberSuspected:
     """A member is suspected; it has `evidence.timeout` seconds to refute.
 
-    It comes again for a newer incarnation: the member refuted elsewhere and is suspected anew.
+    The event is repeated for a newer incarnation, if the member refuted and is suspected again.
     """
 
     node: Node
@@ -199,7 +199,7 @@ class SuspicionConfirmed:
 
 @frozen
 class MemberRefuted:
-    """A suspected member announced itself anew: it is alive again.
+    """A suspected member refuted the suspicion and is alive again.
 
     Attributes:
         node: The new record.
@@ -227,7 +227,7 @@ class MemberFailed:
 
 @frozen
 class MemberLeft:
-    """A member left on purpose."""
+    """A member left gracefully."""
 
     node: Node
 
@@ -244,7 +244,7 @@ class MemberForgotten:
 
 @frozen
 class NodeRefused:
-    """A new member, or the change of a known one, was refused.
+    """A new member, or the change of a known one, was rejected.
 
     Attributes:
         node: The record that was announced.
@@ -259,7 +259,7 @@ class NodeRefused:
 
 @frozen
 class NameConflict:
-    """A known name is announced from another address too, which was not believed.
+    """A known name was also announced from another address; that claim was not accepted.
 
     Attributes:
         existing: The member as we know it.
@@ -305,7 +305,7 @@ class HealthChanged:
 
 @frozen
 class ProbeFailed:
-    """A probe of ours got no answer by any way."""
+    """A probe got no response: neither directly, nor indirectly, nor on a stream."""
 
     probe: ProbeRecord
 
@@ -314,7 +314,8 @@ class ProbeFailed:
 class DatagramsBlocked:
     """A member answered a probe on a stream only: UDP is blocked between us, in either direction.
 
-    It comes for each such probe. Without the stream the member would have been suspected.
+    The event is emitted for each such probe. Without the stream the member would have been
+    suspected.
     """
 
     probe: ProbeRecord
@@ -322,15 +323,15 @@ class DatagramsBlocked:
 
 @frozen
 class AddressUnreachable:
-    """Others take us for dead, and no packet reaches us at the address that we announce.
+    """Other members consider us dead, and no packet reaches us at our advertised address.
 
-    It comes with the `AccusationRefuted` of each accusation that we learn on a stream of our own,
-    if no packet and no stream came in since the last one. `Memberlist.update_address` announces
-    another address; a firewall or a missing port mapping looks the same.
+    The event accompanies `AccusationRefuted` for each claim learned on an outbound stream, if no
+    packet and no inbound stream arrived since the previous claim. `Memberlist.update_address`
+    announces another address; a firewall or a missing port mapping has the same symptoms.
 
     Attributes:
         address: The address that we announce.
-        accuser: The member that told us of the accusation.
+        accuser: The member that reported the claim.
     """
 
     address: Address
@@ -354,10 +355,10 @@ class JoinFinished:
 
 @frozen
 class MemberlistLeft:
-    """Our leave was sent to the others (or its time ran out): the machine is over until `rejoin`.
+    """The leave was gossiped or timed out; the state machine is stopped until `rejoin`.
 
     Attributes:
-        told: Whether the leave was sent as often as the retransmit limit asks.
+        told: Whether the leave was sent as often as the retransmit limit requires.
     """
 
     told: bool
@@ -371,8 +372,8 @@ class MessageReceived:
     """A payload of another member's application: from a broadcast or a direct message.
 
     Attributes:
-        source: Where the packet or stream came from: for a broadcast the member that passed it
-            on, for a stream a port without a listener.
+        source: Where the packet or stream came from: for a broadcast the member that passed it on,
+            for a stream an ephemeral port.
         payload: The bytes.
         reliable: Whether it came on a stream.
     """
@@ -386,8 +387,8 @@ class MessageReceived:
 class MessageDelivered:
     """A reliable message was written to its member's stream, and no error came back.
 
-    The protocol has no receipt: the member closes the stream once it has read the message, and a
-    connection that breaks at that moment looks the same.
+    The protocol has no acknowledgement: the member closes the stream once it has read the message,
+    and a connection that breaks at that moment looks the same.
     """
 
     message: int
@@ -401,8 +402,8 @@ class MessageFailed:
     Attributes:
         message: The number that `message` returned.
         to: The member's name.
-        reason: `unreachable`, `timeout`, `left` (we did), the peer's own words, or why its answer
-            could not be read.
+        reason: `unreachable`, `timeout`, `left` (this member left), the peer's error message, or
+            why its response could not be read.
     """
 
     message: int
@@ -447,7 +448,7 @@ class PingCompleted:
     Attributes:
         ping: The number that `ping` returned, or None for the failure detector's own.
         node: The member's name.
-        rtt: Seconds from sending to the answer.
+        rtt: Seconds from sending to the response.
         payload: The bytes that the member attached to its ack.
     """
 
@@ -475,7 +476,7 @@ class PacketRejected:
     Attributes:
         source: Where it came from.
         reason: A short stable word, also the key in `Memberlist.stats.rejected`.
-        detail: More for a person.
+        detail: A human-readable explanation.
     """
 
     source: Address
@@ -485,7 +486,7 @@ class PacketRejected:
 
 @frozen
 class StreamRejected:
-    """A push/pull that we began, or a stream that a peer opened, ended without its exchange.
+    """An outbound push/pull or an inbound stream ended before its exchange was complete.
 
     How our reliable messages and fallback pings end is reported by `MessageFailed` and the probe.
 
@@ -493,7 +494,7 @@ class StreamRejected:
         stream: Its number.
         source: The other side.
         reason: A short stable word, also the key in `Memberlist.stats.rejected`.
-        detail: More for a person.
+        detail: A human-readable explanation.
     """
 
     stream: int

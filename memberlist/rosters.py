@@ -1,7 +1,7 @@
-"""What many tables of one process have in common: the members of a cluster, and their names.
+"""Member records and names that many tables in one process share, to save memory.
 
-Owns which records are shared, and how a table keeps an order of names in two bytes each. Knows
-nothing of states, probes or time. A table behaves alike whatever it shares.
+Owns which records are shared, and how a table keeps an order of names in two bytes each.
+Independent of states, probes or time. A table behaves identically whatever it shares.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ class Directory:
     Attributes:
         by_name: The members by name.
         names: The names in the same order.
-        numbers: The place of each name there.
-        order: These places, as `SharedNames` has them.
+        numbers: The index of each name in `names`.
+        order: These indexes, in the form that `SharedNames` stores.
         records: Makes the dict of what differs from this directory.
     """
 
@@ -69,7 +69,7 @@ _NEWEST_MAX: Final = 8
 def common_directory(members: dict[str, Node]) -> tuple[Directory, Records]:
     """Return a directory in the order of its names, and how a table's members differ from it.
 
-    It is that of another table with nearly the same members, if there is one.
+    If another table has nearly the same members, its directory is reused.
     """
     # Not a loop over the values, as another thread may add one meanwhile.
     for place in range(_NEWEST_MAX):
@@ -90,11 +90,11 @@ class Roster(tuple[Node, ...]):  # noqa: SLOT001 - a tuple can have none beside 
     """Members that are alive at the start, checked once, for any number of tables.
 
     A table keeps only what differs from its roster, so that ten thousand members in one process
-    know each other in the memory of one. Treat it as immutable.
+    share the memory of one table. Treat it as immutable.
 
     Attributes:
         directory: The members by name.
-        kinds: How many members have which versions; True says that these are alive.
+        kinds: How many members have which versions; True means that these are alive.
     """
 
     directory: Directory
@@ -121,7 +121,7 @@ NOBODY: Final = Roster()
 
 
 class OwnNames(list[str]):
-    """An order of names.
+    """An ordered list of names.
 
     >>> names = OwnNames("abcd")
     >>> names.exchange(0, 2), names.drop(1), names
@@ -132,21 +132,21 @@ class OwnNames(list[str]):
     is_worn: ClassVar = False
 
     def exchange(self, place: int, other: int) -> str:
-        """Exchange the names at two places; return the one that is at the first now."""
+        """Swap the names at two positions; return the name that is now at the first."""
         name = self[other]
         self[other] = self[place]
         self[place] = name
         return name
 
     def drop(self, place: int) -> None:
-        """Remove a name; the last one takes its place."""
+        """Remove a name; the last name moves to its position."""
         last = self.pop()
         if place < len(self):
             self[place] = last
 
 
 class SharedNames:
-    """The same, of names that are mostly those of a directory, in two or four bytes each.
+    """An ordered list of names, mostly from a directory, stored in two or four bytes each.
 
     >>> directory = Directory(dict.fromkeys("abc"))
     >>> names = SharedNames(directory, "abcd")
@@ -157,7 +157,7 @@ class SharedNames:
     __slots__ = ("_directory", "_numbers", "_others")
 
     def __init__(self, directory: Directory, names: list[str] | None = None) -> None:
-        """Begin with names in their order, by default all of a directory in its order."""
+        """Initialise with the given names in order; by default with all names of the directory."""
         self._directory = directory
         self._others: list[str] = []
         # The place of each name in the directory, or behind that in `_others`.
@@ -191,7 +191,7 @@ class SharedNames:
         self._numbers.append(number)
 
     def exchange(self, place: int, other: int) -> str:
-        """Exchange the names at two places; return the one that is at the first now."""
+        """Swap the names at two positions; return the name that is now at the first."""
         numbers, names = self._numbers, self._directory.names
         number = numbers[other]
         numbers[other] = numbers[place]
@@ -199,12 +199,12 @@ class SharedNames:
         return names[number] if number < len(names) else self._others[number - len(names)]
 
     def drop(self, place: int) -> None:
-        """Remove a name; the last one takes its place."""
+        """Remove a name; the last name moves to its position."""
         last = self._numbers.pop()
         if place < len(self._numbers):
             self._numbers[place] = last
 
     @property
     def is_worn(self) -> bool:
-        """Whether so many names are not the directory's that a list takes no more memory."""
+        """Whether so many names are outside the directory that a plain list would be no larger."""
         return len(self._others) > 64 + len(self._numbers) // 4

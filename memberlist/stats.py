@@ -1,4 +1,4 @@
-"""Plain counters of one machine: what a metrics exporter reads. They only grow.
+"""Monotonic counters of one state machine, for a metrics exporter.
 
 Source: memberlist's metrics (`memberlist.udp.sent`, `msg.alive`, ...), under readable names.
 """
@@ -10,26 +10,27 @@ from attrs import Factory, define
 
 @define
 class Stats:
-    """Counters since the machine was made; sizes in bytes.
+    """Counters since the state machine was made; sizes in bytes.
 
     Attributes:
         packets_received: Datagrams in. `bytes_received` counts their size.
         packets_sent: Datagrams out. `bytes_sent` counts their size.
         streams_opened: Streams that we opened. `streams_accepted`: opened by others.
-        probes: Probes begun. `probes_failed`: those without an answer by any way.
-        probes_late: Probes that ended while we slept, so that they prove nothing.
-        stream_pings_needed: Probes that only the stream ping saved: UDP is broken on that path.
+        probes: Probes begun. `probes_failed`: probes that got no response at all.
+        probes_late: Probes that ended while this process was paused, and are inconclusive.
+        stream_pings_needed: Probes in which only the stream ping succeeded: UDP is broken on that
+            path.
         indirect_pings: Requests of others that we served as a helper.
         nacks_missed: Nacks of helpers that did not come in time.
         suspicions: Members that came under suspicion here.
-        suspicions_expired: Suspicion timers that ran out; `suspicions_degraded` of them before
-            all confirmations wanted had come.
+        suspicions_expired: Suspicion timers that expired; `suspicions_degraded` of them before all
+            expected confirmations had arrived.
         refutations: How often we had to refute what others announced about us.
         push_pulls: Full state exchanges merged.
         broadcasts_sent: User broadcasts sent often enough. `broadcasts_superseded`: replaced by a
             newer one of their key. `broadcasts_dropped`: still waiting when we had left.
-        rejected: What was refused or could not be sent, by reason: packets, parts and streams,
-            claims about members, news too large for a packet, a user state above its limit.
+        rejected: What was rejected or could not be sent, by reason: packets, parts and streams,
+            claims about members, broadcasts too large for a packet, a user state above its limit.
     """
 
     packets_received: int = 0

@@ -1,6 +1,6 @@
 """Lifeguard's suspicion timeout: long at first, shorter with each independent confirmation.
 
-Owns the formulas and the state of one suspicion. Knows nothing of timers or of the table.
+Owns the formulas and the state of one suspicion. Independent of timers or of the table.
 
 Source: Lifeguard (2018), LHA-Suspicion; memberlist `suspicion.go`, `util.go`.
 """
@@ -13,10 +13,10 @@ from memberlist.outputs import Evidence, ProbeRecord
 
 
 def suspicion_timeout_min(mult: float, n: int, probe_interval: float) -> float:
-    """Return the least time a suspected member has to refute.
+    """Return the minimum time a suspected member has to refute.
 
     Args:
-        mult: Probe intervals per decade of members (alpha in the paper); > 0.
+        mult: Probe intervals per factor of ten in cluster size (alpha in the paper); > 0.
         n: Known members, dead ones not yet reaped included; >= 0.
         probe_interval: Seconds, > 0.
 
@@ -45,8 +45,8 @@ def suspicion_timeout(
         maximum: Seconds, >= `minimum`.
 
     Returns:
-        Seconds since the suspicion began, within [minimum, maximum], in whole milliseconds
-        between the two as memberlist has it.
+        Seconds since the suspicion began, within [minimum, maximum], in whole milliseconds between
+        the two as in memberlist.
 
     Raises:
         ValueError: `minimum` exceeds `maximum`.
@@ -87,7 +87,7 @@ class Suspicion:
         confirmed_by: The members that confirmed it, in order; never more than `expected`.
         expected: Confirmations after which it lasts `minimum` seconds only (K).
         minimum: Seconds. `maximum`: how long it lasts without confirmations.
-        probe: Our own failed probe, if that began it.
+        probe: Our own failed probe, if it started the suspicion.
     """
 
     __slots__ = ("confirmed_by", "expected", "maximum", "minimum", "probe", "since", "suspected_by")
@@ -128,7 +128,8 @@ class Suspicion:
     def confirm(self, name: str) -> bool:
         """Count a confirmation by `name`; return whether it shortens the time.
 
-        Only then it is gossiped on. Repeats, and confirmations beyond `expected`, change nothing.
+        Only such a confirmation is gossiped further. Repeats, and confirmations beyond `expected`,
+        change nothing.
         """
         if len(self.confirmed_by) >= self.expected:
             return False
@@ -138,7 +139,7 @@ class Suspicion:
         return True
 
     def condemn(self) -> None:
-        """Shorten it to `minimum`: another member has waited already."""
+        """Shorten the timeout to `minimum`, because another member's timer has already expired."""
         self.expected = 0
 
     def evidence(self, health: int) -> Evidence:

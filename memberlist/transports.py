@@ -44,7 +44,7 @@ UNKNOWN_SENDER: Final = ("", 0)
 
 
 class Streams(Protocol):
-    """The receiver of what happens on streams; `Exchanges` implements it."""
+    """The receiver of stream events; `Exchanges` implements it."""
 
     def accepted(self, source: Address) -> int:
         """Accept a stream and return its number."""
@@ -287,7 +287,7 @@ class Messages:
             self._cached -= len(self._served.popitem(last=False)[1].response or b"")
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the invariants; for tests."""
         limit = self._core.config.streams_buffered_max
         parts = [*self._incomplete.values(), *(each.response for each in self._requests.values())]
         assert sum(each.size for each in parts) == self._buffered <= limit

@@ -2,7 +2,8 @@
 
 A member announces six bytes: the protocol's minimum, maximum and current version, then the
 application's. Versions of the protocol: 1 base; 2 encryption version 1 and a port in the indirect
-ping; 3 stream pings; 4 nacks; 5 checksums. Features go by the maximum, whatever is current.
+ping; 3 stream pings; 4 nacks; 5 checksums. Features depend on the maximum version, not on the
+current one.
 
 Source: memberlist `memberlist.go` (`verifyProtocol`).
 """
@@ -23,7 +24,7 @@ def verify_protocol(alive: Iterable[bytes], everyone: Iterable[bytes]) -> str | 
     """Return why members, ours and the other side's, can't work together; None if they can.
 
     The alive members' ranges must overlap, and everyone's current version, dead members included,
-    must be within the overlap; for the protocol and for the application alike.
+    must be within the overlap; for the protocol and for the application in the same way.
 
     Deviation: memberlist reads missing versions as zeros. One message without them would then end
     all exchanges of a whole cluster.

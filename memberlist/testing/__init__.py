@@ -1,8 +1,8 @@
-"""A cluster in virtual time: every fault, one seed, invariants after every step.
+"""A simulated cluster in virtual time: seeded fault injection, and invariants at every step.
 
-`Cluster` runs members (`n1`, `n2`, ...) against a simulated network. Any machine that obeys the
-contract can be run, composites too (`make=`, `view=`). The same seed is the same run, and no
-machine can distinguish the simulator from a driver.
+`Cluster` runs members (`n1`, `n2`, ...) against a simulated network. Any state machine that obeys
+the contract can be run, including combined ones (`make=`, `view=`). The same seed produces the same
+run, and no state machine can distinguish the simulator from a driver.
 
     start(5) / add("n6") / join("n6", "n1")     members, which know each other or none yet
     call(name, "leave") ...                     any input of a machine by its name
@@ -11,8 +11,8 @@ machine can distinguish the simulator from a driver.
     run(seconds) / run_until(condition, within)
     machine(name) / events(kind) / converged() / informed(name) / detections / digest()
 
-`memberlist.testing.strategies` has Hypothesis choose the steps, so that a failure is reduced to a
-few of them; `memberlist.testing.tracing` records a run.
+`memberlist.testing.strategies` lets Hypothesis choose the steps, so that a failure shrinks to a few
+of them; `memberlist.testing.tracing` records a run.
 
 >>> cluster = Cluster(seed=1)
 >>> names = cluster.start(5)

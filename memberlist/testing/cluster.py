@@ -1,8 +1,8 @@
 """Members on a simulated network: addresses, streams, crashes, restarts and measurements.
 
-Any machine that obeys the contract can be run, composites too: `SendDatagram`, `OpenStream`,
-`SendStream`, `CloseStream` and `SendMessage` are carried out; all other outputs are events.
-Knows neither how links fail (network.py) nor the invariants (invariants.py).
+Any state machine that obeys the contract can be run, including combined ones: `SendDatagram`,
+`OpenStream`, `SendStream`, `CloseStream` and `SendMessage` are carried out; all other outputs are
+events. Link faults are in network.py, and the invariants in invariants.py.
 """
 
 from __future__ import annotations
@@ -37,16 +37,16 @@ from memberlist.testing.network import Network, check_kind
 
 @frozen(kw_only=True)
 class Birth:
-    """The arguments for a factory of one member's machine.
+    """The arguments for the factory that creates one member's state machine.
 
     Attributes:
         name: The member's name in the protocol.
         address: Where it receives; `(name, 0)` in a cluster whose members are addressed by name.
         config: The cluster's configuration.
         rng: Its own random generator.
-        now: The present time.
-        incarnation: The incarnation of its last life, if remembered; else 0.
-        known: Members that it believes alive from the start; it may be one of them.
+        now: The current time.
+        incarnation: The incarnation of its last run, if remembered; else 0.
+        known: Members that it considers alive from the start; it may be one of them.
     """
 
     name: str
@@ -60,7 +60,7 @@ class Birth:
 
 @define
 class Detection:
-    """How the crash of one member became known; times are seconds after the crash.
+    """How one member's crash was detected; times are seconds after the crash.
 
     Attributes:
         since: When it crashed, seconds of the cluster's clock.
@@ -101,10 +101,10 @@ class Cluster(Network):
         connections: The streams; `opened` and `bytes` count them.
         false_positives: `MemberFailed` events, at any member, about members that ran and were
             never disturbed.
-        false_positives_at_healthy: Those of them at members that were never disturbed either.
-        false_verdicts: Those of `false_positives` that the member declared itself.
-        false_verdicts_at_healthy: Those of `false_positives_at_healthy` likewise.
-        detections: For each crashed member, how that became known.
+        false_positives_at_healthy: The false positives at members that were also never disturbed.
+        false_verdicts: The `false_positives` that the reporting member declared itself.
+        false_verdicts_at_healthy: The same subset of `false_positives_at_healthy`.
+        detections: For each crashed member, how the crash was detected.
         disturbed: Members that ever crashed, paused, left, or were slowed or cut off.
     """
 
@@ -127,18 +127,19 @@ class Cluster(Network):
         """Prepare an empty cluster.
 
         Args:
-            make: Makes one member's machine.
-            seed: Decides everything that is random.
+            make: Makes one member's state machine.
+            seed: The seed for all random choices.
             config: For every member; the LAN profile if None.
-            latency: Least and greatest seconds that a packet takes.
-            buffer: Packets that wait for a paused member; more are lost.
-            chunk: Most bytes of a stream that arrive at once.
+            latency: Minimum and maximum time in seconds that a packet takes.
+            buffer: Maximum number of packets buffered for a paused member; more are lost.
+            chunk: Maximum number of bytes of a stream that arrive at once.
             trace: Whether to keep events, and a digest of everything that is sent.
             check: Whether to check invariants at every step.
-            check_every: In every so many steps the machine checks itself; 0 is never.
-            view: Returns the `Memberlist` in a composite.
+            check_every: Interval in steps at which a state machine checks its own invariants; 0 for
+                never.
+            view: Returns the `Memberlist` in a combined state machine.
             on_event: Called with a name and an event, after it was recorded. It may call the
-                cluster, but not end that member.
+                cluster, but must not crash that member.
             by_name: Whether members have no addresses, and exchange only `SendMessage`. Messages
                 are lost, duplicated and delayed like packets.
         """
@@ -178,7 +179,7 @@ class Cluster(Network):
         return bool(self.view(self.machine(name)).node.state >= DEAD)
 
     def machine(self, name: str) -> Any:
-        """Return the machine that runs under a name."""
+        """Return the state machine that runs under a name."""
         self.expect(name, running=True)
         return self.machines[name]
 
@@ -196,7 +197,7 @@ class Cluster(Network):
         return all(other in informed for other in self.machines)
 
     def events(self, kind: type, *, at: str | None = None, about: str | None = None) -> list[Any]:
-        """Return the events of one kind in the trace, if given those `at` or `about` a member."""
+        """Return the events of one kind in the trace, optionally filtered by `at` or `about`."""
         check_kind(kind)
         self.expect(*() if at is None else (at,))
         return [
@@ -252,13 +253,13 @@ class Cluster(Network):
         """Start `count` members and return their names.
 
         Args:
-            count: How many.
+            count: The number of members.
             warm: Whether they know each other from the start (they share the records), or join
                 the first one and are given time until they agree.
-            within: Seconds for that.
+            within: The timeout for convergence, in seconds.
 
         Raises:
-            InvariantBroken: They did not agree in time.
+            InvariantBroken: The members did not converge in time.
         """
         first = len(self._births) + 1
         names = [f"n{number}" for number in range(first, first + count)]
@@ -291,11 +292,12 @@ class Cluster(Network):
         """Start one member and return its name.
 
         Args:
-            name: Its name in the simulation, and without `called` in the protocol too.
-            called: Its name in the protocol: two members of one name are a conflict.
+            name: Its name in the simulation; also its name in the protocol, unless `called` is
+                given.
+            called: Its name in the protocol: two members with the same name cause a name conflict.
             address: Where it receives; a fresh one if None.
-            incarnation: The incarnation of its last life, if remembered.
-            known: Members that it believes alive.
+            incarnation: The incarnation of its last run, if remembered.
+            known: Members that it considers alive.
         """
         address = self._place(name, (called or name, 0) if self._by_name else address)
         birth = Birth(
@@ -324,14 +326,14 @@ class Cluster(Network):
 
         Raises:
             ValueError: No member of that name runs.
-            AttributeError: The machine has no such input.
+            AttributeError: The state machine has no such input.
         """
         self.expect(name, running=True)
         self.expect_input(name, self.machines[name], method)
         return self.give(name, method, args, **options)
 
     def crash(self, name: str) -> None:
-        """End a member's process at once: its sockets close, its memory is gone.
+        """Kill a member's process: its sockets close and its state is lost.
 
         Only its incarnation is kept, for `restart`.
         """
@@ -350,7 +352,7 @@ class Cluster(Network):
 
         Args:
             name: The member.
-            remembered: Whether it goes on from its last incarnation.
+            remembered: Whether it continues from its last incarnation.
             address: A new one; the same as before if None.
         """
         self.expect(name)
@@ -370,7 +372,7 @@ class Cluster(Network):
         self._place(name, address)
 
     def answer_at(self, name: str, address: Address) -> None:
-        """Deliver packets to a further address to a running member too."""
+        """Also deliver the packets for an additional address to a running member."""
         self._names[address] = name
 
     # --- outputs
@@ -413,7 +415,7 @@ class Cluster(Network):
         self.disturbed |= dict.fromkeys(names)
 
     def stepped(self, name: str, machine: Any) -> None:
-        """Check the invariants that concern one machine."""
+        """Check the invariants that concern one state machine."""
         assert self.invariants is not None
         self.invariants.stepped(name, machine, self.now)
 

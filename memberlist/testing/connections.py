@@ -1,12 +1,12 @@
 """Simulated connections: what the network stacks of two hosts do with a stream.
 
 Owns the pairs of ends, the order of the bytes, half-closed directions, and the effects on a
-connection when a process ends, pauses or is cut off. Knows nothing of the bytes' meaning. Part of
-the simulator; no machine uses it.
+connection when a process ends, pauses or is cut off. Independent of the bytes' meaning. Part of the
+simulator; no state machine uses it.
 
-A connection keeps order and loses nothing: loss only delays it. If a cut swallows a part, the
-connection stalls for good, and only the machines' own deadlines end it. A paused process still
-accepts connections, because its kernel does.
+A connection keeps order and loses nothing: loss only delays it. If a cut link drops a segment, the
+connection stalls permanently, and only the state machines' own deadlines end it. A paused process
+still accepts connections, because its kernel does.
 """
 
 from __future__ import annotations
@@ -30,8 +30,9 @@ class End:
 
     Attributes:
         name: The name of its machine.
-        machine: The machine itself: a later one of that name is not notified of this connection.
-        number: The machine's own number for it; None until it has accepted.
+        machine: The state machine itself: a restarted one with the same name is not notified of
+            this connection.
+        number: The state machine's own number for it; None until it has accepted.
         peer: The other side; None until that has answered.
         sending: Whether this side may still write.
         receiving: Whether it may still be notified of something.
@@ -51,7 +52,7 @@ class Connections:
     """All connections of a simulated network.
 
     Attributes:
-        opened: How many there ever were.
+        opened: The total number of connections opened.
         bytes: How many bytes were written to them.
     """
 
@@ -59,8 +60,8 @@ class Connections:
         """Begin without connections.
 
         Args:
-            network: The `Network` of the machines.
-            chunk: Most bytes that arrive at once.
+            network: The `Network` of the state machines.
+            chunk: Maximum number of bytes that arrive at once.
         """
         self.opened = self.bytes = 0
         self._network = network
@@ -74,7 +75,7 @@ class Connections:
     # --- effects of machines
 
     def open(self, name: str, output: OpenStream, to: str, source: Address) -> None:
-        """Connect to `to`; across a cut, and from an unknown name, no answer comes."""
+        """Connect to `to`; an attempt across a cut link or to an unknown name gets no response."""
         self.opened += 1
         network = self._network
         end = End(name, network.machines[name], output.stream)

@@ -1,9 +1,9 @@
-"""What must never happen in a cluster.
+"""The safety invariants of a simulated cluster.
 
 Owns the invariants that a simulation checks as it runs, incrementally: a step costs the same with
-ten members as with ten thousand. Part of the simulator; no machine uses it. Knows nothing of links,
-faults or the order of events (cluster.py), so that the checks apply to a recorded run of real
-processes too.
+ten members as with ten thousand. Part of the simulator; no state machine uses it. Independent of
+links, faults or the order of events (cluster.py), so that the checks apply to a recorded run of
+real processes too.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _MUST_BE_NEWER: Final[dict[type, bool]] = {
 
 
 class InvariantBroken(AssertionError):
-    """Something happened that must never happen, or a cluster does not agree.
+    """An invariant was violated, or the cluster did not converge.
 
     Attributes:
         rule: A short stable word: `incarnation`, `resurrection`, `datagram-size`, `mutation`,
@@ -73,9 +73,10 @@ class Invariants:
         """Begin without members.
 
         Args:
-            datagram_size: Most bytes of a packet.
-            view: Returns the `Memberlist` in a composite.
-            every: In every so many steps the machine checks itself; 0 is never.
+            datagram_size: Maximum number of bytes of a packet.
+            view: Returns the `Memberlist` in a combined state machine.
+            every: Interval in steps at which a state machine checks its own invariants; 0 for
+                never.
         """
         self._datagram_size = datagram_size
         self._view = view
@@ -91,7 +92,7 @@ class Invariants:
         self._kept: list[tuple[Node, object]] = []
 
     def born(self, name: str, *, called: str, known: tuple[Node, ...] = ()) -> None:
-        """Begin the record of a member that starts, knowing only `known`, which others share."""
+        """Start tracking a new member that knows only `known`, a roster shared with others."""
         self._names.add(called)
         self._records.pop(name, None)
         self._own.pop(name, None)
@@ -119,10 +120,10 @@ class Invariants:
             self._check_watched(*self._watched.popleft())
 
     def stepped(self, name: str, machine: Any, now: float) -> None:
-        """Check one machine after an input whose outputs were all seen.
+        """Check one state machine after an input whose outputs were all seen.
 
         Raises:
-            InvariantBroken: The machine breaks a rule.
+            InvariantBroken: The state machine breaks a rule.
         """
         outputs, self._outputs = self._outputs, 0
         if outputs > OUTPUTS_MAX + len(self._names):

@@ -1,10 +1,10 @@
-"""Hypothesis chooses the faults: scenarios for a property, and a state machine to subclass.
+"""Hypothesis strategies for faults: scenarios for property tests, and a stateful test to subclass.
 
 Owns which steps are drawn and how a scenario ends: all faults end, all members join the first one,
 and then must know each other. This is the only module of the package that needs `hypothesis`, so no
 other imports it.
 
-A property of a composite with a `Memberlist` inside:
+A property of a combined state machine with a `Memberlist` inside:
 
     @given(scenarios(calls("fire", st.binary())))
     def test_my_member(scenario):
@@ -112,7 +112,7 @@ def scenarios(
     Args:
         uses: Strategies from `calls`, or for your own steps; together as frequent as faults.
         members: How many members there are.
-        steps_max: Most steps.
+        steps_max: Maximum number of steps.
     """
     steps = _one_of(_one_of(*uses), faults(members)) if uses else faults(members)
     # One list would have five steps on average, which is too few for most failures.
@@ -123,16 +123,16 @@ def scenarios(
 def play(
     scenario: Iterable[Step], cluster: Cluster, *, members: int = MEMBERS, heals: bool = True
 ) -> list[Asked]:
-    """Let a scenario happen to a cluster, and return the clients' calls with their answers.
+    """Run a scenario on a cluster, and return the client calls with their responses.
 
     Args:
         scenario: The steps.
         cluster: A new one, which is started here; or one that has members already.
         members: How many to start.
-        heals: Whether all faults end after the last step, and all have to know each other again.
+        heals: Whether all faults end after the last step, and the cluster must converge.
 
     Raises:
-        InvariantBroken: An invariant is broken, or the healed cluster does not agree.
+        InvariantBroken: An invariant is broken, or the healed cluster does not converge.
     """
     run = _begun(cluster, members)
     for step in scenario:
@@ -167,7 +167,7 @@ def _recover(cluster: Cluster) -> None:
 
 
 class ClusterMachine(RuleBasedStateMachine):
-    """A cluster whose faults are rules; add your own use of it, and invariants, in a subclass.
+    """A stateful test whose rules inject faults; add your own rules and invariants in a subclass.
 
         class MyMachine(ClusterMachine):
             def make_cluster(self):
@@ -181,7 +181,7 @@ class ClusterMachine(RuleBasedStateMachine):
 
     Attributes:
         cluster: The cluster under test.
-        asked: The clients' calls with their answers.
+        asked: The clients' calls with their responses.
         members: How many are started; a subclass may set another number.
     """
 
@@ -190,17 +190,17 @@ class ClusterMachine(RuleBasedStateMachine):
     _run: Run | None = None
 
     def make_cluster(self) -> Cluster:
-        """Return a new cluster; override it to test your own machine."""
+        """Return a new cluster; override it to test your own state machine."""
         return Cluster(seed=1)
 
     @property
     def asked(self) -> list[Asked]:
-        """The clients' calls with their answers."""
+        """The clients' calls with their responses."""
         assert self._run is not None
         return self._run.asked
 
     def take(self, step: Step) -> None:
-        """Let a step happen, and some time pass."""
+        """Perform a step, then advance the clock."""
         assert self._run is not None
         self._run.take(step)
 
@@ -212,11 +212,11 @@ class ClusterMachine(RuleBasedStateMachine):
 
     @rule(fault=st.runner().flatmap(lambda machine: faults(machine.members)))
     def suffer(self, fault: Step) -> None:
-        """Let a fault begin or end."""
+        """Start or end a fault."""
         self.take(fault)
 
     def teardown(self) -> None:
-        """End all faults, and check that all come to know each other."""
+        """End all faults, and check that the cluster converges."""
         if self._run is not None:
             _recover(self.cluster)
             self._run.hear()

@@ -1,4 +1,4 @@
-"""The contents of packets, and the states of members, in records of a membership.
+"""Describe packets and member states for the trace of a membership simulation.
 
 >>> from memberlist.testing import Cluster
 >>> cluster, records = Cluster(seed=1), []

@@ -1,18 +1,18 @@
 """Messages and their bytes, type byte included: probes, gossip, errors, the compression envelope.
 
 Messages are written as HashiCorp's encoder does it: fields in alphabetical order, raw family, nil
-for empty bytes. They are read liberally (dialect.py) but within bounds. Knows nothing of packets
+for empty bytes. They are read liberally (dialect.py) but within bounds. Independent of packets
 (packet.py) or streams (streams.py), nor of what a message means.
 
-Gossip arrives many times over, so each distinct message is decoded once: a bounded memo maps its
+Gossip arrives many times over, so each distinct message is decoded once: a bounded cache maps its
 bytes to its object. So members of one process that agree, as in a simulator, share one immutable
 record.
 
 Stricter than upstream: an address must be 4 or 16 bytes, and an indirect ping must have one; a
 member's name must be 1 to `NAME_SIZE_MAX` bytes, its state one of the four, its versions empty or
-six bytes (more are cut; one to five crash a memberlist 0.2.2, so they are never passed on).
-Written otherwise than upstream might: empty payloads and metadata are nil, IPv4 is 4 bytes, and
-lengths are unsigned. Missing versions are nil as well: zeros would make peers ignore the member.
+six bytes (more are cut; one to five crash a memberlist 0.2.2, so they are never passed on). Encoded
+differently from upstream: empty payloads and metadata are nil, IPv4 is 4 bytes, and lengths are
+unsigned. Missing versions are nil as well: zeros would make peers ignore the member.
 
 Source: memberlist `net.go`.
 """
@@ -164,8 +164,8 @@ _STATE_FIELDS: Final = itemgetter(b"Addr", b"Incarnation", b"Meta", b"Name", b"P
 def node_from_fields(fields: Fields, name_key: bytes, state: NodeState) -> Node:
     """Return the member that an alive message or a push/pull entry describes.
 
-    Complete fields with an IPv4 address, as peers write them, are checked at once, as a push/pull
-    has thousands of them. `_any_member` checks all others, by the same rules.
+    Complete fields with an IPv4 address, as peers write them, are checked on a fast path, as a
+    push/pull has thousands of them. `_any_member` checks all others, by the same rules.
 
     Args:
         fields: The fields of either.
@@ -459,7 +459,7 @@ def _ping_head(node: str, sources: int) -> bytes:
 
 @lru_cache(maxsize=MEMO_SIZE)
 def source_fields(source: Address | None, source_name: str) -> SourceFields:
-    """Return how a ping says who sent it."""
+    """Return the encoded fields that identify the sender of a ping."""
     if source == (source_name, 0):  # The message that carries the ping names the sender.
         source = None
     fields = []
@@ -485,7 +485,7 @@ def read_ping(data: bytes) -> PingFields:
     """Return the fields of a ping, without an object for them.
 
     A prober's pings to us differ in their sequence number only, so if the fields are in order the
-    bytes before and after it are looked up in memos.
+    bytes before and after it are looked up in caches.
 
     Raises:
         DecodeError: `malformed`, `too-large`, `bad-field` or `bad-address`.

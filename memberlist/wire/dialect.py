@@ -1,8 +1,8 @@
-"""The msgpack dialect of the wire: fields in, fields out, and where a value ends.
+"""The wire's msgpack dialect: encoding fields, decoding them, and finding the end of a value.
 
 Encoders write the old "raw" family only (no str8, no bin), integers in their shortest form, empty
 bytes as nil. Decoders accept more: raw, str8 and bin alike, any order, unknown keys, nil for the
-zero value, an array of small integers for bytes. Knows nothing of messages (codec.py).
+zero value, an array of small integers for bytes. Independent of messages (codec.py).
 
 Stricter than upstream, because no peer writes these: a struct as an array, a map for bytes, an
 integer for a bool, and unknown fields that msgpack's timestamp extension can't represent.
@@ -23,8 +23,9 @@ from memberlist.wire.claims import check_claims
 
 Fields: TypeAlias = Mapping[bytes, object]
 
-#: Largest map that is decoded at once, in bytes. Objects take up to a hundred times their
-#: encoding (an empty map is one byte on the wire), so this bounds what a bomb may allocate.
+#: Largest map that is decoded in one piece, in bytes. Objects take up to a hundred times their
+#: encoding (an empty map is one byte on the wire), so this bounds the memory that hostile input can
+#: allocate.
 MESSAGE_SIZE_MAX = 131072
 #: Values up to this size are not checked by `check_claims`: msgpack reserves room for at most as
 #: many elements as a value has bytes, at each level. That is 100 kB here, and cheaper than a check.
@@ -63,7 +64,7 @@ def encode_uint(value: int) -> bytes:
     """Return an integer, 0 to 2**64 - 1, in its shortest form.
 
     Raises:
-        ValueError: It is negative or too large.
+        ValueError: The value is negative or too large.
     """
     if 0 <= value < 128:
         return _FIXINT[value]
@@ -77,7 +78,7 @@ def encode_uint(value: int) -> bytes:
 
 
 def encode_text(value: str) -> bytes:
-    """Return a text as raw UTF-8; surrogate escapes become the bytes that they stand for."""
+    """Return a string as raw UTF-8; surrogate escapes become the bytes that they stand for."""
     return encode_raw(value.encode("utf-8", "surrogateescape"))
 
 
@@ -86,7 +87,7 @@ def decode_fields(data: bytes, *, exact: bool = False) -> Fields:
 
     Args:
         data: At most `MESSAGE_SIZE_MAX` bytes.
-        exact: Refuse bytes behind the map; else they are ignored, as upstream does.
+        exact: Reject bytes after the map; else they are ignored, as upstream does.
 
     Raises:
         DecodeError: `too-large`, or `malformed`.
@@ -210,7 +211,7 @@ class Extent:
         self.reset(limit)
 
     def reset(self, limit: int) -> None:
-        """Begin anew, for a value of at most `limit` bytes."""
+        """Start over, for a value of at most `limit` bytes."""
         self.seen = 0
         self._missing = 1
         self._limit = limit

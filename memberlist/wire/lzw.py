@@ -1,8 +1,8 @@
 """Go's `compress/lzw`, least significant bit first, 8-bit literals: bytes in, bytes out.
 
 This is the GIF flavour (codes of 9 to 12 bits, a clear and an end code), which no Python library
-has. Knows nothing of the envelope around it (codec.py). Output is byte-identical to Go's; input
-is read as by Go: bytes after the end code are ignored, a missing end code is an error.
+has. Independent of the envelope around it (codec.py). Output is byte-identical to Go's; input is
+read as by Go: bytes after the end code are ignored, a missing end code is an error.
 
 Source: Welch (1984); Go `compress/lzw`.
 """

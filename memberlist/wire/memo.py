@@ -1,4 +1,4 @@
-"""A bounded memory of what was decoded, as most bytes arrive many times over."""
+"""A bounded cache of decoded messages, because most messages arrive many times."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ MEMO_KEY_SIZE_MAX: Final = 1152  # a member with the largest name and metadata t
 
 
 class Memo(Generic[Value]):
-    """A bounded memory of a pure function from bytes: entries that are looked up stay.
+    """A bounded cache for a pure function of bytes; recently used entries are retained.
 
-    Two dicts take turns: when the recent one is full it becomes the older one, and an entry that
-    is found in the older one is copied back. Looking up `recent` alone is the fast path.
+    It has two generations of dicts: when the recent one is full it becomes the older one, and an
+    entry that is found in the older one is copied back. Looking up `recent` alone is the fast path.
 
     Attributes:
         recent: The newest entries; read only, replaced when full.
@@ -38,7 +38,7 @@ class Memo(Generic[Value]):
         return value
 
     def put(self, key: bytes, value: Value) -> None:
-        """Remember a value; keys above `MEMO_KEY_SIZE_MAX` bytes are not worth it."""
+        """Cache a value, unless its key is longer than `MEMO_KEY_SIZE_MAX` bytes."""
         if len(key) <= MEMO_KEY_SIZE_MAX:
             if len(self.recent) >= self._size:
                 self._older = self.recent

@@ -1,7 +1,7 @@
-"""The messages of the wire as plain objects, one class a type; an alive message is a `Node`.
+"""The wire messages as plain objects, one class per type; an alive message is a `Node`.
 
-Knows nothing of bytes (codec.py) nor of what a message means (memberlist.py). Attribute names
-are the protocol's terms; the codec maps them to HashiCorp's field names.
+Independent of bytes (codec.py) nor of what a message means (memberlist.py). Attribute names are the
+protocol's terms; the codec maps them to HashiCorp's field names.
 
 Source: memberlist `net.go`.
 """
@@ -35,9 +35,10 @@ class MessageType(IntEnum):
 
 
 class Message:
-    """What messages have in common: their fields say whether they are equal, and how they print.
+    """Base class of messages: equality and `repr` are derived from the fields.
 
-    They do without attrs, which takes longer to load than a program that only asks for the members.
+    Messages do not use attrs, because importing it takes longer than a whole run of a program that
+    only lists the members.
 
     >>> Ack(7), Ack(7) == Ack(7), Ack(7) == Nack(7)
     (Ack(sequence=7, payload=b''), True, False)
@@ -64,12 +65,12 @@ class Message:
 
 
 class Ping(Message):
-    """Are you there?
+    """A direct probe; the receiver responds with an `Ack`.
 
     Attributes:
-        sequence: u32, chosen by the prober; the answer carries it.
-        node: Name of the member that is asked; empty asks any receiver.
-        source: Where to answer; None means to the packet's source.
+        sequence: u32, chosen by the prober; the response carries it.
+        node: Name of the member that is probed; empty matches any receiver.
+        source: The address for the response; None means the packet's source.
         source_name: Name of the prober, empty if not given.
     """
 
@@ -89,14 +90,14 @@ class Ping(Message):
 
 
 class IndirectPing(Message):
-    """Please ping this member for me.
+    """A request to ping a member on the sender's behalf.
 
     Attributes:
         sequence: u32, the prober's; ack and nack to the prober carry it.
         node: Name of the member to ping.
         target: Its address; port 0 means the helper's own port.
-        nack: Whether the prober wants a nack if no answer came.
-        source: Where to answer; None means to the packet's source.
+        nack: Whether the prober wants a nack if no response came.
+        source: The address for the response; None means the packet's source.
         source_name: Name of the prober, empty if not given.
     """
 
@@ -120,7 +121,7 @@ class IndirectPing(Message):
 
 
 class Ack(Message):
-    """I am here, or: the member you asked about answered me.
+    """The response to a ping, sent by the probed member or relayed by a helper.
 
     Attributes:
         sequence: u32 of the ping.
@@ -135,7 +136,7 @@ class Ack(Message):
 
 
 class Nack(Message):
-    """I live, but the member you asked me about has not answered me.
+    """A helper's response to an indirect ping whose target did not respond.
 
     Attributes:
         sequence: u32 of the indirect ping.
@@ -170,7 +171,7 @@ class Dead(Message):
 
 
 class ErrorReply(Message):
-    """A peer's reason why it could not serve a stream."""
+    """A peer's error message for a stream that it could not serve."""
 
     __slots__ = __match_args__ = ("text",)
 

@@ -1,11 +1,11 @@
 """The layers of a datagram: label, encryption, checksum, compression, compound.
 
 Owns their order, outermost first: label, encryption, CRC, then compression and compound in any
-nesting. Knows nothing of the messages inside (codec.py).
+nesting. Independent of the messages inside (codec.py).
 
 Liberal where peers differ: a CRC is always optional, and if parts are cut off at the end the
 complete ones are still read. Stricter than upstream in three points: nesting, parts and expansion
-are limited, and a packet with an unreadable inner layer or an empty message is refused as a whole.
+are limited, and a packet with an unreadable inner layer or an empty message is rejected as a whole.
 
 Source: memberlist `net.go`, `label.go`, `util.go`.
 """
@@ -43,7 +43,7 @@ _COMPOUND_HEADS: Final = tuple(bytes((_COMPOUND, count)) for count in range(COMP
 
 
 class PacketLimits(NamedTuple):
-    """What one datagram may unfold to.
+    """Limits on the decoded contents of one datagram.
 
     Attributes:
         parts: Messages in it, after all unpacking.
@@ -57,11 +57,11 @@ class PacketLimits(NamedTuple):
 
 
 class PacketCodec:
-    """Opens and seals the datagrams of one member.
+    """Decodes and encodes the outer layers of one member's datagrams.
 
     Attributes:
-        overhead: The most bytes that `seal` adds: label, CRC, and encryption if there is a
-            keyring, because an empty one may get keys at any time.
+        overhead: The maximum number of bytes that `seal` adds: label, CRC, and encryption if there
+            is a keyring, because an empty one may get keys at any time.
     """
 
     __slots__ = (
@@ -98,15 +98,15 @@ class PacketCodec:
 
         Args:
             label: The cluster's label, at most `LABEL_SIZE_MAX` bytes; empty without one.
-            label_check_skipped: A proxy removes labels: a packet that has one is refused.
+            label_check_skipped: A proxy removes labels: a packet that has one is rejected.
             keyring: Its keys may change at any time; None or empty means that encryption is off.
-            verify_incoming: Refuse plaintext while there are keys.
+            verify_incoming: Reject plaintext while there are keys.
             verify_outgoing: Encrypt while there are keys.
             encryption_version: 0 or 1, for packets that are sent.
             compression: Whether to compress messages that get smaller by it.
             compression_size_min: Smaller messages, in bytes, are not compressed.
             entropy: Returns random bytes for nonces.
-            limits: What a packet may unfold to.
+            limits: Limits on a packet's decoded contents.
 
         Raises:
             ValueError: The label is too long, or there is no such encryption version.
@@ -152,7 +152,7 @@ class PacketCodec:
     def split(self, message: bytes) -> tuple[list[bytes], int]:
         """Return the single messages inside a compound or compressed one, and how many were lost.
 
-        Lost are parts that were cut off at the end, and empty ones.
+        A part counts as lost if it is empty, or was cut off at the end.
 
         Args:
             message: Compound or compressed, by its type byte.
@@ -245,7 +245,7 @@ def label_header(label: bytes) -> bytes:
     """Return the header that announces a label; nothing for an empty one.
 
     Raises:
-        ValueError: It is longer than `LABEL_SIZE_MAX` bytes.
+        ValueError: The label is longer than `LABEL_SIZE_MAX` bytes.
 
     >>> label_header(b"dc1").hex()
     'f403646331'

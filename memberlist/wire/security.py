@@ -1,8 +1,8 @@
-"""Keys and AES-GCM: they make a packet or a frame unreadable for others.
+"""The keyring, and AES-GCM encryption of packets and stream frames.
 
 Owns the keyring and the sealed form: version byte, nonce, ciphertext, tag. Version 1 has no
 padding, version 0 (protocol 1) pads to 16 bytes by PKCS#7. Knows neither labels nor frames (its
-callers pass the associated data) and draws no nonces.
+callers pass the associated data) and generates no nonces.
 
 Guarded, where upstream panics: a version 0 padding longer than the plaintext is a `DecodeError`.
 
@@ -24,15 +24,15 @@ TAG_SIZE = 16
 KEY_SIZES = (16, 24, 32)
 _BLOCK_SIZE = 16
 
-#: The most that sealing adds, in bytes, by version; also the least that can be opened.
+#: The maximum overhead of encryption in bytes, by version; also the minimum size to decrypt.
 ENCRYPTION_OVERHEAD = {0: 1 + NONCE_SIZE + _BLOCK_SIZE + TAG_SIZE, 1: 1 + NONCE_SIZE + TAG_SIZE}
 
 
 class Keyring:
-    """The keys that a member accepts; the first, the primary, seals what it sends.
+    """The keys that a member accepts; the first, the primary, is used to encrypt.
 
-    The machine and the application share one object, and a change holds from the next packet on.
-    An empty ring means that encryption is off.
+    The state machine and the application share one object, and a change applies from the next
+    packet on. An empty ring means that encryption is off.
 
     Attributes:
         ring: Pairs of key and cipher, primary first; read only, always the same list.
@@ -41,7 +41,7 @@ class Keyring:
     __slots__ = ("ring",)
 
     def __init__(self, keys: Iterable[bytes] = (), primary: bytes | None = None) -> None:
-        """Install `keys` in order, behind `primary` if one is given.
+        """Install `keys` in order, after `primary` if one is given.
 
         Raises:
             ValueError: A key is not 16, 24 or 32 bytes.
@@ -70,7 +70,7 @@ class Keyring:
 
     @property
     def primary(self) -> bytes | None:
-        """The key that seals, or None while encryption is off."""
+        """The key used to encrypt, or None while encryption is off."""
         return self.ring[0][0] if self.ring else None
 
     def add(self, key: bytes) -> None:
@@ -110,7 +110,7 @@ class Keyring:
             del self.ring[position]
 
     def seal(self, plaintext: bytes, aad: bytes, nonce: bytes, version: int = 1) -> bytes:
-        """Return `plaintext` sealed with the primary key.
+        """Return `plaintext` encrypted with the primary key.
 
         Args:
             plaintext: Any bytes.
@@ -120,7 +120,7 @@ class Keyring:
 
         Raises:
             KeyringError: The ring is empty.
-            ValueError: `version` or the size of `nonce` is another.
+            ValueError: `version` or the size of `nonce` is invalid.
         """
         if not self.ring:
             raise KeyringError("the keyring is empty")
@@ -135,10 +135,11 @@ class Keyring:
         return b"\x00" + nonce + self.ring[0][1].encrypt(nonce, padded, aad)
 
     def open(self, data: bytes, aad: bytes) -> bytes:
-        """Return the plaintext of `data`, whichever key of the ring it was sealed with.
+        """Return the plaintext of `data`, which may be encrypted with any key of the keyring.
 
         Raises:
-            DecodeError: `decrypt`: no key fits, or `data` is too short or of another version.
+            DecodeError: `decrypt`: no key decrypts it, or `data` is too short or of another
+                version.
         """
         version = data[0] if data else -1
         minimum = ENCRYPTION_OVERHEAD.get(version)

@@ -2,13 +2,14 @@
 
 Owns a push parser for the one message that each direction of a stream carries, and the bytes of
 such messages. Layers, outermost first: label (the opening side only), encryption in one frame,
-compression, message. Knows nothing of sockets, deadlines or what a message means.
+compression, message. Independent of sockets, deadlines or what a message means.
 
 Bytes after the message are ignored, as upstream never reads them. An entry of a push/pull with an
 invalid name, address, versions or state is left out and counted, so that one bad record, which Go
-would pass on, does not end a cluster's anti-entropy. More than `REFUSED_MAX` refuse the push/pull.
+would pass on, does not end a cluster's anti-entropy. A push/pull with more than `REFUSED_MAX`
+invalid entries is rejected.
 
-Stricter than upstream: headers and entries have a size limit, and a negative count is refused.
+Stricter than upstream: headers and entries have a size limit, and a negative count is rejected.
 
 Source: memberlist `net.go`.
 """
@@ -72,7 +73,7 @@ _WHOLE_MESSAGES: Final[dict[int, Callable[[bytes], StreamMessage]]] = {
 
 
 class StreamLimits(NamedTuple):
-    """What one direction of a stream may carry.
+    """Limits on the data in one direction of a stream.
 
     Attributes:
         frame_size: Bytes of an encrypted frame, or of a compressed message.
@@ -94,7 +95,7 @@ class StreamDecoder:
 
     Attributes:
         refused: Invalid entries of a push/pull that were left out.
-        refusal: Why the last of them was, as a reason of `DecodeError`.
+        refusal: Why the last such entry was invalid, as a reason of `DecodeError`.
     """
 
     __slots__ = (
@@ -136,12 +137,12 @@ class StreamDecoder:
 
         Args:
             label: The cluster's label; empty without one.
-            label_check_skipped: A proxy removes labels: a stream that has one is refused.
+            label_check_skipped: A proxy removes labels: a stream that has one is rejected.
             keyring: Its keys may change at any time; None or empty means that encryption is off.
-            verify_incoming: Refuse plaintext while there are keys.
-            reply: We opened the stream: the answer does not begin with the label, though its
+            verify_incoming: Reject plaintext while there are keys.
+            reply: We opened the stream: the response does not begin with the label, though its
                 associated data ends with it.
-            limits: What the direction may carry.
+            limits: The size limits for this direction.
         """
         self._label = label
         self._label_check_skipped = label_check_skipped
@@ -167,7 +168,7 @@ class StreamDecoder:
 
     @property
     def pending(self) -> int:
-        """Bytes that wait for the rest of a message."""
+        """The number of buffered bytes of an incomplete message."""
         return len(self._buffer)
 
     def feed(self, data: bytes) -> StreamMessage | None:
@@ -395,7 +396,7 @@ class StreamDecoder:
         return value
 
     def _unpack(self, inner: bytes) -> None:
-        """Go on with the contents of a layer, which are complete."""
+        """Continue with the contents of a layer, which are complete."""
         self._buffer = bytearray(inner)
         self._whole = True
         self._step = self._read_kind
@@ -462,7 +463,7 @@ def seal_stream(
         keyring: None or empty means that encryption is off.
         verify_outgoing: Encrypt while there are keys.
         encryption_version: 0 or 1.
-        compression: Compress, even where that makes it longer: so upstream does on streams.
+        compression: Compress, even where that makes it longer: as upstream does on streams.
         entropy: Returns random bytes for nonces.
         reply: The other side opened the stream: no label is sent.
     """

@@ -29,15 +29,15 @@ PACE = 0.5
 
 
 class Step(Protocol):
-    """One thing that happens."""
+    """One step of a scenario."""
 
     def happen(self, cluster: Any) -> object:
-        """Let it happen; return its result, if it has one."""
+        """Perform the step; return its result, if it has one."""
 
 
 @frozen
 class Crash:
-    """A process ends at once."""
+    """A process crashes."""
 
     name: str
 
@@ -61,7 +61,7 @@ class Restart:
 
 @frozen
 class Cut:
-    """The link from one machine to another is cut; the other direction stays open."""
+    """The link from one state machine to another is cut; the other direction stays open."""
 
     source: str
     to: str
@@ -73,7 +73,7 @@ class Cut:
 
 @frozen
 class Isolate:
-    """A machine is cut off from all others, in both directions."""
+    """A state machine is cut off from all others, in both directions."""
 
     name: str
 
@@ -128,7 +128,7 @@ class Wait:
 
 @frozen
 class Call:
-    """A client's call: an input of the machine under a name, without its time."""
+    """A client call: an input of the named state machine, without its `now` argument."""
 
     name: str
     method: str
@@ -144,7 +144,7 @@ class Call:
 
 @define
 class Asked:
-    """A client's call with its answer.
+    """A client call and its response.
 
     `Operation(*asked)` of `kvstore.testing` is the same as an entry of a history.
 
@@ -152,7 +152,7 @@ class Asked:
         call: The call.
         called: When it was made.
         returned: When it was answered; None if it never was.
-        answer: The answer.
+        answer: The response.
     """
 
     call: Call
@@ -161,17 +161,17 @@ class Asked:
     answer: Any = None
 
     def __iter__(self) -> Iterator[Any]:
-        """Yield the name, the call and its time; once answered, also that time and the answer."""
+        """Yield the name, the call and its time; once answered, also that time and the response."""
         yield from (self.call.name, self.call, self.called)
         if self.returned is not None:
             yield from (self.returned, self.answer)
 
 
 class Run:
-    """Steps as they happen to a cluster, and the answers that its clients get.
+    """Applies steps to a cluster, and records the responses that its clients get.
 
-    A call that returns a number is answered by the event that has this number as `request`, and an
-    `answer`: the cluster has to keep its trace.
+    A call that returns a number is answered by the event that has this number as `request`, and has
+    an `answer` attribute, so the cluster has to keep its trace.
 
     Args:
         cluster: A simulated cluster that runs.
@@ -193,7 +193,7 @@ class Run:
         self._waiting: dict[tuple[str, Any], Asked] = {}
 
     def take(self, step: Step) -> None:
-        """Let a step happen, and some time pass."""
+        """Perform a step, then advance the clock."""
         if not hasattr(step, "happen"):
             raise TypeError(f"not a step such as Crash('n1') or those of `calls`: {step!r}")
         self.hear()
@@ -212,7 +212,7 @@ class Run:
         self.hear()
 
     def hear(self) -> None:
-        """Record the answers that came since the last call."""
+        """Record the responses that came since the last call."""
         trace = self.cluster.trace
         for time, name, event in trace[self._seen :]:
             if hasattr(event, "request") and hasattr(event, "answer"):

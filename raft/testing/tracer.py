@@ -1,4 +1,4 @@
-"""Records of what happens in a simulated cluster: plain dicts, ready for JSON.
+"""Trace records of a simulated cluster, as plain dicts that can be written as JSON.
 
 Owns the format, which is the same for all simulators, and for nodes that run for real; so this file
 is the same in each package that has a simulator. Its `tracing.py` adds the contents of messages and
@@ -38,7 +38,7 @@ class Tracer:
         cluster: A simulated cluster; it has one tracer at a time.
         write: Called with each record.
         message: Returns the contents of a message, given the input and arguments that deliver it.
-        state: Returns the state of the machine under a name.
+        state: Returns the state of the state machine under a name.
         effects: Names of outputs that are not events.
     """
 
@@ -63,7 +63,7 @@ class Tracer:
             self._look(name)
 
     def stop(self) -> None:
-        """Write no more."""
+        """Stop writing records."""
         self._cluster.witness = None
 
     def broke(self, error: BaseException) -> None:

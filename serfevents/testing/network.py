@@ -1,4 +1,4 @@
-"""The network kernel: machines by name, a clock, faulty links and one queue.
+"""The network kernel: named state machines, a virtual clock, faulty links and one event queue.
 
 Owns time, links and pauses. Knows the contract of a machine and nothing else: not Serf.
 """
@@ -19,14 +19,14 @@ Action = Callable[..., object]
 
 
 def nearest(word: str, words: Iterable[str]) -> str:
-    """Return the end of a message about an unknown word: which of `words` may be meant."""
+    """Return the suffix for an error about an unknown word, suggesting the closest of `words`."""
     known = [each for each in words if not each.startswith("_")]
     found = get_close_matches(word, known, 1, 0.5)
     return f"; did you mean {found[0]!r}?" if found else f"; there are {', '.join(known) or 'none'}"
 
 
 def check_span(seconds: tuple[float, float], name: str) -> None:
-    """Refuse `seconds` unless they are the least and the greatest time that something takes."""
+    """Reject `seconds` unless it is a valid pair of minimum and maximum durations."""
     match seconds:
         case (int() | float() as least, int() | float() as greatest) if 0 <= least <= greatest:
             return
@@ -34,25 +34,26 @@ def check_span(seconds: tuple[float, float], name: str) -> None:
 
 
 def check_kind(kind: type) -> None:
-    """Refuse a `kind` that is not a class, as no event of a trace would ever be of it."""
+    """Reject a `kind` that is not a class, because no event in a trace could match it."""
     if not isinstance(kind, type):
         raise TypeError(f"kind must be the class of the events, not {kind!r}")
 
 
 class Network:
-    """Machines by name, a clock, faulty links and one queue of future calls.
+    """Named state machines, a virtual clock, faulty links and one queue of scheduled calls.
 
-    A machine is anything with `poll`, `next_timeout`, `handle_timeout` and inputs that are called
-    by their names, `now` last. Deadlines are armed lazily: the queue holds an entry at or before
-    each deadline, and no step looks at all machines. A subclass handles outputs in `route`, and
-    may look at a machine after each of its inputs in `stepped`.
+    A state machine is anything with `poll`, `next_timeout`, `handle_timeout` and inputs that are
+    called by their names, `now` last. Deadlines are armed lazily: the queue holds an entry at or
+    before each deadline, and no step scans all of them. A subclass handles outputs in `route`, and
+    may inspect a state machine after each of its inputs in `stepped`.
 
     Attributes:
-        rng: The only source of randomness; every machine's own is seeded from it.
+        rng: The only source of randomness; every state machine's own is seeded from it.
         now: Virtual seconds since the start.
-        machines: The machines that run, paused ones included.
-        latency: Least and greatest seconds that a packet takes.
-        buffer: Inputs that wait for a paused machine; more are lost, as in a socket's buffer.
+        machines: The state machines that run, paused ones included.
+        latency: Minimum and maximum time in seconds that a packet takes.
+        buffer: Maximum number of inputs buffered for a paused machine; more are lost, as in a
+            socket's buffer.
         watched: Whether `stepped` is called.
     """
 
@@ -85,25 +86,25 @@ class Network:
         self.witness: Callable[[str, str, dict[str, Any]], object] | None = None
 
     def route(self, name: str, output: Any) -> None:
-        """Do what an output of `name` asks for."""
+        """Carry out an output of `name`."""
         raise NotImplementedError
 
     def stepped(self, name: str, machine: Any) -> None:
-        """Look at a machine after one of its inputs."""
+        """Inspect a state machine after one of its inputs."""
 
     def disturb(self, *names: str) -> None:
-        """Note which machines have a fault of their own from now on."""
+        """Record that these state machines are affected by a fault from now on."""
 
     def tell(self, name: str, kind: str, **fields: Any) -> None:
-        """Call the witness, if there is one, with something that happens."""
+        """Report an occurrence to the witness callback, if there is one."""
         if self.witness is not None:
             self.witness(name, kind, fields)
 
     def expect(self, *names: str, running: bool = False) -> None:
-        """Refuse names that no machine ever had, and with `running` machines that don't run.
+        """Reject unknown names; with `running`, also reject nodes that are not running.
 
         Raises:
-            ValueError: The message has the nearest name, or says what to do.
+            ValueError: The message suggests the closest name, or a remedy.
         """
         for name in names:
             if name not in self._entered:
@@ -112,10 +113,10 @@ class Network:
                 raise ValueError(f"{name} is not running: it crashed; restart it first")
 
     def expect_input(self, name: str, machine: Any, method: str) -> None:
-        """Refuse an input that the machine under a name does not have.
+        """Reject an input that the state machine under a name does not have.
 
         Raises:
-            AttributeError: The message has the nearest input.
+            AttributeError: The message suggests the closest input.
         """
         if callable(getattr(machine, method, None)):
             return
@@ -135,7 +136,7 @@ class Network:
         """Change the conditions of all links from now on; None leaves a condition as it is.
 
         Args:
-            latency: Least and greatest seconds from sending to arrival.
+            latency: Minimum and maximum time in seconds from sending to arrival.
             loss: Probability that a packet is lost.
             duplication: Probability that it arrives twice.
             reordering: Probability that it takes up to ten times as long.
@@ -164,7 +165,7 @@ class Network:
         self._update_faulty()
 
     def partition(self, *groups: Iterable[str]) -> None:
-        """Cut all links between the groups; all machines in none of them are one more group."""
+        """Cut all links between the groups; nodes that are in no group form one more group."""
         sides = {name: side for side, group in enumerate(groups, 1) for name in group}
         self.expect(*sides)
         self.disturb(*self.machines)
@@ -188,12 +189,13 @@ class Network:
         self._update_faulty()
 
     def pause(self, name: str, *, timers: bool = False) -> None:
-        """Pause a machine: up to `buffer` inputs wait for it.
+        """Pause a state machine: up to `buffer` inputs wait for it.
 
         Args:
-            name: The machine; pausing it again changes nothing.
-            timers: Whether its timers run on while packets wait in both directions: Lifeguard's
-                anomaly. Otherwise it is a stopped process, which wakes to a late timeout.
+            name: The state machine; pausing it again changes nothing.
+            timers: Whether its timers keep firing while packets are held in both directions, as in
+                Lifeguard's anomaly. Otherwise it acts as a stopped process, and gets a late timeout
+                when it resumes.
         """
         self.expect(name, running=True)
         if name not in self._held:
@@ -205,7 +207,7 @@ class Network:
             self._update_faulty()
 
     def is_paused(self, name: str) -> bool:
-        """Return whether a machine is paused."""
+        """Return whether a state machine is paused."""
         return name in self._held
 
     def resume(self, name: str) -> None:
@@ -261,7 +263,7 @@ class Network:
         heappush(self._queue, (time, self._count, action, name, what, args))
 
     def send(self, source: str, to: str, method: str, args: tuple[Any, ...]) -> None:
-        """Call an input of `to` after the link's latency, unless the packet is lost; or twice."""
+        """Call an input of `to` after the link's latency; the packet may be lost or duplicated."""
         copies = 1
         if self._faulty:
             if self.held(source, self.send, source, to, method, args):
@@ -279,7 +281,7 @@ class Network:
                 self.tell(source, "sent", to=to, method=method, args=args, arrives=at)
 
     def enter(self, name: str, machine: Any) -> None:
-        """Start a machine under a name that no running machine has."""
+        """Start a state machine under a name that no running machine has."""
         assert name not in self.machines, f"{name} runs already"
         self.machines[name] = machine
         self._entered[name] = None
@@ -288,7 +290,7 @@ class Network:
         self.pump(name)
 
     def remove(self, name: str) -> Any:
-        """Remove a machine at once, with the inputs that wait for it, and return it."""
+        """Remove a state machine immediately, with its buffered inputs, and return it."""
         self._held.pop(name, None)
         self._stopped.discard(name)
         del self._armed[name]
@@ -307,7 +309,7 @@ class Network:
         return handle
 
     def pump(self, name: str) -> None:
-        """Route the outputs of a machine and arm its deadline."""
+        """Route the outputs of a state machine and arm its deadline."""
         machine = self.machines[name]
         while (output := machine.poll()) is not None:
             if self.witness is not None:
@@ -340,10 +342,10 @@ class Network:
     def run_until(
         self, condition: Callable[[], bool], within: float, *, every: float = 0.1
     ) -> bool:
-        """Let virtual time pass until `condition()` is true, or `within` seconds are over.
+        """Advance virtual time until `condition()` is true or `within` seconds have passed.
 
         Returns:
-            Whether it became true. It is called every `every` seconds.
+            Whether the condition became true. It is checked every `every` seconds.
         """
         end = self.now + within
         while not (holds := condition()) and self.now < end:

@@ -1,7 +1,7 @@
-"""Whether a msgpack value has the array elements that it claims, found out without building it.
+"""Check, without decoding it, that a msgpack value contains the array elements that it claims.
 
-msgpack makes room for as many elements as an array's header claims, at each level of nesting: a
-few hundred bytes can take gigabytes. So `check_claims` is called before bytes of a peer are
+msgpack allocates memory for as many elements as an array's header claims, at each level of nesting:
+a few hundred bytes can take gigabytes. So `check_claims` is called before bytes of a peer are
 decoded.
 
 The packages that decode such bytes each have a copy of this module, because none imports another;
@@ -21,7 +21,7 @@ _ARRAY32: Final = 0xDD
 
 
 def check_claims(data: bytes) -> None:
-    """Refuse a value that ends before the elements that its arrays claim.
+    """Reject a value that ends before the elements that its arrays claim.
 
     Args:
         data: Begins with the value; bytes after it are ignored.

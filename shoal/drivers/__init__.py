@@ -1,1 +1,1 @@
-"""Run a machine on real sockets: three drivers, and the code that they share."""
+"""Run a state machine on real sockets: three drivers, and the code that they share."""

@@ -1,7 +1,7 @@
-"""Run a machine on asyncio: UDP, TCP and one timer on one event loop.
+"""Run a state machine on asyncio: UDP, TCP and one timer on one event loop.
 
-The driver owns only the sockets and the clock: every decision is the machine's. It has one pattern:
-one input, then all outputs (`call`).
+The driver owns only the sockets and the clock; the state machine makes every decision. `call`
+implements the basic pattern: pass one input, then handle all outputs.
 """
 
 from __future__ import annotations
@@ -23,10 +23,11 @@ _T = TypeVar("_T")
 
 
 class Driver(asyncio.DatagramProtocol, Generic[_M]):
-    """Own the sockets of one machine; use `Driver.start`, then `call`, and `close` at the end.
+    """Owns the sockets of one state machine. Use `Driver.start`, then `call`, finally `close`.
 
     Attributes:
-        machine: For queries. Inputs go through `call`, which also handles the outputs.
+        machine: The state machine, for queries. Inputs go through `call`, which also handles the
+            outputs.
         address: The address that UDP and TCP are bound to.
     """
 
@@ -53,7 +54,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         host: str = "127.0.0.1",
         port: int = 0,
     ) -> Driver[_M]:
-        """Bind, build the machine with `make(address, now)`, and run it.
+        """Bind, build the state machine with `make(address, now)`, and run it.
 
         Raises:
             OSError: The address can't be bound.
@@ -79,13 +80,13 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         return driver
 
     def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
-        """Call a method of the machine with the present time, then handle all outputs."""
+        """Call a method of the state machine with the current time, then handle all outputs."""
         result = method(*args, self._loop.time(), **options)
         self.pump()
         return result
 
     async def close(self) -> None:
-        """Close everything at once. Let the machine leave first, or others consider it failed."""
+        """Close all sockets immediately. Leave first, or other members report a failure."""
         self._on_event = lambda _: None
         if self._timer is not None:
             self._timer.cancel()
@@ -109,11 +110,11 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
     # --- datagrams: an error of sending is a lost packet, which the protocol allows for ---------
 
     def datagram_received(self, data: bytes, addr: tuple[Any, ...]) -> None:
-        """Pass a packet in (asyncio calls this)."""
+        """Pass a packet to the state machine (asyncio calls this)."""
         self.call(self.machine.receive_datagram, data, addr[:2])  # IPv6 gives 4-tuples
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's words
-        """Note that the socket is closed, which comes later than the call (asyncio calls this)."""
+        """Record that the socket has finished closing (asyncio calls this)."""
         self._freed.set()
 
     def pause_writing(self) -> None:
@@ -121,7 +122,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._congested = True
 
     def resume_writing(self) -> None:
-        """Send again (asyncio calls this)."""
+        """Resume sending (asyncio calls this)."""
         self._congested = False
 
     # --- outputs ------------------------------------------------------------------------------
@@ -129,7 +130,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
     def pump(self) -> None:
         """Handle all outputs and set the timer; `on_event` may use `call`.
 
-        Call it after inputs that did not go through `call`: once for many of them.
+        Call this after inputs that did not go through `call`; one call covers a batch of inputs.
         """
         while (output := self.machine.poll()) is not None:
             match output:
@@ -147,7 +148,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._arm()
 
     def wake_by(self, at: float | None) -> None:
-        """Have `handle_timeout` called at `at` or before.
+        """Schedule `handle_timeout` no later than `at`.
 
         It is cheaper than `pump`, and enough after an input without outputs that only changed
         `next_timeout`.
@@ -216,7 +217,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             writer.transport.abort()
 
     def received(self, stream: int, data: bytes) -> None:
-        """Pass in the next bytes of a connection; a subclass may take those of some itself."""
+        """Pass a connection's next bytes to the state machine; a subclass may intercept them."""
         self.call(self.machine.stream_received, stream, data)
 
     @staticmethod

@@ -1,15 +1,16 @@
 """Many Raft groups in one process: one frame to each server carries the heartbeats of all.
 
-Owns which groups may have outputs, and when each group is due. A group knows nothing of the others.
-Their heartbeats come together in one frame because the driver does two things:
+The driver tracks which groups may have outputs, and each group's next timeout. The groups are
+independent of each other. Their heartbeats share a frame because the driver does two things:
 
-- it handles timeouts at multiples of `grain`, which makes them slightly late. A group counts its
-  next period from there, so that groups that were due together stay together;
+- it handles timeouts at multiples of `grain`, which delays them slightly. A group counts its next
+  period from that time, so groups that were due together stay synchronised;
 - it gathers outputs over all groups that had an input, and packs messages by their receiver
   (`raft.codec.encode_batch`).
 
-Groups that sleep (`Raft.quiesce`) have no timer and send nothing. As a sleeping leader sends no
-heartbeats, call `unreachable` for a dead server: it wakes the groups that it led.
+Quiescent groups (`Raft.quiesce`) have no timer and send nothing. As a quiescent leader sends no
+heartbeats, call `unreachable` for a dead server: this wakes the groups whose leader was that
+server.
 
 `raft.groups.Groups` supersedes this driver: it also shares one log between the groups and puts idle
 groups to sleep. This class remains for programs that write each group's `Persist` themselves.
@@ -32,10 +33,10 @@ OnOutput: TypeAlias = Callable[[str, Output], None]
 
 
 class Groups:
-    """The groups that one server takes part in.
+    """The Raft groups of which one server is a member.
 
     Args:
-        on_output: Has to write each `Persist`, and apply committed entries.
+        on_output: Callback that must write each `Persist` and apply committed entries.
         grain: Timeouts are handled at multiples of this many seconds: a fraction of the heartbeat
             interval. Election timeouts become longer by up to that much.
     """
@@ -71,7 +72,7 @@ class Groups:
                 self.machine(group).receive(message, now)
 
     def unreachable(self, peer: str, now: float) -> None:
-        """Report to all groups that a server can't be reached; the groups that it led wake up."""
+        """Report to all groups that a server is unreachable; groups with that leader wake up."""
         for group in self._machines:
             self.machine(group).unreachable(peer, now)
 

@@ -1,7 +1,7 @@
-"""Run a machine on `selectors`: one thread, no framework, non-blocking sockets.
+"""Run a state machine on `selectors`: one thread, no framework, non-blocking sockets.
 
-Copy this one into a program that has its own loop, and call `step` from there. Names of seeds are
-resolved by a blocking call; use addresses where that matters.
+Copy this driver into a program that has its own loop, and call `step` from there. Host names of
+seeds are resolved by a blocking call; use addresses where that matters.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStrea
 from shoal.drivers.shared import CHUNK, LINGER, Machine, bind, local_address, seen_from
 from shoal.net.sockets import tcp_socket
 
-#: The most packets that are read before the other sockets get their turn.
+#: The maximum number of packets to read before serving the other sockets.
 BURST = 64
 
 _M = TypeVar("_M", bound=Machine)
@@ -25,7 +25,7 @@ _T = TypeVar("_T")
 
 
 class Stream:
-    """One connection and what waits to be written to it."""
+    """One connection and its unsent bytes."""
 
     def __init__(self, number: int, connection: socket.socket, *, opening: bool) -> None:
         self.number = number
@@ -37,17 +37,18 @@ class Stream:
         self.ended = False  # whether the end was reported to the machine
 
     def interest(self) -> int:
-        """Return the event to wait for. We don't read from a peer that doesn't read our answers."""
+        """Return the event to wait for; reading pauses while the peer does not read our data."""
         if self.opening or self.unsent:
             return selectors.EVENT_WRITE
         return selectors.EVENT_READ
 
 
 class Driver(Generic[_M]):
-    """Own the sockets of one machine; use `step` or `run`, `call`, and `close` at the end.
+    """Owns the sockets of one state machine. Use `step` or `run`, and `call`; finally `close`.
 
     Attributes:
-        machine: For queries. Inputs go through `call`, which also handles the outputs.
+        machine: The state machine, for queries. Inputs go through `call`, which also handles the
+            outputs.
         address: The address that UDP and TCP are bound to.
 
     Raises:
@@ -73,13 +74,13 @@ class Driver(Generic[_M]):
         self._pump()
 
     def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
-        """Call a method of the machine with the present time, then handle all outputs."""
+        """Call a method of the state machine with the current time, then handle all outputs."""
         result = method(*args, time.monotonic(), **options)
         self._pump()
         return result
 
     def run(self, until: Callable[[], bool], timeout: float) -> bool:
-        """Step until a condition holds or time is up; return whether it holds."""
+        """Call `step` until a condition is true or the timeout expires; return the condition."""
         deadline = time.monotonic() + timeout
         while not (held := until()) and (left := deadline - time.monotonic()) > 0:
             self.step(left)
@@ -105,7 +106,7 @@ class Driver(Generic[_M]):
             self.call(self.machine.handle_timeout)
 
     def close(self) -> None:
-        """Close everything at once. Let the machine leave first, or others consider it failed."""
+        """Close all sockets immediately. Leave first, or other members report a failure."""
         for stream in list(self._streams.values()):
             stream.ended = True
             self._drop(stream)

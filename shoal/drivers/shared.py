@@ -1,6 +1,6 @@
-"""Shared by all drivers: the protocol of a machine, and UDP and TCP on one port.
+"""Code shared by all drivers: the `Machine` protocol, and binding UDP and TCP to one port.
 
-Knows no runtime. Copy it together with the driver that you choose.
+Independent of any event loop. Copy this module together with the driver that you choose.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any, Protocol
 from memberlist import Address
 from shoal.net.sockets import tcp_socket
 
-#: The most bytes that are read from a socket before the machine gets them.
+#: The maximum number of bytes that are read from a socket before the state machine gets them.
 CHUNK = 1 << 16
 
 #: Seconds that a closed stream may take to flush what was written to it.
@@ -26,7 +26,7 @@ RECEIVE_BUFFER = 1 << 21
 
 
 class Machine(Protocol):
-    """A membership machine, or a composite of machines, as a driver sees it.
+    """The interface that a driver needs from a membership state machine or a combined one.
 
     Outputs that are not effects are events, which the driver passes to `on_event`.
     """
@@ -44,27 +44,27 @@ class Machine(Protocol):
         """Receive one UDP packet."""
 
     def stream_accepted(self, source: Address, now: float) -> int:
-        """Note a new connection and return its number; a negative number refuses it."""
+        """Register an inbound connection and return its number; a negative number rejects it."""
 
     def stream_opened(self, stream: int, now: float) -> None:
-        """Note that a connection for `OpenStream` was made."""
+        """Record that a connection for `OpenStream` was made."""
 
     def stream_received(self, stream: int, data: bytes, now: float) -> None:
         """Receive the next bytes of a connection."""
 
     def stream_closed(self, stream: int, now: float) -> None:
-        """Note EOF, a reset, or a connection that could not be made."""
+        """Record EOF, a reset, or a failed connection attempt."""
 
 
 def bind(host: str, port: int = 0) -> tuple[socket.socket, socket.socket]:
     """Return a UDP socket and a listening TCP socket on the same port.
 
     Args:
-        host: An IPv4 or IPv6 address of this machine, or a name for one.
+        host: An IPv4 or IPv6 address of this host, or a name that resolves to one.
         port: 0 picks a port that is free for both.
 
     Raises:
-        OSError: The address is not ours, or the port is taken.
+        OSError: The address is not local, or the port is in use.
     """
     family, target = find_own(host, port)
     for attempt in range(PORT_TRIES):
@@ -88,10 +88,10 @@ def bind(host: str, port: int = 0) -> tuple[socket.socket, socket.socket]:
 
 
 def find_own(host: str, port: int) -> tuple[socket.AddressFamily, tuple[Any, ...]]:
-    """Return the family of an address of this machine, and the argument for `socket.bind`.
+    """Return the address family of a local address, and the argument for `socket.bind`.
 
     Raises:
-        OSError: It is not an address of this machine.
+        OSError: The address is not local.
     """
     try:
         family, _, _, _, target = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
@@ -101,9 +101,9 @@ def find_own(host: str, port: int) -> tuple[socket.AddressFamily, tuple[Any, ...
 
 
 def seen_from(bound: Address, to: Address) -> Address:
-    """Return an address as a packet socket that is bound to another takes it.
+    """Return a destination in the form that a UDP socket bound to a given address accepts.
 
-    A socket for IPv6 that listens at all addresses takes IPv4 in the form of IPv6.
+    An IPv6 socket that listens on all addresses needs IPv4 addresses in IPv4-mapped form.
 
     >>> seen_from(("::", 7946), ("10.0.0.5", 7946))
     ('::ffff:10.0.0.5', 7946)

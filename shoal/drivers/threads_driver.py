@@ -1,7 +1,7 @@
-"""Run a machine on threads: one owns it, the others wait for sockets and fill its inbox.
+"""Run a state machine on threads: one owns it, and others read sockets into its inbox.
 
-No lock is needed, because only the owner uses the machine. The inbox is bounded: when the owner
-can't keep up, the readers stop reading.
+No lock is needed, because only the owner uses the state machine. The inbox is bounded: when the
+owner can't keep up, the readers stop reading.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStrea
 from shoal.drivers.shared import CHUNK, LINGER, Machine, bind, local_address, seen_from
 from shoal.net.sockets import tcp_connection
 
-#: The most inputs that wait for the owner.
+#: The maximum number of inputs queued for the owner thread.
 INBOX = 256
 
 #: Seconds after which a thread that waits for a socket checks whether it should stop.
@@ -39,12 +39,12 @@ class Stream:
         self.finished = False
 
     def write(self, data: bytes, *, eof: bool) -> None:
-        """Queue bytes (the owner's work)."""
+        """Queue bytes; called by the owner thread."""
         if not self.finished:
             self.unsent.put((data, eof))
 
     def finish(self) -> None:
-        """Have the connection closed after what was written (the owner's work)."""
+        """Close the connection once the queued bytes are written; called by the owner thread."""
         if not self.finished:
             self.finished = True
             self.unsent.put(None)
@@ -64,7 +64,7 @@ class Stream:
     def read(self, connection: socket.socket) -> bytes:
         """Return the next bytes, or b"" at EOF or error.
 
-        `join` stops reading from a peer that doesn't read our answers.
+        `join` stops reading from a peer that doesn't read our responses.
         """
         self.unsent.join()
         while True:
@@ -77,10 +77,11 @@ class Stream:
 
 
 class Driver(Generic[_M]):
-    """Own the sockets and threads of one machine; use `call` and `ask`, and `close` at the end.
+    """Owns the sockets and threads of one state machine. Use `call` and `ask`, finally `close`.
 
     Attributes:
-        machine: Only for the owner: pass its methods to `call`, and queries to `ask`.
+        machine: The state machine, which only the owner thread may use: pass its methods to `call`,
+            and queries to `ask`.
         address: The address that UDP and TCP are bound to.
 
     Raises:
@@ -110,7 +111,7 @@ class Driver(Generic[_M]):
         self._begin(self._accept)
 
     def ask(self, question: Callable[[_M], _T]) -> _T:
-        """Have the owner run `question(machine)`; return its result or raise its error."""
+        """Run `question(machine)` on the owner thread; return its result or raise its error."""
         if threading.current_thread() is self._owner:  # from `on_event`
             return question(self.machine)
         answer: Future[_T] = Future()
@@ -128,11 +129,11 @@ class Driver(Generic[_M]):
         return answer.result()
 
     def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
-        """Have the owner call a method of the machine with the present time; return its result."""
+        """Call an input on the owner thread, with the current time; return its result."""
         return self.ask(lambda _: method(*args, time.monotonic(), **options))
 
     def close(self) -> None:
-        """Close everything at once. Let the machine leave first, or others consider it failed."""
+        """Close all sockets immediately. Leave first, or other members report a failure."""
         self._stopped.set()
         self._owner.join()
         for stream in list(self._streams.values()):

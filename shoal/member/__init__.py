@@ -11,5 +11,5 @@
 | seeds.py | the addresses and DNS names to begin with |
 | narration.py | what is logged |
 
-All decisions are those of `shoal.serf.agent.SerfAgent`, which runs in `memberlist.testing` too.
+`shoal.serf.agent.SerfAgent` makes all decisions; it also runs in `memberlist.testing`.
 """

@@ -67,7 +67,7 @@ from shoal.serf.snapshots import SnapshotFile
 _T = TypeVar("_T")
 
 
-#: The most events that wait for a slow reader, by default.
+#: The default maximum number of events buffered for a slow reader.
 EVENTS_MAX = 1024
 
 LOGGER = logging.getLogger("shoal.member")
@@ -79,7 +79,7 @@ _listening: WeakKeyDictionary[MemberCore, int] = WeakKeyDictionary()
 class MemberCore(Running):
     """A member of a cluster, for programs that run on its event loop.
 
-    Arguments and methods are those of `shoal.Member`.
+    The arguments and methods are the same as for `shoal.Member`.
     """
 
     def __init__(
@@ -126,26 +126,26 @@ class MemberCore(Running):
 
     @property
     def has_ended(self) -> bool:
-        """Whether it was not started, or has ended: then every call is refused."""
+        """Whether the member was not started or has stopped; every call then raises."""
         return self._ended is not None
 
     @property
     def is_open(self) -> bool:
-        """Whether it has sockets and files that are open, or is opening them."""
+        """Whether the member has open sockets and files, or is opening them."""
         return self._driver is not None or self._is_starting
 
     @property
     def machine(self) -> SerfAgent:
-        """The machine itself, for queries that have no method here.
+        """The state machine, for queries that have no method here.
 
         Raises:
-            NotRunning: The member was not started, or has ended.
+            NotRunning: The member was not started, or has stopped.
         """
         return self._running().machine
 
     @property
     def address(self) -> Address:
-        """The address at which others reach us."""
+        """The address at which other members reach this one."""
         return self.machine.membership.node.address
 
     @property
@@ -155,7 +155,7 @@ class MemberCore(Running):
 
     @property
     def known(self) -> tuple[Peer, ...]:
-        """All members, including those that failed or left not long ago: see `Peer.status`."""
+        """All members, including those that failed or left recently: see `Peer.status`."""
         return self.machine.events.members
 
     def nearest(self, count: int) -> tuple[Peer, ...]:
@@ -182,7 +182,7 @@ class MemberCore(Running):
         return inf if ours is None or theirs is None else ours.distance_to(theirs)
 
     def metrics(self) -> str:
-        """Return our figures in the format that Prometheus reads; see `shoal.metrics.serve`."""
+        """Return the metrics in Prometheus's text format; see `shoal.metrics.serve`."""
         return render(member_metrics(self.machine))
 
     async def wait_for(self, count: int) -> None:
@@ -198,7 +198,7 @@ class MemberCore(Running):
 
     @property
     def next_change(self) -> asyncio.Event:
-        """Set when a member changes, from now on, and at our end."""
+        """Set on the next change of any member, or when this member stops."""
         return self._changed
 
     # --- the machine
@@ -234,11 +234,11 @@ class MemberCore(Running):
         await (self.leave() if self.leaves_at_end else self.close())
 
     async def start(self) -> None:
-        """Listen, and search for the cluster; return after the first search, found or not.
+        """Listen, and try to join the cluster; return after the first attempt, even a failed one.
 
         Raises:
             CannotStart: The address or the directory can't be used, or the tags are too large.
-            NotRunning: It has ended meanwhile: `NameTaken`, or a server's disk failed.
+            NotRunning: The member stopped while starting: `NameTaken`, or a server's disk failed.
         """
         if self.is_open:
             raise RuntimeError(f"member {self.name!r} is already running")
@@ -322,7 +322,7 @@ class MemberCore(Running):
             await self.close()
 
     async def close(self) -> None:
-        """Close everything at once, without notice to the others. A second call does nothing."""
+        """Close immediately, without notifying other members. A second call does nothing."""
         self._handle_outputs()
         self._end(NotRunning("it has left"), wanted=True)
         self._discovery.stop()
@@ -412,8 +412,8 @@ class MemberCore(Running):
         The stream ends when we have left. It raises `NameTaken` if another member has our name.
 
         Args:
-            limit: The most events that wait for the reader. Beyond them the oldest are dropped, and
-                the reader gets `EventsLost`.
+            limit: The maximum number of buffered events. Beyond it the oldest are dropped, and the
+                reader gets `EventsLost`.
         """
         self._running()
         events = Events(check_count("limit", limit, 1))
@@ -436,7 +436,7 @@ class MemberCore(Running):
             payload: Its data; at most 1024 bytes, unless `limits` allow more.
             nodes: Query only the members with these names; None for all members.
             tags: Query only members whose tags match these regular expressions.
-            timeout: Seconds to wait for responses; by default more in a larger cluster.
+            timeout: Seconds to wait for responses; the default grows with the cluster's size.
 
         Raises:
             Refused: The query is too large, or too many queries are open or in flight.

@@ -1,4 +1,4 @@
-"""What comes of asking a member for the others: the members, or the reason why there are none."""
+"""Request the member list from a remote member, and explain why a request failed."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ LIMITS: Final = StreamLimits(
 
 
 class StateRequest:
-    """One exchange with a member.
+    """One push/pull exchange with a remote member.
 
     Args:
         key: The cluster's key, if it encrypts.
@@ -66,19 +66,19 @@ class StateRequest:
         )
 
     def feed(self, data: bytes) -> StreamMessage | None:
-        """Receive bytes; return the answer when it is complete.
+        """Receive bytes; return the response when it is complete.
 
         Raises:
-            memberlist.DecodeError: It can't be read.
+            memberlist.DecodeError: The response can't be decoded.
         """
         return self._decoder.feed(data)
 
 
 def members_in(answer: object, address: Address, key: bytes | None) -> tuple[Node, ...]:
-    """Return the members in the answer of an address; None stands for an end without one.
+    """Return the members in a response; None means that the peer closed without responding.
 
     Raises:
-        Unreachable: It has none.
+        Unreachable: There is no valid response.
     """
     match answer:
         case PushPull():
@@ -91,12 +91,12 @@ def members_in(answer: object, address: Address, key: bytes | None) -> tuple[Nod
 
 @contextmanager
 def explained(address: Address, key: bytes | None, patience: float) -> Iterator[None]:
-    """Raise `Unreachable` for whatever goes wrong while a member is asked.
+    """Convert every error of a request to a remote member into `Unreachable`.
 
     Args:
         address: The member's address.
         key: The cluster's key, if it encrypts.
-        patience: The seconds after which the block raises `TimeoutError`.
+        patience: The timeout in seconds, after which the block raises `TimeoutError`.
     """
     try:
         yield
@@ -121,17 +121,18 @@ def _guess(key: bytes | None) -> str:
 async def list_remote_members(
     address: Address, *, key: bytes | None = None, patience: float = 5.0
 ) -> tuple[Node, ...]:
-    """Return all members that the member at an address knows, also failed ones and those that left.
+    """Return all members known to the member at an address, including failed and departed ones.
 
-    The other members don't notice it. It works with Serf, Consul and plain memberlist.
+    The caller does not join, so the other members don't notice the request. This works with Serf,
+    Consul and plain memberlist.
 
     Args:
         address: The member's address.
         key: The cluster's key, if it encrypts.
-        patience: Seconds to wait.
+        patience: The timeout in seconds.
 
     Raises:
-        Unreachable: No member answered there, or its answer could not be read.
+        Unreachable: No member responded at the address, or the response could not be decoded.
     """
     with explained(address, key, patience):
         async with asyncio.timeout(patience):

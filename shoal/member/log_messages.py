@@ -54,7 +54,7 @@ WORDS = {
 class MemberLogger(Journal):
     """Writes the events of one member to its log.
 
-    It is a `Journal` too, because the files of the Serf agent report to one.
+    It also implements `Journal`, because the Serf agent's file classes log to one.
 
     Args:
         name: The member's name.
@@ -86,7 +86,7 @@ class MemberLogger(Journal):
         self.log(logging.ERROR, text)
 
     def complain(self, about: str, reason: str, text: str, level: int = logging.WARNING) -> None:
-        """Log a complaint about another host; a repeated one only at the level `DEBUG`."""
+        """Log a warning about another host; repeats are logged at level `DEBUG`."""
         known = (about, reason) in self._complaints
         if not known:
             self._complaints[about, reason] = None
@@ -95,7 +95,7 @@ class MemberLogger(Journal):
         self.log(logging.DEBUG if known else level, text)
 
     def narrate(self, event: object) -> None:  # noqa: C901, PLR0912 - a table
-        """Log an event, if it is worth a line."""
+        """Log an event, unless its type is not logged."""
         match event:
             case MembersChanged(change, members):
                 for member in members:

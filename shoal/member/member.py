@@ -1,6 +1,6 @@
 """`Member`: one member of a cluster, as an asyncio application uses it.
 
-Hands calls to a `MemberCore`, which runs on the engine (`shoal.engine`).
+Forwards calls to a `MemberCore`, which runs on the background I/O thread (`shoal.engine`).
 """
 
 from __future__ import annotations
@@ -54,7 +54,8 @@ class Member(PublicObject):
         key: Encrypts all traffic: 16, 24 or 32 bytes, or their base64 as `serf keygen` prints it.
             All members need the same key.
         directory: Where to save the members' addresses, to find the cluster after a restart.
-        profile: The timing: `lan`, `wan`, `local` (all on one machine), or a configuration.
+        profile: The timing preset: `lan`, `wan` or `local` (all members on one host); or a
+            configuration.
         limits: Limits of events and queries; by default Serf's, scaled to the profile.
 
     Raises:
@@ -111,11 +112,11 @@ class Member(PublicObject):
         await self.stop()
 
     async def start(self) -> None:
-        """Listen, and search for the cluster; return after the first search, found or not.
+        """Listen, and try to join the cluster; return after the first attempt, even a failed one.
 
         Raises:
             CannotStart: The address or the directory can't be used, or the tags are too large.
-            NotRunning: It has ended meanwhile: `NameTaken`, or a server's disk failed.
+            NotRunning: The member stopped while starting: `NameTaken`, or a server's disk failed.
         """
         own_loop()  # else the engine would begin for nothing
         if self._engine is None:
@@ -126,7 +127,7 @@ class Member(PublicObject):
     async def stop(self) -> None:
         """Do what the end of a `with` block does: `leave`, or `close` for a server.
 
-        A server keeps its place in the cluster, because it is expected to return.
+        A server keeps its membership, because it is expected to return.
         """
         await (self.leave() if self._core.leaves_at_end else self.close())
 
@@ -139,7 +140,7 @@ class Member(PublicObject):
         await self._live(self._core.leave())
 
     async def close(self) -> None:
-        """Close everything at once, without notice to the others. A second call does nothing."""
+        """Close immediately, without notifying other members. A second call does nothing."""
         await self._live(self._core.close())
 
     async def _live(self, work: Coroutine[Any, Any, None], *, begins: bool = False) -> None:
@@ -172,7 +173,7 @@ class Member(PublicObject):
         return function() if self._engine is None else self._engine.ask(function)
 
     def _open_stream(self, open_: Callable[[], _Stream], empty: Callable[[], _Stream]) -> _Stream:
-        """Open a stream. That of an ended member raises when it is read, which can yield."""
+        """Open a stream. A stopped member's stream raises when it is read, which can yield."""
         try:
             return self._call(open_)
         except NotRunning as error:
@@ -197,13 +198,13 @@ class Member(PublicObject):
         """The state machine, for queries that have no method here; see `inspect`.
 
         Raises:
-            NotRunning: The member was not started, or has ended.
+            NotRunning: The member was not started, or has stopped.
         """
         return self._core.machine
 
     @property
     def address(self) -> Address:
-        """The address at which others reach us."""
+        """The address at which other members reach this one."""
         address: Address = self.inspect(lambda core: core.address)
         return address
 
@@ -215,7 +216,7 @@ class Member(PublicObject):
 
     @property
     def known(self) -> tuple[Peer, ...]:
-        """All members, including those that failed or left not long ago: see `Peer.status`."""
+        """All members, including those that failed or left recently: see `Peer.status`."""
         found: tuple[Peer, ...] = self.inspect(lambda core: core.known)
         return found
 
@@ -235,7 +236,7 @@ class Member(PublicObject):
         return self.inspect(lambda _: self._core.distance(name))
 
     def metrics(self) -> str:
-        """Return our figures in the format that Prometheus reads; see `shoal.metrics.serve`."""
+        """Return the metrics in Prometheus's text format; see `shoal.metrics.serve`."""
         return self.inspect(lambda _: self._core.metrics())
 
     async def wait_for(self, count: int) -> None:
@@ -303,8 +304,8 @@ class Member(PublicObject):
         The stream ends when we have left. It raises `NameTaken` if another member has our name.
 
         Args:
-            limit: The most events that wait for the reader. Beyond them the oldest are dropped, and
-                the reader gets `EventsLost`.
+            limit: The maximum number of buffered events. Beyond it the oldest are dropped, and the
+                reader gets `EventsLost`.
         """
         return self._open_stream(lambda: self._core.events(limit=limit), lambda: Events(1))
 
@@ -324,7 +325,7 @@ class Member(PublicObject):
             payload: Its data; at most 1024 bytes, unless `limits` allow more.
             nodes: Query only the members with these names; None for all members.
             tags: Query only members whose tags match these regular expressions.
-            timeout: Seconds to wait for responses; by default more in a larger cluster.
+            timeout: Seconds to wait for responses; the default grows with the cluster's size.
 
         Raises:
             Refused: The query is too large, or too many queries are open or in flight.

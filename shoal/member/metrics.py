@@ -15,7 +15,7 @@ _STATES = ("alive", "suspect", "failed", "leaving", "left")
 
 
 def member_metrics(machine: SerfAgent) -> Iterator[Family]:
-    """Yield what a member knows of its cluster, and what it counted since its start. O(n)."""
+    """Yield metrics for the member's view of its cluster, and its counters since startup. O(n)."""
     membership, figures = machine.membership, machine.events.statistics()
     gossip, events = membership.stats, machine.events.stats
     states = Counter(Status(member.status).name.lower() for member in machine.events.members)

@@ -23,7 +23,7 @@ NAME_MAX = 128
 
 
 def check_name(name: str) -> str:
-    """Return a valid member's name."""
+    """Validate and return a member name."""
     if not isinstance(name, str):
         raise TypeError(f"name must be a string, not {type(name).__name__}")
     try:
@@ -64,7 +64,7 @@ def read_advertised(text: str | None, port: int = DEFAULT_PORT) -> Address | Non
 
 
 def check_tags(tags: Mapping[str, str]) -> Mapping[str, str]:
-    """Return valid tags; the machine checks their size."""
+    """Validate and return tags; the state machine checks their size."""
     if not isinstance(tags, Mapping):
         raise TypeError(
             f"tags must be a mapping of str to str, such as {{'role': 'web'}}, not {tags!r}"
@@ -85,7 +85,7 @@ def check_nodes(nodes: Iterable[str] | None) -> Iterable[str] | None:
 
 
 def read_directory(directory: str | PathLike[str] | None) -> Path | None:
-    """Return a valid path."""
+    """Validate and return a directory path."""
     if directory is None:
         return None
     if not isinstance(directory, (str, PathLike)):
@@ -96,7 +96,7 @@ def read_directory(directory: str | PathLike[str] | None) -> Path | None:
 
 
 def check_limits(limits: serfevents.Config | None) -> None:
-    """Refuse an object that is not a configuration."""
+    """Reject an object that is not a configuration."""
     if limits is not None and not isinstance(limits, serfevents.Config):
         raise TypeError(f"limits must be a serfevents.Config, not {type(limits).__name__}")
 
@@ -111,7 +111,7 @@ def check_port(argument: str, port: int) -> int:
 
 
 def check_timeout(seconds: float | None) -> None:
-    """Refuse an object that is not a duration."""
+    """Reject an object that is not a duration."""
     if seconds is not None and (isinstance(seconds, bool) or not isinstance(seconds, (int, float))):
         raise TypeError(f"timeout must be a number of seconds, not {seconds!r}")
 
@@ -137,7 +137,7 @@ def gossip_config(profile: Profile | memberlist.Config) -> memberlist.Config:
 def limits_config(
     gossip: memberlist.Config, limits: serfevents.Config | None, *, remembers: bool
 ) -> serfevents.Config:
-    """Return the configuration of `serfevents`, at the pace of the gossip underneath."""
+    """Return the `serfevents` configuration, scaled to the gossip interval."""
     if limits is None:
         limits = serfevents.Config(leave_propagate_delay=LEAVE_ROUNDS * gossip.gossip_interval)
     return limits.changed(gossip_interval=gossip.gossip_interval or 0.2, snapshot=remembers)

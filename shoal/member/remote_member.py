@@ -10,7 +10,7 @@ from serfevents.errors import DecodeError
 from serfevents.status import Status
 from serfevents.tags import decode_tags
 
-#: The states of `memberlist` as those of `serfevents`.
+#: Maps `memberlist` states to `serfevents` statuses.
 STATES = {
     NodeState.ALIVE: Status.ALIVE,
     NodeState.SUSPECT: Status.ALIVE,
@@ -20,7 +20,7 @@ STATES = {
 
 
 class RemoteMember(NamedTuple):
-    """A member as another one describes it; the fields are those of `serfevents.Member`."""
+    """A member as reported by another member, with the same fields as `serfevents.Member`."""
 
     name: str
     address: Address

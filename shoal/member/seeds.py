@@ -1,4 +1,4 @@
-"""The seeds, at which a cluster is searched: addresses, and names that are resolved each time."""
+"""Seeds, the addresses used to join a cluster; host names are resolved on every attempt."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ DEFAULT_PORT = 7946
 #: How many members of a cluster contact the seeds in each interval, on average.
 SEARCHES = 2
 
-#: The most addresses that one search tries; a name in DNS may have any number.
+#: The maximum number of addresses that one search tries; a name in DNS may have any number.
 ADDRESSES_MAX = 64
 
 
-#: Addresses of members: texts such as `HOST:PORT`, or the `address` of a member.
+#: Addresses of members: strings such as `HOST:PORT`, or the `address` of a member.
 Seeds: TypeAlias = Iterable[str | Address] | Address
 
 
@@ -33,8 +33,8 @@ def parse_seeds(seeds: Seeds) -> tuple[Address, ...]:
     """Read seeds as `HOST` or `HOST:PORT`; a host may be a name.
 
     Raises:
-        TypeError: `seeds` is not a list of texts.
-        ValueError: One of them is not an address.
+        TypeError: `seeds` is not a list of strings.
+        ValueError: A seed is not an address.
 
     >>> parse_seeds(["db.internal", "10.0.0.5:7000"])
     (('db.internal', 7946), ('10.0.0.5', 7000))
@@ -70,9 +70,9 @@ def due(
 ) -> tuple[Address, ...]:
     """Return the seeds to contact in one search.
 
-    A single member contacts all. Several members take turns, as a thousand at once would flood a
-    seed; and they leave out an IP at which a member failed, as another cluster may have it by now.
-    The machine asks there for that member by its name.
+    A member that is alone contacts all seeds. In a larger cluster the members take turns, because a
+    thousand concurrent joins would flood a seed. They also skip an IP at which a member failed,
+    because another cluster may use it by now; the state machine probes that IP by member name.
 
     Args:
         seeds: All seeds.
@@ -96,7 +96,7 @@ def due(
 
 
 async def resolve(seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
-    """Return the present addresses of the seeds, and the reasons of the seeds without any."""
+    """Return the current addresses of the seeds, and an error for each seed that has none."""
     seeds = tuple(seeds)
     found: dict[Address, None] = {}
     failures: dict[str, str] = {}

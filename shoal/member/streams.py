@@ -1,4 +1,4 @@
-"""The streams of a member for `async for`: its events, and the answers to one query.
+"""The streams of a member for `async for`: its events, and the responses to one query.
 
 Each stream has its own queue, so that the member never waits for a reader.
 """
@@ -29,7 +29,7 @@ from shoal.errors import NotRunning, again
 class EventsLost:
     """The reader was too slow: `count` events before the next one were dropped.
 
-    `Member.members` is still right.
+    `Member.members` is still up to date.
     """
 
     count: int
@@ -95,7 +95,7 @@ class Stream(ProcessBound, Generic[_T]):
         return self._items.popleft()
 
     def put(self, item: _T) -> None:
-        """Add an item (the member's work)."""
+        """Add an item. Only the member calls this."""
         with self._guard:
             if not self._over:
                 self._add(item)
@@ -105,7 +105,7 @@ class Stream(ProcessBound, Generic[_T]):
         self._items.append(item)
 
     def end(self, error: NotRunning | None = None) -> None:
-        """End the stream after its present items, with an error if given (the member's work)."""
+        """End the stream after the buffered items, optionally with an error (internal)."""
         with self._guard:
             if self._over:
                 return
@@ -124,8 +124,8 @@ class Events(Stream[Event]):
     """The events of a member since the call of `Member.events`.
 
     Args:
-        limit: The most events that wait for the reader. Beyond them the oldest are dropped, and
-            the reader gets `EventsLost`.
+        limit: The maximum number of buffered events. Beyond it the oldest are dropped, and the
+            reader gets `EventsLost`.
     """
 
     def __init__(self, limit: int) -> None:
@@ -169,6 +169,6 @@ class QueryResponses(Stream[QueryAnswered]):
         return self
 
     def finish(self, outcome: QueryFinished) -> None:
-        """End the stream with the query's outcome (the member's work)."""
+        """End the stream with the query's outcome. Only the member calls this."""
         self.outcome = outcome
         self.end()

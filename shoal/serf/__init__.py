@@ -1,7 +1,7 @@
-"""The Serf agent: the machines of the packages, combined.
+"""The Serf agent, which combines the `memberlist`, `serfevents` and `vivaldi` state machines.
 
-The flags, the RPC, the event handlers and the files are Serf's own. So other members, clients and
-scripts need not know which of the two a member runs.
+The flags, the RPC protocol, the event handlers and the file formats are compatible with Serf, so
+other members, clients and scripts work with either implementation.
 
 | module | what it owns |
 |---|---|

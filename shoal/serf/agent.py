@@ -157,7 +157,7 @@ class SerfAgent(Routing):
 
     @property
     def is_over(self) -> bool:
-        """Whether we have left, or lost our name to another member."""
+        """Whether this member has left, or has lost its name to another member."""
         return self._over or self.events.is_over
 
     def coordinate(self, name: str) -> vivaldi.Coordinate | None:
@@ -176,7 +176,7 @@ class SerfAgent(Routing):
         return {"membership": self.membership.dump(), "events": self.events.dump()}
 
     def check_invariants(self) -> None:
-        """Assert everything that must always hold; for tests and simulations. O(n)."""
+        """Assert the invariants; for tests and simulations. O(n)."""
         self.membership.check_invariants()
         self.events.check_invariants()
         self.coordinates.check_invariants()
@@ -188,7 +188,7 @@ class SerfAgent(Routing):
         return self._outputs.popleft() if self._outputs else None
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` wants to be called, or None if never. Pure."""
+        """Return when `handle_timeout` must be called, or None if no timer is set. Pure."""
         if self._over:
             return None
         due, own = self.membership.next_timeout(), self.events.next_timeout()
@@ -216,7 +216,7 @@ class SerfAgent(Routing):
             self._route()
 
     def stream_accepted(self, source: Address, now: float) -> int:
-        """Note a stream that was opened to us, and return its number; -1 refuses it."""
+        """Register an inbound stream and return its number; -1 rejects the stream."""
         if not self._hears(source[0]) or not self._advance(now):
             return -1
         stream = self.membership.stream_accepted(source, self._now)
@@ -224,19 +224,19 @@ class SerfAgent(Routing):
         return stream
 
     def stream_opened(self, stream: int, now: float) -> None:
-        """Note that a stream of ours is connected."""
+        """Record that an outbound stream is connected."""
         if self._advance(now):
             self.membership.stream_opened(stream, self._now)
             self._route()
 
     def stream_received(self, stream: int, data: bytes, now: float) -> None:
-        """Receive bytes of a stream, cut anywhere."""
+        """Receive the next bytes of a stream, split at any position."""
         if self._advance(now):
             self.membership.stream_received(stream, data, self._now)
             self._route()
 
     def stream_closed(self, stream: int, now: float) -> None:
-        """Note that a stream has ended."""
+        """Record that a stream has ended."""
         if self._advance(now):
             self.membership.stream_closed(stream, self._now)
             self._route()
@@ -255,9 +255,9 @@ class SerfAgent(Routing):
 
         Args:
             seeds: Addresses of its members; their names if this member has no address.
-            now: The present time.
+            now: The current time.
             replay: Whether user events from before the join are delivered.
-            remember: Whether seeds that don't answer are tried again now and then.
+            remember: Whether seeds that don't respond are retried periodically.
 
         Raises:
             ValueError, MemberlistError: As `Memberlist.join` does.
@@ -277,7 +277,7 @@ class SerfAgent(Routing):
             self._route()
 
     def rejoin(self, now: float) -> None:
-        """Come back after a leave, or cancel a running one; `ValueError` if there was none."""
+        """Rejoin after a leave, or cancel a leave in progress; `ValueError` if there was none."""
         self._require()
         self._advance(now)
         self.events.rejoin(self._now)
@@ -321,7 +321,7 @@ class SerfAgent(Routing):
         self.events.member_updated(own.name, own.address, self.events.meta, own.versions, self._now)
 
     def change_key(self, change: KeyChange, key: bytes, now: float) -> int:
-        """Have all members install, use or remove a key; `KeysAnswered` has the result."""
+        """Install, use or remove a key on all members; `KeysAnswered` has the result."""
         method = {
             KeyChange.INSTALL: self.events.install_key,
             KeyChange.USE: self.events.use_key,
@@ -330,7 +330,7 @@ class SerfAgent(Routing):
         return int(self._command(method, key, now))
 
     def list_keys(self, now: float) -> int:
-        """Ask all members for their keys; `KeysAnswered` has them."""
+        """Query all members for their keys; `KeysAnswered` has the result."""
         return int(self._command(self.events.list_keys, now))
 
     def rotate_keys(self, rotation: bytes | Rotation, now: float) -> None:
@@ -338,7 +338,7 @@ class SerfAgent(Routing):
         self._command(self.events.rotate_keys, rotation, now)
 
     def keys_stored(self, number: int, now: float, *, error: str = "") -> None:
-        """Note that the keys of a `StoreKeys` are on the disk, or the error."""
+        """Report that the keys of a `StoreKeys` are on disk, or that writing them failed."""
         self._command(self.events.keyring_changed, number, now, error=error)
 
     def _command(self, method: Callable[..., Any], *args: Any, **options: Any) -> Any:

@@ -1,6 +1,6 @@
-"""Serf's RPC commands, executed on the running agent and answered in Serf's words.
+"""Serf's RPC commands, executed on the running agent, with Serf's error messages.
 
-Source: serf's cmd/serf/command/agent/ipc.go; the texts are those of 0.9.4.
+Source: serf's cmd/serf/command/agent/ipc.go; the messages match 0.9.4.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class Commands:
         service.listeners.append(self._notify_streams)
 
     async def execute(self, client: Client, asked: Asked) -> None:
-        """Execute one request and answer it, with an error in Serf's words if it is refused."""
+        """Execute one request and respond, with Serf's error message if it is rejected."""
         try:
             await self._execute(client, asked)
         except (SerfEventsError, MemberlistError, FileError, ValueError) as error:
@@ -300,7 +300,7 @@ class Commands:
 
 
 def explain(error: Exception) -> str:
-    """Return the text of a refusal, in Serf's words if Serf has the same error."""
+    """Return the message for an error, in Serf's wording if Serf has the same error."""
     match error:
         case PayloadTooLarge(what="user event", limit=limit):
             return f"user event exceeds configured limit of {limit} bytes before encoding"
@@ -326,7 +326,7 @@ def list_errors(errors: list[str]) -> str:
 
 
 def whole(text: str) -> TagExpression:
-    """Return an expression that must match a whole text, built as in Serf.
+    """Return an expression that must match a whole string, built as in Serf.
 
     Raises:
         InvalidExpression: `text` is not a regular expression as in Go.
@@ -335,7 +335,7 @@ def whole(text: str) -> TagExpression:
 
 
 def runtime() -> dict[str, str]:
-    """Return the values that `serf info` shows of the process."""
+    """Return the values that `serf info` shows for the process."""
     machine = platform.machine()
     cores = str(os.cpu_count() or 1)
     return {

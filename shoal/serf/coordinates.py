@@ -1,4 +1,4 @@
-"""Our network coordinate and those of others, which acks carry as payloads.
+"""The network coordinates of this member and its peers, which acks carry as payloads.
 
 Source: serf's ping_delegate.go.
 """
@@ -60,12 +60,12 @@ class Coordinates:
         return True
 
     def forget(self, name: str) -> None:
-        """Forget a member that is gone for good."""
+        """Forget a member that is permanently gone."""
         self._received.pop(name, None)
         if self._client is not None:
             self._client.forget(name)
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the invariants; for tests."""
         if self._client is not None:
             self._client.check_invariants()

@@ -1,11 +1,11 @@
-"""The files with an agent's keys and its tags, and the reading of JSON that people write.
+"""An agent's keyring file and tags file, and a reader for hand-written JSON files.
 
 Files are replaced so that a crash at any moment leaves the old content or the new one. (Serf
 writes them in place.) The snapshot is in snapshots.py.
 
-The formats are Serf's own: a list of keys in base64, the primary one first, and an object of texts.
-They have no version and no room for one. If an agent ever has more to keep, put it into another
-file, so that Serf can still read these.
+The formats are Serf's own: a list of keys in base64, the primary one first, and an object of
+strings. They have no version and no room for one. If an agent ever has more to persist, put it into
+another file, so that Serf can still read these.
 
 Source: serf's cmd/serf/command/agent/agent.go, keymanager.go.
 """
@@ -35,10 +35,10 @@ class FileError(Exception):
 def replace(path: Path, content: bytes, mode: int = 0o600) -> None:
     """Replace a file's content, all or nothing; by default only the owner may read it.
 
-    It keeps its owner and its group, as far as we may give files away.
+    The file keeps its owner and group, if the process has permission to set them.
 
     Raises:
-        OSError: It can't be written; the old content is still there.
+        OSError: The file can't be written; its old content is unchanged.
     """
     path = path.resolve()  # so that a symbolic link stays one
     new = path.with_name(path.name + ".new")
@@ -69,7 +69,7 @@ def open_private(path: Path) -> BinaryIO:
     """Create or empty a file that only its owner may read, and open it for writing.
 
     Raises:
-        OSError: It can't be created.
+        OSError: The file can't be created.
     """
     return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb")
 
@@ -90,7 +90,7 @@ def read_keyring(path: Path) -> list[bytes]:
     """Return the keys of a keyring file, the primary first.
 
     Raises:
-        FileError: It can't be read, or is not a JSON list of keys.
+        FileError: The file can't be read, or is not a JSON list of keys.
     """
     document = read_json(path, "keyring file", KEYRING_EXAMPLE)
     content = document.content
@@ -111,7 +111,7 @@ def write_keyring(path: Path, keys: Sequence[bytes]) -> None:
     """Write a keyring file.
 
     Raises:
-        OSError: It can't be written.
+        OSError: The file can't be written.
     """
     content = [base64.b64encode(key).decode() for key in keys]
     replace(path, json.dumps(content, indent=2).encode())
@@ -124,7 +124,7 @@ def read_tags(path: Path) -> dict[str, str]:
     """Return the tags of a tags file; {} if the file doesn't exist yet.
 
     Raises:
-        FileError: It can't be read, or is not a JSON object of texts.
+        FileError: The file can't be read, or is not a JSON object of strings.
     """
     if not path.exists():
         return {}
@@ -139,7 +139,7 @@ def write_tags(path: Path, tags: Mapping[str, str]) -> None:
     """Write a tags file.
 
     Raises:
-        OSError: It can't be written.
+        OSError: The file can't be written.
     """
     replace(path, json.dumps(dict(tags), indent=2).encode())
 
@@ -176,8 +176,8 @@ def read_json(path: Path, what: str, example: str) -> Document:
         example: An example of such a file, for errors.
 
     Raises:
-        FileError: It can't be read, or is not JSON. The text of the file is not shown: it may hold
-            a key.
+        FileError: The file can't be read, or is not JSON. The message omits the content, which may
+            contain a key.
     """
     title = f"the {what} {path}"
     try:

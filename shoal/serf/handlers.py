@@ -1,6 +1,6 @@
 """Event handlers: scripts that run for each event, with the same input as in Serf.
 
-The kind of event, its name and our own tags are in the environment; members (one a line) or the
+The kind of event, its name and our own tags are in the environment; members (one per line) or the
 payload are on standard input; the output of a script for a query is the response.
 
 Source: serf's cmd/serf/command/agent/event_handler.go and invoke.go; checked against the input of
@@ -22,13 +22,13 @@ from serfevents import Member, MembersChanged, QueryReceived, UserEventReceived
 from shoal.serf.event_filters import KINDS, Filter, Happening, kind_of, parse_filters, title
 from shoal.serf.journal import Journal
 
-#: The most bytes of a script's output that are kept: the last ones, as in Serf.
+#: The maximum number of bytes kept of a script's output: the last ones, as in Serf.
 OUTPUT_MAX = 8 * 1024
 
 #: Seconds after which the log warns of a slow script.
 SLOW = 1.0
 
-#: The most events that wait for scripts; more are dropped with a warning.
+#: The maximum number of events that wait for scripts; more are dropped with a warning.
 WAITING_MAX = 512
 
 
@@ -134,7 +134,7 @@ class Handlers:
         self.scripts = tuple(scripts)
 
     def handle(self, happening: Happening) -> None:
-        """Queue an event for its scripts, behind earlier events."""
+        """Queue an event for its scripts, after earlier events."""
         if not any(script.filter.admits(happening) for script in self.scripts):
             return
         try:
@@ -185,7 +185,7 @@ async def run_script(command: str, variables: Mapping[str, str], given: bytes) -
     """Run a shell command and return its exit status and the end of its output.
 
     Raises:
-        OSError: It can't be started.
+        OSError: The command can't be started.
     """
     process = await asyncio.create_subprocess_exec(
         "/bin/sh",

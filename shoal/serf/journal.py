@@ -1,4 +1,4 @@
-"""The agent's log: lines in Serf's form, of which the last are kept for `serf monitor`.
+"""The agent's log, in Serf's format; recent lines are kept for `serf monitor`.
 
 Deviation: characters that can't be printed, line ends included, are escaped. Serf prints them.
 
@@ -14,7 +14,7 @@ from collections.abc import Callable
 #: The levels of `-log-level`, the most detailed first.
 LEVELS = ("TRACE", "DEBUG", "INFO", "WARN", "ERR")
 
-#: The most characters of a text; the name of a query alone may have a hundred thousand.
+#: The maximum length of a message; a query's name alone may have 100,000 characters.
 LINE_MAX = 16 << 10
 
 #: How many lines are kept for later listeners.
@@ -37,7 +37,7 @@ class Journal:
         self._listeners = 0
 
     def listen(self, level: str, sink: Sink, *, replay: bool = False) -> int:
-        """Call `sink` with each line from `level` on; with `replay` first with the kept lines.
+        """Call `sink` with each line at `level` or above; `replay` sends recent lines first.
 
         Returns:
             A number for `change` and `forget`.

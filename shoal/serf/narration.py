@@ -1,4 +1,4 @@
-"""The log lines for the composite's events, in Serf's words if Serf logs the same event.
+"""Log lines for `SerfAgent` events, in Serf's wording if Serf logs the same event.
 
 Source: the messages of serf's serf.go and memberlist's state.go, net.go.
 """
@@ -39,7 +39,7 @@ WORDS = {
 
 
 def narrate(event: object, journal: Journal) -> None:  # noqa: C901, PLR0912 - a table
-    """Log an event, if it is worth a line."""
+    """Log an event, unless its type is not logged."""
     match event:
         case MembersChanged(change, members):
             for member in members:

@@ -1,10 +1,10 @@
 """The agent's command line and configuration files, with Serf's names.
 
 `Options` has all settings: the key in a configuration file, the type, the default, and the flag if
-there is one. Flags win over files, later files over earlier ones; lists add up.
+there is one. Flags override files, and later files override earlier ones; lists are concatenated.
 
-Settings for services of the host are left out, and refused rather than ignored: discovery by
-multicast DNS, network interfaces by name, syslog and statsd.
+Settings that depend on host services are not implemented, and are rejected rather than ignored:
+multicast DNS discovery, network interfaces by name, syslog and statsd.
 
 Source: serf's cmd/serf/command/agent/command.go and config.go.
 """
@@ -63,7 +63,7 @@ class HelpWanted(Exception):
 
 
 def _flag(name: str, default: object, about: str, read: values.Read | None = None) -> Any:
-    """Return a setting that the command line has, too; `read` is for what its type doesn't tell."""
+    """Return a setting that also has a flag; `read` parses values where the type is not enough."""
     return field(default=default, metadata={"flag": name, "help": about, "read": read})
 
 
@@ -71,8 +71,8 @@ def _flag(name: str, default: object, about: str, read: values.Read | None = Non
 class Options:
     """All settings of an agent. Durations are seconds, sizes bytes; None leaves Serf's default.
 
-    Attributes are named as the keys of a configuration file, and mean what they mean there. The
-    last four are not Serf's, but those of memberlist's `Config`.
+    Attributes have the names and meanings of the keys in a configuration file. The last four are
+    not Serf settings; they come from memberlist's `Config`.
     """
 
     node_name: str = _flag(
@@ -135,7 +135,7 @@ class Options:
 
     @property
     def advertised(self) -> Address | None:
-        """The address to advertise to others; None for the one that we listen at."""
+        """The address to advertise to others; None for the one that we listen on."""
         return parse_address(self.advertise, DEFAULT_PORT) if self.advertise else None
 
     @property
@@ -156,7 +156,7 @@ class Options:
 
 @frozen
 class Setting:
-    """A key of `Options`, what reads a flag's text or a file's value, and the flag if any."""
+    """A field of `Options`, the parser for its flag or file value, and its flag if it has one."""
 
     key: str
     read: values.Read
@@ -190,7 +190,7 @@ def parse(arguments: Sequence[str]) -> Options:
     """Read the command line and the files that it names.
 
     Raises:
-        OptionError: There is an error in one of them.
+        OptionError: The command line or a file is invalid.
         HelpWanted: `-help` was given.
     """
     given: dict[str, Any] = {}
@@ -259,7 +259,7 @@ def read_file(file: Path) -> dict[str, Any]:
     """Read one configuration file. The case of its keys doesn't matter, as in Serf.
 
     Raises:
-        OptionError: It can't be read, or has an unknown key.
+        OptionError: The file can't be read, or has an unknown key.
     """
     try:
         document = read_json(file, "configuration file", '{"node_name": "web1"}')
@@ -320,7 +320,7 @@ def _check(options: Options) -> None:
 
 
 def doubts(options: Options) -> list[str]:
-    """Return warnings about values that are accepted but probably not meant."""
+    """Return warnings about values that are accepted but probably unintended."""
     found = []
     for setting in SETTINGS:
         value, read = getattr(options, setting.key), setting.read

@@ -1,8 +1,9 @@
-"""The rule by which a Consul pool would refuse us, checked before we join.
+"""Check before joining whether a Consul gossip pool would reject this member.
 
-A Consul server answers a join with its whole state, and only then decides whether it accepts ours:
-a refused member never learns of it. So Consul's own clients check the server's state by the same
-rules. We check the one that matters, if our tags describe a Consul client.
+A Consul server responds to a join with its whole state, and only then decides whether to accept the
+joiner's state, so a rejected member is never notified. Consul's clients therefore apply the same
+rules to the server's state. This module applies the data centre rule, if our tags describe a Consul
+client.
 
 Source: consul's agent/consul/merge.go.
 """
@@ -16,10 +17,10 @@ from serfevents import DecodeError, decode_tags
 
 
 def refusal(tags: Mapping[str, str], others: Iterable[Node]) -> str | None:
-    """Return why a pool of these members would refuse us, or None.
+    """Return why a pool of these members would reject us, or None.
 
     Args:
-        tags: Our own tags; only those of a Consul client, `role=node` and `dc`, are checked.
+        tags: Our own tags; only a Consul client's tags, `role=node` and `dc`, are checked.
         others: The members of the pool.
     """
     if tags.get("role") != "node" or "dc" not in tags:

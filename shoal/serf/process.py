@@ -1,4 +1,4 @@
-"""An agent as a process: start, join, signals, end.
+"""The agent's process: startup, join, signal handling and shutdown.
 
 Source: serf's cmd/serf/command/agent/command.go.
 """
@@ -28,7 +28,7 @@ class Process:
         arguments: The command line.
 
     Raises:
-        OptionError: There is an error in it.
+        OptionError: The command line is invalid.
     """
 
     def __init__(self, arguments: Sequence[str]) -> None:

@@ -1,6 +1,6 @@
-"""The bodies of the RPC's answers: maps with Serf's field names, in Serf's order.
+"""The bodies of the RPC's responses: maps with Serf's field names, in Serf's order.
 
-Source: serf's cmd/serf/command/agent/ipc.go; they equal those of 0.9.4.
+Source: serf's cmd/serf/command/agent/ipc.go; the bodies match 0.9.4.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ Body = dict[str, Any]
 
 
 def members(known: Iterable[Member]) -> Body:
-    """Return the answer to `members` and `members-filtered`."""
+    """Return the response to `members` and `members-filtered`."""
     return {"Members": [member(peer) for peer in known]}
 
 
@@ -41,7 +41,7 @@ def member(known: Member) -> Body:
 
 
 def happening(happened: Happening, number: int = 0) -> Body:
-    """Return the record of a stream about one event.
+    """Return the record that an event stream sends for one event.
 
     Args:
         happened: The event.
@@ -69,12 +69,12 @@ def happening(happened: Happening, number: int = 0) -> Body:
 
 
 def log(line: str) -> Body:
-    """Return the record of a monitor about one line."""
+    """Return the record that a monitor sends for one log line."""
     return {"Log": line}
 
 
 def joined(contacted: int) -> Body:
-    """Return the answer to `join`."""
+    """Return the response to `join`."""
     return {"Num": contacted}
 
 
@@ -83,12 +83,12 @@ def query(kind: str, sender: str = "", payload: bytes | None = None) -> Body:
     return {"From": sender, "Payload": payload, "Type": kind}
 
 
-#: What there is to tell of keys if no member was asked.
+#: The result of a key command if no member was queried.
 NOBODY = KeysAnswered(0, "", 0, 0, 0, (), (), ())
 
 
 def keys(answered: KeysAnswered = NOBODY) -> Body:
-    """Return the answer to the key commands; only `list-keys` shows the keys."""
+    """Return the response to the key commands; only `list-keys` shows the keys."""
     return {
         "Keys": dict(answered.keys) if answered.name == "list-keys" else None,
         "Messages": dict(answered.messages),
@@ -99,6 +99,6 @@ def keys(answered: KeysAnswered = NOBODY) -> Body:
 
 
 def coordinate(known: Coordinate | None) -> Body:
-    """Return the answer to `get-coordinate`."""
+    """Return the response to `get-coordinate`."""
     nothing = {"Adjustment": 0.0, "Error": 0.0, "Height": 0.0, "Vec": None}
     return {"Coord": nothing if known is None else known.to_json(), "Ok": known is not None}

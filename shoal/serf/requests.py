@@ -3,9 +3,10 @@
 A request is two msgpack values, a header (`Command`, `Seq`) and, for most commands, a body. As in
 Serf a field that is missing or nil is empty, and unknown fields are ignored.
 
-A new command is a line in `COMMANDS`, a `case` in `Commands._execute` (`commands.py`) that ends
-with `client.answer(asked, error, body)`, and in `records.py` the body of its answer, with the names
-that clients expect. Code that acts on the cluster belongs into `agent.py`: simulators can run that.
+A new command needs a line in `COMMANDS`, a `case` in `Commands._execute` (`commands.py`) that ends
+with `client.answer(asked, error, body)`, and in `records.py` the body of its response, with the
+names that clients expect. Code that acts on the cluster belongs in `agent.py`, which simulators can
+run.
 
 Source: serf's cmd/serf/command/agent/ipc.go.
 """
@@ -19,8 +20,8 @@ _T = TypeVar("_T")
 
 _I64: Final = (1 << 63) - 1
 
-#: The most elements of one array or map in a request: msgpack reserves memory for as many as the
-#: header claims.
+#: The maximum number of elements of one array or map in a request: msgpack reserves memory for as
+#: many as the header claims.
 ELEMENTS_MAX: Final = 4096
 
 
@@ -44,7 +45,7 @@ def _typed(value: object, name: str, kind: type[_T]) -> _T:
 
 
 def _decoded(value: object) -> str:
-    """Return a text; bytes that are not UTF-8 are kept, as names are bytes in Serf."""
+    """Return a string; bytes that are not UTF-8 are kept, as names are bytes in Serf."""
     if not isinstance(value, bytes):
         raise BadRequest(f"a {type(value).__name__} instead of text")
     return value.decode("utf-8", "surrogateescape")
@@ -127,7 +128,7 @@ def read_fields(value: object, fields: Mapping[str, Read]) -> dict[str, Any]:
     """Return the fields of a header or a body by their names.
 
     Raises:
-        BadRequest: It is not a map, or a field has a wrong value.
+        BadRequest: The value is not a map, or a field has a wrong value.
     """
     if not isinstance(value, dict) and value is not None:
         raise BadRequest(f"a {type(value).__name__} instead of fields")

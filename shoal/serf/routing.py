@@ -1,4 +1,4 @@
-"""The wires between the machines of `SerfAgent`: what each puts out, and who gets it.
+"""Routes the outputs of each state machine inside `SerfAgent` to the others.
 
 Source: serf's serf.go, delegate.go.
 """
@@ -72,11 +72,11 @@ class StoreKeys:
 
 @frozen
 class NotSent:
-    """An event: `memberlist` refused to send a payload.
+    """An event: `memberlist` rejected to send a payload.
 
     Attributes:
         payload: The payload.
-        reason: Why it was refused.
+        reason: Why it was rejected.
     """
 
     payload: bytes
@@ -85,7 +85,7 @@ class NotSent:
 
 @frozen
 class WrongPool:
-    """An event: a pool was not joined, as it would refuse us.
+    """An event: a pool was not joined, as it would reject us.
 
     Attributes:
         reason: Why; `refusal` has the rules.
@@ -95,15 +95,15 @@ class WrongPool:
 
 
 class Routing:
-    """Three machines, and the outputs that they have not passed on.
+    """The three state machines, and their outputs that have not been routed yet.
 
     Args:
-        now: The present time, in seconds of the caller's clock.
+        now: The current time, in seconds of the caller's clock.
         keyring: Keys to encrypt with; it is changed when the cluster changes its keys.
-        stores_keys: Whether each change of the keys is an output `StoreKeys`, to be acknowledged.
+        stores_keys: Whether each key change emits `StoreKeys`, which must be acknowledged.
 
     Attributes:
-        events, membership, coordinates: The machines, which the subclass creates.
+        events, membership, coordinates: The state machines, which the subclass creates.
     """
 
     events: SerfEvents
@@ -123,7 +123,7 @@ class Routing:
         self._rejoins: dict[int, tuple[tuple[Address, ...], tuple[str, ...]]] = {}
 
     def _advance(self, now: float) -> bool:
-        """Set the present time; return whether the agent still runs.
+        """Set the current time; return whether the agent still runs.
 
         Raises:
             ValueError: `now` is not finite.
@@ -221,7 +221,7 @@ class Routing:
                 self._outputs.append(output)
 
     def _broadcast(self, number: int, payload: bytes, key: str | None, priority: int) -> None:
-        """Gossip a payload; if it is refused, report that at once."""
+        """Gossip a payload; if it is rejected, report that at once."""
         try:
             theirs = self.membership.broadcast(payload, self._now, key=key, priority=priority)
         except MemberlistError as error:

@@ -1,6 +1,6 @@
 """Serve Serf's RPC on asyncio: one task for each client, one session for each task.
 
-Owns sockets and back-pressure. Knows nothing of what a request means.
+Handles sockets and back-pressure, and does not interpret requests.
 """
 
 from __future__ import annotations
@@ -14,16 +14,17 @@ from memberlist import Address
 from shoal.serf.journal import Journal
 from shoal.serf.session import Asked, Session
 
-#: The most clients at a time; more are disconnected.
+#: The maximum number of concurrent clients; further ones are disconnected.
 CLIENTS_MAX = 256
 
 #: Seconds for a client's handshake and key; otherwise strangers could use up all places.
 HANDSHAKE_MAX = 10.0
 
-#: The most bytes that wait for a client that doesn't read; beyond them records are dropped.
+#: The maximum number of bytes that wait for a client that doesn't read; beyond them records are
+#: dropped.
 WAITING_MAX = 4 << 20
 
-#: The most bytes of one read.
+#: The maximum number of bytes of one read.
 CHUNK = 1 << 16
 
 

@@ -1,6 +1,6 @@
-"""The composite on an event loop: its driver, its file, and the calls that wait for outputs.
+"""`SerfAgent` on an event loop: its driver, its snapshot, and the calls that await outputs.
 
-Owns what Serf's agent and a `shoal.Member` have in common.
+Contains the code that the Serf agent and `shoal.Member` share.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _T = TypeVar("_T")
 
 
 class Running:
-    """A composite on its driver; subclasses say what else happens with its outputs."""
+    """A `SerfAgent` on its driver; subclasses add their own handling of its outputs."""
 
     def __init__(self) -> None:
         self._driver: Driver[SerfAgent] | None = None
@@ -44,7 +44,7 @@ class Running:
         self._driver = await Driver.start(make, self._on_output, *at)
 
     def _call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
-        """Call a method of the composite with the present time."""
+        """Call a method of the combined state machine with the current time."""
         return self._running().call(method, *args, **options)
 
     async def _join(self, seeds: Sequence[Address], **options: bool) -> JoinFinished:

@@ -1,7 +1,7 @@
-"""The running agent: the composite on the asyncio driver, with its files, scripts and clients.
+"""The running agent: `SerfAgent` on the asyncio driver, with its files, scripts and clients.
 
-Owns what the composite must not use (sockets, clock, files, processes), and passes each of its
-events to the calls that wait for it. `commands.py` builds the RPC on the coroutines here.
+Owns the I/O that `SerfAgent` must not do (sockets, clock, files, processes), and passes each event
+to the calls that wait for it. `commands.py` builds the RPC on the coroutines here.
 
 Source: serf's cmd/serf/command/agent/agent.go.
 """
@@ -47,7 +47,7 @@ Listener = Callable[[Happening], None]
 
 
 class Service(Running):
-    """One agent, from its start to its end.
+    """One agent, from startup to shutdown.
 
     Args:
         options: Its settings.
@@ -136,7 +136,7 @@ class Service(Running):
         return self._snapshot.recovered
 
     async def close(self) -> None:
-        """Stop at once, without notice to the others: leave first, or they consider us failed."""
+        """Stop immediately. Leave first, or the other members report this one as failed."""
         self.over.set()
         for task in self._tasks:
             task.cancel()
@@ -148,12 +148,12 @@ class Service(Running):
 
     @property
     def machine(self) -> SerfAgent:
-        """The composite, for queries; its inputs go through the methods here."""
+        """The `SerfAgent`, for queries; inputs go through the methods of this class."""
         return self._running().machine
 
     @property
     def address(self) -> Address:
-        """The address that it listens at."""
+        """The address that the agent listens on."""
         return self._running().address
 
     @property
@@ -164,7 +164,7 @@ class Service(Running):
     # --- actions -----------------------------------------------------------------------------
 
     def call(self, method: Callable[..., Any], *args: Any, **options: Any) -> Any:
-        """Call a method of the composite with the present time."""
+        """Call a method of the combined state machine with the current time."""
         return self._call(method, *args, **options)
 
     async def join(self, addresses: Sequence[str], *, replay: bool) -> tuple[int, list[str]]:
@@ -202,8 +202,8 @@ class Service(Running):
         """Replace our tags, and write them to the tags file if there is one.
 
         Raises:
-            SerfEventsError: They are too large.
-            FileError: They can't be written, but they are in use.
+            SerfEventsError: The tags are too large.
+            FileError: The tags file can't be written; the new tags are in effect anyway.
         """
         self.call(self.machine.set_tags, tags)
         if self.options.tags_file:
@@ -224,12 +224,13 @@ class Service(Running):
         """Answer a query.
 
         Raises:
-            SerfEventsError: The query is over or answered already, or the answer is too large.
+            SerfEventsError: The query has expired or has been answered, or the response is too
+                large.
         """
         self.call(self.machine.respond, query, payload)
 
     async def ask_keys(self, method: Callable[..., int], *args: Any) -> KeysAnswered:
-        """Have all members change a key or list theirs; return their answers."""
+        """Change a key or list the keys on all members; return the result."""
         number = self.call(method, *args)
         self._key_operations[number] = self._loop.create_future()
         return await self._key_operations[number]
@@ -271,6 +272,6 @@ class Service(Running):
 
 
 def resolve(future: asyncio.Future[Any] | None, result: object) -> None:
-    """Set the result of a future, if it still waits."""
+    """Set the result of a future, unless it is already done."""
     if future is not None and not future.done():
         future.set_result(result)

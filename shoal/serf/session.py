@@ -1,14 +1,14 @@
-"""One client of Serf's RPC, without its socket: bytes in, requests out; answers in, bytes out.
+"""The sans-I/O state of one RPC connection: decodes requests and encodes responses.
 
-Owns the framing, the handshake and the authentication, and which streams, monitor and queries
-the client has open. Knows nothing of the agent: the owner of the session executes the requests that
-`next_request` returns, one after the other, and answers by the request's number.
+Owns the framing, the handshake and the authentication, and which streams, monitor and queries the
+client has open. The owner of the session executes the requests that `next_request` returns, one
+after the other, and responds using the request's number.
 
 A client may send anything. If Serf answers a request with an error, so does the session; if Serf
-disconnects the client, the session ends and `over` says why. A session never holds more than
+disconnects the client, the session ends and `over` has the reason. A session never holds more than
 `REQUEST_SIZE_MAX` bytes, `STREAMS_MAX` streams and `PENDING_MAX` queries.
 
-Source: serf's cmd/serf/command/agent/ipc.go; field order and texts are those that 0.9.4 sends.
+Source: serf's cmd/serf/command/agent/ipc.go; field order and messages match 0.9.4.
 """
 
 from __future__ import annotations
@@ -25,17 +25,18 @@ from shoal.serf.requests import COMMANDS, ELEMENTS_MAX, HEADER, BadRequest, read
 #: The only version of the RPC.
 RPC_VERSION = 1
 
-#: The most bytes of a header or body, and of the data behind it. Decoded, they may take sixty times
-#: as much for a moment.
+#: The maximum number of bytes of a header or body, and of the data after it. Decoded, they may take
+#: sixty times as much for a moment.
 REQUEST_SIZE_MAX = 1 << 20
 
 #: The same before the client has sent its handshake and key.
 STRANGERS_SIZE_MAX = 1 << 16
 
-#: The most streams that one client may have open.
+#: The maximum number of streams that one client may have open.
 STREAMS_MAX = 64
 
-#: The most queries that one client may still respond to; beyond them the oldest are dropped.
+#: The maximum number of queries that one client may still respond to; beyond them the oldest are
+#: dropped.
 PENDING_MAX = 1024
 
 #: Bytes of the count in the long headers of arrays and maps.
@@ -54,7 +55,7 @@ class Asked:
     """A request.
 
     Attributes:
-        number: Chosen by the client, and repeated by the answer; it may be used twice.
+        number: Chosen by the client, and repeated in the response; it may be used twice.
         command: One of `COMMANDS`.
         fields: The fields of its body.
     """
@@ -97,7 +98,7 @@ class Session:
     # --- in ----------------------------------------------------------------------------------
 
     def receive(self, data: bytes) -> None:
-        """Receive the next bytes of the client, cut anywhere."""
+        """Receive the next bytes of the client, split at any position."""
         if self.over:
             return
         try:
@@ -212,7 +213,7 @@ class Session:
 
         Args:
             number: The request's number.
-            error: The error in Serf's words; empty if there is none.
+            error: Serf's error message; empty if there is none.
             body: The map after the header, if there is one.
         """
         self._out += pack({"Error": error, "Seq": number})
@@ -220,7 +221,7 @@ class Session:
             self._out += pack(body)
 
     def take(self) -> bytes:
-        """Return the bytes to send, and forget them."""
+        """Return the bytes to send, and clear the buffer."""
         out = bytes(self._out)
         self._out.clear()
         return out
@@ -241,12 +242,12 @@ class Session:
 
 
 def check_begun(value: bytearray) -> None:
-    """Refuse an incomplete value whose header claims more elements than a request may have.
+    """Reject an incomplete value whose header claims more elements than a request may have.
 
     Otherwise we would wait for them until the client has sent `REQUEST_SIZE_MAX` bytes.
 
     Raises:
-        ValueError: It claims too many.
+        ValueError: The header claims too many elements.
     """
     width = _COUNT_WIDTHS.get(value[0], 0) if value else 0
     count = int.from_bytes(value[1 : 1 + width], "big")
@@ -255,7 +256,7 @@ def check_begun(value: bytearray) -> None:
 
 
 def encoded(text: str) -> bytes:
-    """Return the bytes of a text, also if they were not UTF-8."""
+    """Return the bytes of a string, even if they were not valid UTF-8."""
     return text.encode("utf-8", "surrogateescape")
 
 

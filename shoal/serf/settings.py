@@ -1,4 +1,4 @@
-"""The configurations that follow from the agent's options.
+"""Build the state machines' configurations from the agent's options.
 
 Source: serf's cmd/serf/command/agent/command.go setupAgent.
 """

@@ -1,7 +1,7 @@
 """The snapshot file, from which an agent recovers after a restart, in Serf's own format.
 
 `serfevents` decides all lines and steps; this module carries them out in order. Writes are small
-and rare (one each half second at most), so they are done on the loop itself.
+and rare (at most one every half second), so they are done on the loop itself.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class SnapshotFile:
         self._snapshot = Snapshot(restored, rejoin_after_leave=rejoin_after_leave)
 
     def append(self, record: Record) -> None:
-        """Write a record soon; write and sync a leave at once."""
+        """Buffer a record; a leave record is written and synced immediately."""
         lines = self._snapshot.append(record)
         if not self._snapshot.is_incomplete:  # else the whole file is written again
             self._lines += lines
@@ -82,7 +82,7 @@ class SnapshotFile:
             self._timer = self._loop.call_later(FLUSH_INTERVAL, self._flush)
 
     def resume(self) -> None:
-        """Note that we are back after a leave, without a restart."""
+        """Record that the member has rejoined after a leave, without a restart."""
         self._snapshot.resume()
 
     def close(self) -> None:
@@ -145,7 +145,7 @@ def read(path: Path, *, rejoin_after_leave: bool) -> Restored | None:
     """Return the state in a file, or None if the file doesn't exist.
 
     Raises:
-        OSError: It exists but can't be read.
+        OSError: The file exists but can't be read.
     """
     reader = SnapshotReader(rejoin_after_leave=rejoin_after_leave)
     try:
@@ -161,7 +161,7 @@ def carry_out(step: Step) -> None:
     """Carry out one step.
 
     Raises:
-        OSError: It failed.
+        OSError: The step failed.
     """
     match step:
         case WriteFile(path, content):
