@@ -9,6 +9,7 @@ store.
 | `definition` | `writes`, `reads`, and the codecs that follow from a class's annotations |
 | `context` | the time and the random numbers of the current command |
 | `handle` | `Replicated`, through which applications call methods |
+| `batching` | combines concurrent calls into one log entry |
 | `messages` | the formats of requests, log entries and responses |
 | `exceptions` | how a method's exception reaches its caller |
 | `state_codec` | snapshots and checksums of a state, in small steps |

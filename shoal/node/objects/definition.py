@@ -15,6 +15,7 @@ _F = TypeVar("_F", bound=Callable[..., Any])
 
 _MARK: Final = "__shoal_method__"
 _NAME_MAX: Final = 200
+_NUMBERS: Final = (type(None), bool, int, float)
 _NAMED: Final = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
 
 Raises = type[Exception] | Iterable[type[Exception]]
@@ -114,6 +115,8 @@ class Method:
         ]
         arguments = msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True)
         self._arguments: Decoder[Any] = Decoder(arguments)
+        # The results of a batch must fit in one response, however large each of them is.
+        self.calls_max = 128 if hints["return"] in _NUMBERS else 8
         self.result: Decoder[Any] = Decoder(hints["return"])
 
     def encode_arguments(

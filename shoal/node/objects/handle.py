@@ -12,6 +12,7 @@ import msgspec
 from shoal.coordination.errors import ResponseTooLarge
 from shoal.node.client.store import ShoalStore
 from shoal.node.objects import messages
+from shoal.node.objects.batching import Batcher
 from shoal.node.objects.definition import Definition, Method, check_name
 from shoal.node.objects.errors import MethodFailed, NotDeployed
 from shoal.node.objects.exceptions import decode_exception, type_name
@@ -39,24 +40,26 @@ class Caller:
         self.name = check_name(name)
         self.definition = _define(cls) if isinstance(cls, type) else Definition(cls)
         self._store = store
+        self._batcher = Batcher(store.send_write)
 
     def encode(
         self, function: Callable[..., Any], args: Any, kwargs: Any, *, stale: bool
-    ) -> tuple[Method, bytes]:
+    ) -> tuple[Method, messages.Body]:
         """Validate a call; return its method and its request."""
         method = self.definition.find(function)
         if stale and method.writes:
             raise TypeError(f"{method.title} is a command: `stale.call` accepts only reads")
-        body = messages.Body(self.name, method.name, *method.encode_arguments(args, kwargs))
-        return method, messages.encode(messages.CALL if method.writes else messages.QUERY, body)
+        return method, messages.Body(self.name, method.name, *method.encode_arguments(args, kwargs))
 
-    async def send(self, method: Method, request: bytes, *, stale: bool) -> bytes:
+    async def send(self, method: Method, request: messages.Body, *, stale: bool) -> bytes:
         """Return the response of a server that has executed the request."""
         kind, store = RequestKind.STALE if stale else RequestKind.READ, self._store
         pauses = iter(PAUSES)
         while True:
-            sending = store.send_write(request) if method.writes else store.send_read(request, kind)
-            response = await sending
+            if method.writes:
+                response = await self._batcher.submit(request, method.calls_max)
+            else:
+                response = await store.send_read(messages.encode(messages.QUERY, request), kind)
             if response.startswith(_EXECUTED):
                 return response
             if (pause := next(pauses, None)) is None:

@@ -152,19 +152,22 @@ class Instance:
             self.problem = f"the log has a call of `{body.method}`, which the class lacks"
             return False
         try:
-            arguments = method.decode_arguments(body.data)
+            calls = [method.decode_arguments(data) for data in (body.data, *body.more)]
         except BaseException as error:  # noqa: BLE001 - `__post_init__` may raise anything
             self.problem = f"the log has arguments that {method.title} does not accept: {error}"
             return False
         time, seed = messages.STAMP.unpack_from(entry.payload, messages.KIND_SIZE)
         self._time = max(self._time, time)
-        token = CURRENT.set(CommandContext(self._time, seed))
-        try:
-            response, summary = self._call(method, arguments, RESULT_BYTES_MAX)
-        finally:
-            CURRENT.reset(token)
-        self._history = crc32(summary, self._history)
-        self._retain(entry.command, response)
+        responses = []
+        for number, arguments in enumerate(calls):
+            token = CURRENT.set(CommandContext(self._time, seed + number))
+            try:
+                response, summary = self._call(method, arguments, RESULT_BYTES_MAX)
+            finally:
+                CURRENT.reset(token)
+            self._history = crc32(summary, self._history)
+            responses.append(response)
+        self._retain(entry.command, messages.join_responses(responses))
         return True
 
     def _call(self, method: Method, arguments: dict[str, Any], limit: int) -> tuple[bytes, bytes]:

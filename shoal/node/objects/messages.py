@@ -31,6 +31,7 @@ RETURNED: Final = b"\x01"
 RAISED: Final = b"\x02"
 TOO_LARGE: Final = b"\x03"
 NOT_DEPLOYED: Final = b"\x04"
+BATCH: Final = b"\x05"
 
 KIND_SIZE: Final = len(CALL)
 STAMP: Final = Struct(">dQ")
@@ -45,12 +46,14 @@ class Body(msgspec.Struct, array_like=True, frozen=True):
         method: The method's name.
         parameters: The names of the arguments that the caller has passed.
         data: The encoded arguments; in a `VERIFY` entry, the leader's checksum.
+        more: The encoded arguments of further calls of the same command.
     """
 
     name: str
     method: str = ""
     parameters: tuple[str, ...] = ()
     data: bytes = b""
+    more: tuple[bytes, ...] = ()
 
 
 _DECODER: Final = msgspec.msgpack.Decoder(Body)
@@ -67,6 +70,18 @@ def decode(request: bytes) -> Body | None:
         return _DECODER.decode(request[_BODY_OFFSET:])
     except (ValueError, msgspec.DecodeError, RecursionError):
         return None
+
+
+def join_responses(responses: list[bytes]) -> bytes:
+    """Return the response to a request with one or more calls."""
+    return responses[0] if len(responses) == 1 else BATCH + msgspec.msgpack.encode(responses)
+
+
+def split_response(response: bytes, calls: int) -> list[bytes]:
+    """Return the response to each call of a request; a refusal applies to all of them."""
+    if response.startswith(BATCH):
+        return msgspec.msgpack.decode(response[1:], type=list[bytes])
+    return [response] * calls
 
 
 def stamp(call: bytes, time: float, seed: int) -> bytes:

@@ -200,7 +200,9 @@ class ObjectService:
         if obstacle := self._verdicts[key]:
             return obstacle
         try:
-            self._definitions[call.name].methods[call.method].decode_arguments(call.data)
+            method = self._definitions[call.name].methods[call.method]
+            for data in (call.data, *call.more):
+                method.decode_arguments(data)
         except KeyError:  # the manifest is that of an earlier process
             return f"server {self._machine.name} lacks the method"
         except Exception as error:  # noqa: BLE001 - `__post_init__` may raise anything

@@ -6,6 +6,9 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 import shoal
+from shoal.node.client.store import ShoalStore
+from shoal.node.objects import messages
+from shoal.node.objects.handle import Caller
 from tests.shoal.test_node import node, where
 
 
@@ -85,6 +88,16 @@ class NewShop(Shop):
     @shoal.reads
     def total(self) -> int:
         return sum(self.items.values())
+
+
+def caller():
+    return Caller(ShoalStore("n1", None), "shop", Shop)
+
+
+def request(method, *args):
+    """Return the request of a call, as a client sends it."""
+    found, body = caller().encode(method, args, {}, stale=False)
+    return messages.encode(messages.CALL if found.writes else messages.QUERY, body)
 
 
 def server(name, path, cls=Shop, first=None, **options):

@@ -22,6 +22,7 @@ from tests.shoal.objects.shop import (
     OutOfStock,
     Shop,
     eventually,
+    request,
     server,
     start_servers,
     until,
@@ -70,6 +71,29 @@ def test_results_and_exceptions_reach_a_node_without_a_directory(tmp_path):
     play(story)
 
 
+def test_concurrent_calls_share_entries_but_not_outcomes(tmp_path):
+    async def story():
+        async with server("n1", tmp_path) as one:
+            shop, state = one.replicated("shop", Shop), one.machine.store.raft
+            await eventually(shop.call, Shop.add, "ink")
+            before = state.last_index
+            tasks = [asyncio.create_task(shop.call(Shop.add, "pen")) for _ in range(301)]
+            asyncio.get_running_loop().call_soon(tasks.pop(0).cancel)  # before its batch is sent
+            assert sorted(await asyncio.gather(*tasks)) == list(range(1, 301))
+            assert state.last_index - before < 15
+            calls = [shop.call(Shop.fail, kind) for kind in ("builtin", "declared")]
+            errors = await asyncio.gather(*calls, return_exceptions=True)
+            assert list(map(type, errors)) == [KeyError, OutOfStock]
+            with pytest.raises(TimeoutError):
+                async with asyncio.timeout(0):
+                    await shop.call(Shop.add, "cancelled")
+            assert await shop.call(Shop.add, "ink") == 2
+            with pytest.raises(shoal.StoreRefused):
+                await shop.call(Shop.add, "x" * (5 << 20))
+
+    play(story)
+
+
 def test_the_blocking_api_has_the_same_calls_and_ends_its_thread(tmp_path):
     options = {"directory": tmp_path, "bind": "127.0.0.1:0", "replicated": {"blocking": Shop}}
     with shoal.sync.Node("n1", **options) as one:
@@ -89,10 +113,10 @@ def test_malformed_and_unadmitted_requests_change_nothing(tmp_path, monkeypatch)
         async with server("n1", tmp_path) as one:
             shop, send = one.replicated("shop", Shop), one._backend.send_write
             await eventually(shop.call, Shop.add, "pen")
-            _, call = shop._caller.encode(Shop.add, ("pen",), {}, stale=False)
-            for request in (messages.PREFIX, call[:-1], messages.stamp(call, 0.0, 0)):
+            call = request(Shop.add, "pen")
+            for invalid in (messages.PREFIX, call[:-1], messages.stamp(call, 0.0, 0)):
                 with pytest.raises(shoal.StoreRefused):
-                    await send(request)
+                    await send(invalid)
             wrong = messages.encode(messages.CALL, messages.Body("shop", "add", ("item",), b"\x01"))
             assert b"does not accept the arguments" in await send(wrong)
             await one._backend.send_read(messages.QUERY + b"?", RequestKind.READ)

@@ -16,13 +16,12 @@ import pytest
 import shoal
 from shoal.node.objects import instance, messages, state_codec
 from shoal.node.objects.definition import ServerDefinition
-from shoal.node.objects.handle import Caller
 from shoal.node.objects.instance import Entry, Instance
 from shoal.node.objects.manifests import find_obstacle
 from shoal.node.objects.replica import ObjectReplica
 from shoal.node.objects.state_codec import StateCodec
 from shoal.node.state.replica import CannotRestore
-from tests.shoal.objects.shop import Order, Shop
+from tests.shoal.objects.shop import Order, Shop, caller, request
 
 ROOT = Path(__file__).parents[3]
 
@@ -225,7 +224,7 @@ def test_the_argument_replicated_is_validated(replicated):
 def test_an_invalid_call_is_rejected_before_it_is_sent(method, args, kwargs, message):
     stale = kwargs.pop("stale", False)
     with pytest.raises(TypeError, match=message):
-        Caller(None, "shop", Shop).encode(method, args, kwargs, stale=stale)
+        caller().encode(method, args, kwargs, stale=stale)
 
 
 def test_an_argument_that_a_voter_does_not_know_is_an_obstacle():
@@ -252,7 +251,7 @@ def test_results_are_kept_across_a_snapshot_and_are_bounded(monkeypatch):
     first, second = Instance(), Instance()
     first.define(ServerDefinition(Shop))
     first.load()
-    _, call = Caller(None, "shop", Shop).encode(Shop.add, ("pen",), {}, stale=False)
+    call = request(Shop.add, "pen")
     for serial in (1, 2, 3):
         first.apply(Entry(serial, (9, serial), messages.stamp(call, 0.0, 0)), messages.decode(call))
     assert b"result expired" in first.response((9, 1))

@@ -64,8 +64,9 @@ async def journal(cluster):
             shared = node.replicated("journal", Journal)
             while True:
                 with suppress(shoal.ShoalError):
-                    position = await shared.call(Journal.append, uuid4().hex)
-                    print(f"position {position}")
+                    calls = [shared.call(Journal.append, uuid4().hex) for _ in range(2)]
+                    for position in await asyncio.gather(*calls):
+                        print(f"position {position}")
                     if await shared.call(Journal.length) < position:
                         print("wrong: stale read")
                     if not await shared.stale.call(Journal.is_sound):

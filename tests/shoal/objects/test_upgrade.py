@@ -17,7 +17,7 @@ from shoal.node.objects.manifests import IN_USE
 from shoal.node.objects.replica import ObjectReplica
 from shoal.node.state.replica import Replica, request_entry
 from tests.shoal.coordination.test_upgrade import release  # noqa: F401 - a fixture
-from tests.shoal.objects.shop import Shop
+from tests.shoal.objects.shop import Shop, request
 
 #: Runs on version 0.1 until its standard input is closed.
 PROGRAM = """
@@ -94,11 +94,11 @@ def test_calls_are_refused_until_the_last_old_voter_is_upgraded(
 
 def replay(replica):
     """Apply a log with one command of an object."""
-    _, call = handle.Caller(None, "shop", Shop).encode(Shop.add, ("pen",), {}, stale=False)
+    call = request(Shop.add, "pen")
     payloads = [encode_command(Put(IN_USE + "shop", b"")), messages.stamp(call, 1.0, 2)]
     requests = [Register(), *(Command(1, n, 1, each) for n, each in enumerate(payloads, 1))]
-    for index, request in enumerate(requests, 1):
-        replica.apply(index, request_entry(encode_request(request), index))
+    for index, each in enumerate(requests, 1):
+        replica.apply(index, request_entry(encode_request(each), index))
     return replica
 
 
@@ -113,6 +113,6 @@ def test_a_snapshot_that_omits_an_object_is_detected(writer, expected):
     replica.restore(replica.snapshot())
     replica.instance("shop").define(ServerDefinition(Shop))
     replica.instance("shop").load()
-    _, query = handle.Caller(None, "shop", Shop).encode(Shop.stock, ("pen",), {}, stale=False)
+    query = request(Shop.stock, "pen")
 
     assert expected in replica.instance("shop").read(messages.decode(query))
