@@ -93,7 +93,7 @@ class Dissemination:
         stats.bytes_sent += len(data)
         self._datagram(to, data)
 
-    # --- news --------------------------------------------------------------------------------
+    # --- broadcasts --------------------------------------------------------------------------
 
     def announce(self, name: str, message: bytes) -> None:
         """Gossip a membership message; it supersedes older ones about the same member."""

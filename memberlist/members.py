@@ -262,7 +262,7 @@ class MemberTable:
         return any(node.state is SUSPECT for node in self.not_alive())
 
     def not_alive(self) -> list[Node]:
-        """Return the suspect, dead and left members, in the order in which they came to that."""
+        """Return the suspect, dead and left members, ordered by when they entered that state."""
         return [node for name in self._since if (node := self.get(name)) is not None]
 
     def check_invariants(self) -> None:

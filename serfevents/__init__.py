@@ -1,33 +1,35 @@
 """Serf's user events, queries, membership intents, tags and keys, as a pure state machine.
 
-It speaks Serf's wire format and knows nothing of what carries it: a composite turns memberlist's
-outputs into inputs of this machine, and its outputs into memberlist's commands. The contract,
-which every machine of Shoal obeys, counted as in the README:
+It implements Serf's wire format and is independent of the transport. A combined state machine turns
+memberlist's outputs into inputs of this one, and this one's outputs into memberlist calls. Every
+Shoal state machine follows this contract, numbered as in the README:
 
 1. *Inputs* change state, take `now` as their last positional argument and return None or a
    handle. *Queries* are pure. `poll` pops one output.
-2. After every input, or a batch of them, call `poll` until it returns None. A forgotten poll is a
-   delay, never a loss.
-3. Then sleep until `next_timeout` and call `handle_timeout`: early does nothing, late fires each
-   timer once.
-4. `now` is seconds on any monotonic clock of the caller's; an older one counts as the newest seen.
+2. After every input, or a batch of them, call `poll` until it returns None. Polling late delays
+   outputs but never loses them.
+3. Then sleep until `next_timeout` and call `handle_timeout`: an early call does nothing, and a late
+   call fires each timer once.
+4. `now` is in seconds on any monotonic clock; a value below an earlier one is treated as the
+   highest value seen.
 5. The same arguments, seed and inputs give the same outputs, byte for byte.
 6. Effects (`Broadcast`, `SendReply`, `UpdateMeta`, `ChangeKeyring`, `Reconnect`, `Rejoin`,
-   `LeaveMembership`, `Remember`) are for the composite or driver and may fail; everything else is
-   an event for the application.
-7. A peer's bytes never raise: they are used, or dropped with an event and a counter.
-8. A caller's mistake raises before anything changed.
+   `LeaveMembership`, `Remember`) are for the combined state machine or driver and may fail;
+   everything else is an event for the application.
+7. Input from a peer never raises: it is either processed, or dropped with an event and a counter.
+8. An invalid call raises before any state has changed.
 9. Every queue has a named limit in `Config`.
-10. After `Left`, a lost name or `shutdown` inputs are ignored; after `Left` until `rejoin`.
+10. Inputs are ignored after `shutdown`, after a lost name conflict, and between `Left` and
+    `rejoin`.
 
-Where to look: `serfevents.serfevents` has all inputs and queries, `serfevents.outputs` the outputs.
-The rules stand in a module for each of Serf's subjects: `user_events`, `queries` (asking) and
-`answers` (being asked), `membership` with the `roster` that it keeps, `keys` and `rotation`,
-`conflict`; they share `core`. `serfevents.wire` has the messages and their bytes,
-`serfevents.expressions` the regular expressions of tag filters, `serfevents.snapshots` the file
-that the `records` of a `Remember` go to, `serfevents.testing` a simulator for what you build.
+Modules: `serfevents.serfevents` has all inputs and queries, `serfevents.outputs` the outputs. Each
+Serf feature has one module: `user_events`, `queries` (outgoing) and `answers` (incoming),
+`membership` with the `roster` that it keeps, `keys` and `rotation`, `conflict`; they share `core`.
+`serfevents.wire` has the messages and their bytes, `serfevents.expressions` the regular expressions
+of tag filters, `serfevents.snapshots` the file that the `records` of a `Remember` go to,
+`serfevents.testing` a simulator for your own code.
 
-An event of one member that reaches another, with the gossip done by hand:
+One member's event reaches another member, with the gossip delivered by hand:
 
 >>> import random
 >>> from serfevents import Broadcast, SerfEvents, UserEventReceived

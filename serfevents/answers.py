@@ -1,8 +1,8 @@
-"""Being asked: queries of every member, acknowledgements, answers, and passing answers on.
+"""Incoming queries: duplicate detection, acknowledgements, responses and response relaying.
 
-Owns the buffer against repeated queries, the queries that wait for the application's answer, and
-where answers are sent: straight to the asker, and through some other members too if it wants that.
-Answers of others are passed on to known members only.
+Owns the buffer that detects duplicate queries, and the queries that await the application's
+response. A response is sent directly to the query's originator, and also through other members if
+the query has a relay factor. Other members' responses are relayed to known members only.
 
 Source: serf/serf.go handleQuery, serf/event.go Query.Respond, serf/query.go relayResponse.
 """
@@ -57,10 +57,10 @@ FULL: Final = "query-buffer-full"
 
 
 class QueryBuffer:
-    """Which queries were seen, of the newest Lamport times.
+    """The queries seen within the window of the newest Lamport times.
 
     Attributes:
-        ltime_min: Older queries are too old; it never falls.
+        ltime_min: Queries before this time are too old; it never decreases.
         count: How many are remembered.
     """
 
@@ -99,7 +99,7 @@ class QueryBuffer:
         return NEW
 
     def _make_room(self, ltime: int) -> bool:
-        """Forget the oldest times before `ltime`, an eighth at once; return whether that helps."""
+        """Evict the oldest eighth of the times before `ltime`; return whether that made room."""
         goal = self._ids_max - self._ids_max // 8 - 1
         older = sorted((at, index) for index, (at, _) in self._slots.items() if at < ltime)
         for time, index in older:
@@ -110,7 +110,7 @@ class QueryBuffer:
         return self.count < self._ids_max
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the invariants; for tests."""
         assert self.count == sum(len(ids) for _, ids in self._slots.values()) <= self._ids_max
 
 
@@ -128,11 +128,11 @@ class _Pending:
 
 
 class Answers:
-    """Processes queries of other members, and answers them.
+    """Processes incoming queries, and sends the responses.
 
     Attributes:
-        buffer: Recognises repeated queries.
-        queries: Receives the answers to our own queries.
+        buffer: Detects duplicate queries.
+        queries: Receives the responses to our own queries.
         internal: The functions that answer Serf's internal queries, by name without prefix; each
             is called with the number to answer, and the query.
     """
@@ -151,7 +151,7 @@ class Answers:
 
     @property
     def pending_count(self) -> int:
-        """How many queries are kept that may still be answered."""
+        """The number of queries that can still be answered."""
         return len(self._pending)
 
     def receive(self, payload: bytes, source: Source) -> bool:
@@ -180,7 +180,7 @@ class Answers:
         return True
 
     def take_own(self, query: Query) -> None:
-        """Process a query of ours as every other member does."""
+        """Process this member's own query in the same way as a received one."""
         self.buffer.add(query.ltime, query.id, self._core.query_clock.time)
         self._process(query, None)
 
@@ -246,7 +246,7 @@ class Answers:
         return query.query
 
     def respond(self, number: int, payload: bytes) -> None:
-        """Answer a query, once.
+        """Respond to a query, once.
 
         Raises:
             UnknownQuery: There is no such query, it was answered, or its deadline has passed.
@@ -267,7 +267,7 @@ class Answers:
         self._send(pending.query, message)
 
     def respond_if_possible(self, number: int, payload: bytes) -> None:
-        """Answer a query that Serf answers itself, unless it is too late or too large."""
+        """Respond to an internal query, unless it has expired or the response is too large."""
         try:
             self.respond(number, payload)
         except UnknownQuery:
@@ -276,7 +276,7 @@ class Answers:
             self._core.stats.reject("answer-too-large")
 
     def size_of(self, query: Query, payload: bytes) -> int:
-        """Return the size of an answer in bytes."""
+        """Return the size of a response in bytes."""
         return len(self._encode(query, 0, payload))
 
     def _encode(self, query: Query, flags: int, payload: bytes) -> bytes:
@@ -323,10 +323,10 @@ class Answers:
     # --- answers of others -------------------------------------------------------------------
 
     def relay(self, payload: bytes, source: Source) -> bool:
-        """Pass an answer of another member on, to a member that we know.
+        """Relay another member's response to a known member.
 
         Raises:
-            DecodeError: `payload` is not an answer that may be passed on.
+            DecodeError: `payload` is not a response that may be relayed.
         """
         core = self._core
         relay = decode_relay(payload)
@@ -371,10 +371,10 @@ class Answers:
         return entry
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the invariants; for tests."""
         self.buffer.check_invariants()
         assert len(self._pending) <= self._core.config.pending_queries_max
 
     def stop(self) -> None:
-        """Forget all queries that wait for an answer."""
+        """Forget all queries that wait for a response."""
         self._pending.clear()

@@ -1,6 +1,6 @@
-"""Checks of what the application passes to a machine: refused before anything changes.
+"""Argument checks, which reject an invalid call before any state changes.
 
-Knows nothing of the machine. A check that returns a value returns it in the form that is stored.
+A check that returns a value returns it in the form that is stored.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ TIME_MAX: Final = 1e12
 
 
 def check_type(value: object, kind: type[Any], what: str) -> None:
-    """Refuse a value of another class; `what` names it in the message."""
+    """Reject a value of another class; `what` names it in the message."""
     if not isinstance(value, kind):
         raise TypeError(f"{what} must be a {kind.__name__}, not {type(value).__name__}")
 
 
 def own_stream(rng: Random, name: str) -> Random:
-    """Return a member's own random generator, seeded by one draw of the caller's and its name.
+    """Return a member's own random generator, seeded from the caller's generator and the name.
 
     Otherwise members with equal seeds would choose equal ids for their queries, and one query would
     look like a repeat of the other.
@@ -39,14 +39,14 @@ def check_bytes(value: bytes, what: str) -> bytes:
 
 
 def check_text(value: str, what: str) -> str:
-    """Return `value`, which must be text; `what` names it in the message."""
+    """Return `value`, which must be a string; `what` names it in the message."""
     if not isinstance(value, str):
         raise TypeError(f"{what} must be a string, not {type(value).__name__}")
     return value
 
 
 def check_name(name: str) -> str:
-    """Return a member's name, which must be text of 1 to 128 bytes of UTF-8."""
+    """Return a member's name, which must be a string of 1 to 128 bytes of UTF-8."""
     size = len(check_text(name, "a name").encode("utf-8", "surrogateescape"))
     if not 0 < size <= VALID_NAME_SIZE_MAX:
         raise ValueError(f"a name must have 1 to {VALID_NAME_SIZE_MAX} bytes, not {name!r}")
@@ -54,13 +54,13 @@ def check_name(name: str) -> str:
 
 
 def check_keys(keys: object) -> None:
-    """Refuse a list of keys: they change, so a function has to return them."""
+    """Reject a plain list of keys: keys change, so the argument must be a function."""
     if keys is not None and not callable(keys):
         raise TypeError(f"keys must be a function that returns them, not {type(keys).__name__}")
 
 
 def check_record(name: str, meta: bytes, versions: bytes) -> None:
-    """Refuse a member's record with a field of the wrong type."""
+    """Reject a member's record with a field of the wrong type."""
     check_text(name, "name")
     check_bytes(meta, "meta")
     check_bytes(versions, "versions")
@@ -83,13 +83,13 @@ def check_address(address: Address) -> Address:
 
 
 def check_relay_factor(relay_factor: int) -> None:
-    """Refuse a number of relaying members that does not fit the wire."""
+    """Reject a number of relaying members that does not fit the wire."""
     if not isinstance(relay_factor, int) or not 0 <= relay_factor <= 255:
         raise ValueError(f"relay_factor must be a number from 0 to 255, not {relay_factor!r}")
 
 
 def check_time(now: float) -> float:
-    """Return a time, which must be small enough to resolve a millisecond."""
+    """Validate and return a time; it must be small enough for millisecond precision."""
     if type(now) is not float and not isinstance(now, (int, float)):
         raise TypeError(f"now must be a number of seconds, not {type(now).__name__}")
     if not -TIME_MAX <= now <= TIME_MAX:
@@ -98,7 +98,7 @@ def check_time(now: float) -> float:
 
 
 def check_timeout(timeout: float | None, longest: float) -> None:
-    """Refuse a timeout unless it is None or a number of seconds, above 0 and up to `longest`."""
+    """Reject a timeout unless it is None or a number of seconds, above 0 and up to `longest`."""
     if timeout is None:
         return
     if not isinstance(timeout, (int, float)):

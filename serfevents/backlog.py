@@ -82,6 +82,6 @@ class Backlog:
         return slot
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the invariants; for tests."""
         current = [number for slot in self._slots.values() for number in slot.queued]
         assert sorted([*current, *self.expired]) == sorted(self.queued)

@@ -1,7 +1,7 @@
-"""Gathering changes and events that follow each other quickly, so that they are reported once.
+"""Coalesce member changes and user events that occur in quick succession.
 
-Owns the two rules of what is kept, and the window in which they gather: it closes when nothing
-came for a while, and at the latest some time after it opened.
+Owns the two coalescing rules and the coalescing window. The window closes after a quiescent period
+without arrivals, and at the latest one coalescing period after it opened.
 
 Source: serf/coalesce.go, coalesce_member.go, coalesce_user.go.
 """
@@ -18,7 +18,7 @@ from serfevents.wire.messages import UserEvent
 
 
 class Window:
-    """Calls `flush` when gathering is over.
+    """Calls `flush` when the coalescing window closes.
 
     The timer is moved lazily: each arrival only stores its time.
     """
@@ -36,7 +36,7 @@ class Window:
         self._closes = self._last = 0.0
 
     def extend(self) -> None:
-        """Note an arrival; open the window if it is closed."""
+        """Record an arrival; open the window if it is closed."""
         now = self._core.now
         self._last = now
         if self._timer is None:
@@ -61,7 +61,7 @@ class Window:
 
 
 class MemberChanges:
-    """The newest change of each member; a change that was already reported last is left out."""
+    """The newest change of each member, omitting a change that equals the last one reported."""
 
     __slots__ = ("_gathered", "_reported")
 
@@ -78,7 +78,7 @@ class MemberChanges:
         self._gathered[member.name] = change, member
 
     def flush(self) -> list[MembersChanged]:
-        """Return the events to report, one for each kind of change, and begin anew."""
+        """Return the events to report, one for each kind of change, and clear the buffer."""
         groups: dict[Change, list[Member]] = {}
         for name, (change, member) in self._gathered.items():
             if self._reported.get(name) is change and change is not Change.UPDATE:
@@ -105,7 +105,7 @@ class NewestEvents:
         return self._count
 
     def add(self, event: UserEvent) -> None:
-        """Add an event: it replaces older ones of its name, or joins those of its time."""
+        """Add an event; it replaces older events of its name, and is kept with equally new ones."""
         events = self._newest.get(event.name)
         if events is None or events[0].ltime < event.ltime:
             self._count += 1 - len(events or ())
@@ -115,6 +115,6 @@ class NewestEvents:
             self._count += 1
 
     def flush(self) -> Iterable[UserEvent]:
-        """Return the events to report, by name in the order of arrival, and begin anew."""
+        """Return the events to report, by name in the order of arrival, and clear the buffer."""
         newest, self._newest, self._count = self._newest, {}, 0
         return [event for events in newest.values() for event in events]

@@ -1,6 +1,6 @@
 """Every setting of a member's events layer, with its unit, default and origin.
 
-Owns validation: a `Config` that exists is usable. Knows nothing of the machine.
+Validation happens on construction, so every `Config` is valid.
 
 Source: serf/config.go; the agent's own defaults are in `Config.agent`.
 """
@@ -56,50 +56,55 @@ class Config:
     """How one member's events layer behaves. Durations are seconds, sizes are bytes.
 
     Attributes:
-        protocol_version: Serf's, 2 to 5: below 3 only the tag `role` is sent, below 4 there are
-            no queries.
+        protocol_version: Serf's protocol version, 2 to 5: below 3 only the tag `role` is sent,
+            below 4 there are no queries.
         gossip_interval: The interval of the gossip underneath; query timeouts are multiples of it.
-        event_buffer: How many Lamport times of user events are remembered, against repeats and
-            for replay. A peer with a larger buffer may replay what ours has forgotten.
-        event_buffer_size_max: Bytes of all the events in it; the oldest are removed first.
-        query_buffer: How many Lamport times of queries are remembered, against repeats.
-        query_ids_max: Queries remembered of all those times together.
-        user_event_size_limit: Name and payload of our own user events together, and also their
-            encoding.
-        query_size_limit: Encoding of our own queries.
-        query_response_size_limit: Encoding of our own answers, and of those that we relay.
-        query_timeout_mult: Default timeout of a query: this x `gossip_interval` x
+        event_buffer: How many Lamport times of user events are remembered, for duplicate detection
+            and replay. A peer with a larger buffer may replay what ours has forgotten.
+        event_buffer_size_max: Maximum total size of the buffered events; the oldest are removed
+            first.
+        query_buffer: How many Lamport times of queries are remembered, for duplicate detection.
+        query_ids_max: Maximum number of queries remembered, across all those Lamport times.
+        user_event_size_limit: Maximum size of our own user events; it applies to name plus payload,
+            and to the encoded message.
+        query_size_limit: Maximum encoded size of our own queries.
+        query_response_size_limit: Maximum encoded size of our own responses, and of those that we
+            relay.
+        query_timeout_mult: Default timeout of a query: `query_timeout_mult` x `gossip_interval` x
             ceil(log10(n + 1)).
-        open_queries_max: Queries of ours that wait for answers at once.
-        pending_queries_max: Queries of others that wait for our answer at once; the oldest are
-            forgotten.
-        direct_query_max: Most members that get a query which isn't broadcast.
+        open_queries_max: Maximum number of our own queries that await responses.
+        pending_queries_max: Maximum number of received queries that await our response; the oldest
+            are forgotten.
+        direct_query_max: Maximum number of recipients of a query that isn't broadcast.
         reap_interval: Period in which failed and left members are checked for removal.
-        reconnect_interval: Period in which a failed member may be tried; 0 turns it off.
+        reconnect_interval: Period in which a failed member may be contacted; 0 turns it off.
         reconnect_timeout: How long a failed member is remembered.
         tombstone_timeout: How long a member that left is remembered.
         recent_intent_timeout: Lifetime of intents about members not known yet.
-        recent_intents_max: How many of them are kept; the oldest are removed first.
-        members_max: Members that are known at once; the oldest failed or left are removed first.
+        recent_intents_max: Maximum number of such intents; the oldest are removed first.
+        members_max: Maximum number of known members; the oldest failed or left are removed first.
         flap_timeout: A member that is back this soon after failing counts as flapping.
-        broadcast_timeout: Wait for our own leave intent to be sent.
-        leave_propagate_delay: Pause at the end of a leave, for the news to spread.
-        queue_depth_max: Broadcasts of one kind (intents, queries, events) that wait at once; more
-            of our own are refused, more of others not passed on.
-        queue_depth_min: If not 0, the limit is instead twice the members, and at least this.
-        coalesce_period: How long membership changes are gathered at most; 0 reports each at once.
-        quiescent_period: They are reported earlier if nothing changed for this long.
-        user_coalesce_period: The same for user events that may be coalesced.
-        user_quiescent_period: The same for user events that may be coalesced.
-        coalesced_max: Members, or user events, gathered at once; more are reported early.
-        name_conflict_vote: Whether a clash over our own name is put to the vote.
-        remember_interval: Period in which advanced clocks are put out for the snapshot.
-        snapshot: Whether `Remember` is put out at all.
-        state_size_max: Size of a push/pull state that is merged.
-        ltime_jump_max: How far a Lamport time may be ahead of our clock; others are refused, as a
-            few of them would bring all clocks to their end.
-        recent_payloads_max: Payloads that are distinguished from repeats by their bytes alone.
-        counted_names_max: Names of events and queries that have a counter each.
+        broadcast_timeout: Maximum time to wait for our own leave intent to be sent.
+        leave_propagate_delay: Pause at the end of a leave, for the leave to propagate.
+        queue_depth_max: Maximum number of queued broadcasts of one kind (intents, queries, events).
+            At the limit our own are rejected, and other members' are not forwarded.
+        queue_depth_min: If not 0, the limit is instead twice the number of members, and at least
+            this value.
+        coalesce_period: Maximum time for which membership changes are coalesced; 0 reports each
+            immediately.
+        quiescent_period: Coalesced changes are reported earlier if nothing changed for this long.
+        user_coalesce_period: Like `coalesce_period`, for user events that allow coalescing.
+        user_quiescent_period: Like `quiescent_period`, for user events that allow coalescing.
+        coalesced_max: Maximum number of members, or of user events, in one coalescing window; at
+            the limit they are reported early.
+        name_conflict_vote: Whether a conflict over our own name is resolved by a vote.
+        remember_interval: Period in which advanced clocks are emitted for the snapshot.
+        snapshot: Whether `Remember` is emitted at all.
+        state_size_max: Maximum size of a push/pull state that is merged.
+        ltime_jump_max: How far a Lamport time may be ahead of our clock. Larger times are rejected,
+            because a few of them would exhaust every member's clock.
+        recent_payloads_max: Number of recent payloads kept to detect duplicates without decoding.
+        counted_names_max: Maximum number of event and query names with their own counter.
     """
 
     protocol_version: int = field(
@@ -156,7 +161,7 @@ class Config:
 
     @classmethod
     def agent(cls, **changes: Any) -> Config:
-        """Return the defaults of Serf's agent, which gathers changes before it reports them.
+        """Return the defaults of Serf's agent, which coalesces changes before it reports them.
 
         >>> Config.agent().coalesce_period, Config().coalesce_period
         (3.0, 0.0)
@@ -170,5 +175,5 @@ class Config:
         return cls(**(preset | changes))
 
     def changed(self, **changes: Any) -> Config:
-        """Return a copy with some fields changed, validated anew."""
+        """Return a validated copy with some fields changed."""
         return evolve(self, **changes)

@@ -1,10 +1,10 @@
-"""Two members of one name: a conflict is reported, and if the name is ours the others vote on it.
+"""Name conflicts: each is reported, and a conflict over our own name is resolved by a vote.
 
-Owns both sides of the vote. The others answer at which address they know the name; we stay if most
-of them name ours.
+Owns both sides of the vote. Each other member responds with the address that it has for the name;
+this member keeps the name if a majority reports its address.
 
-Deviation: if no member answers, we stay. In Serf the vote is lost then, so that a partition kills
-members on both sides.
+Deviation: if no member responds, this member keeps its name. In Serf the vote is lost then, so that
+a partition kills members on both sides.
 
 Source: serf/serf.go resolveNodeConflict, serf/internal_query.go handleConflict.
 """
@@ -32,7 +32,7 @@ CONFLICT: Final = "conflict"
 
 
 class NameConflicts(Collector):
-    """Reports conflicts, votes and has others vote; `lost` is called when we lose our name."""
+    """Reports conflicts, and starts and answers votes; calls `lost` if we lose our name."""
 
     expects_self = False
 

@@ -1,7 +1,7 @@
-"""What every part of one machine shares: clocks, randomness, timers, outputs and counters.
+"""State shared by all parts of a `SerfEvents`: clocks, randomness, timers, outputs, counters.
 
-Owns the queue of outputs, and how many broadcasts of each kind memberlist has not sent yet. Knows
-nothing of their contents.
+Owns the queue of outputs, and how many broadcasts of each kind memberlist has not sent yet.
+Independent of their contents.
 """
 
 from __future__ import annotations
@@ -29,19 +29,19 @@ SETTLE_ROUNDS = 16
 
 
 class Core:
-    """The common ground of a machine's parts.
+    """The state shared by all parts of a `SerfEvents`.
 
     Attributes:
         name: Our own name in the cluster.
         config: The member's configuration.
         rng: The only source of randomness.
-        now: Newest time that any input gave, seconds; only the machine sets it, and never back.
+        now: The latest time passed to any input, in seconds; it never decreases.
         outputs: Not yet fetched outputs, oldest first.
-        timers: The machine's deadlines, of all parts.
-        stats: The machine's counters.
+        timers: The state machine's deadlines, of all parts.
+        stats: The state machine's counters.
         clock: The Lamport clock of membership intents.
-        event_clock: That of user events.
-        query_clock: That of queries.
+        event_clock: The Lamport clock of user events.
+        query_clock: The Lamport clock of queries.
         leaving: Whether `leave` was called: a leave intent about us is then not refuted.
         member_count: How many members are known, for the depth of queues.
         waiting: The kind of each broadcast that is still to be reported, by number.
@@ -128,22 +128,22 @@ class Core:
     # --- broadcasts --------------------------------------------------------------------------
 
     def depth(self, kind: Kind) -> int:
-        """Return how many broadcasts of a kind wait."""
+        """Return the number of queued broadcasts of a kind."""
         return self._depths[kind]
 
     @property
     def depth_max(self) -> int:
-        """How many broadcasts of a kind may wait. Source: serf/serf.go getQueueMax."""
+        """The queue limit for each kind of broadcast. Source: serf/serf.go getQueueMax."""
         config = self.config
         if not config.queue_depth_min:
             return config.queue_depth_max
         return max(config.queue_depth_min, 2 * self.member_count)
 
     def require_room(self, kind: Kind) -> None:
-        """Check that one more broadcast of a kind may wait.
+        """Check that one more broadcast of a kind can be queued.
 
         Raises:
-            QueueFull: Too many wait already.
+            QueueFull: The queue is full.
         """
         if self._depths[kind] >= (limit := self.depth_max):
             raise QueueFull(_PLURAL[kind], limit)
@@ -161,7 +161,7 @@ class Core:
             raise QueueFull(f"{_PLURAL[kind]} in flight", window)
 
     def rounds(self, count: int) -> float:
-        """Return the duration of `count` gossip rounds for each power of ten of members."""
+        """Return the duration of `count` gossip rounds per factor of ten in cluster size."""
         return count * self.config.gossip_interval * math.ceil(math.log10(self.member_count + 1))
 
     def still_gossiped(self, kind: Kind, ltime: int) -> None:
@@ -216,7 +216,7 @@ class Core:
         return True
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the invariants; for tests."""
         for kind in Kind:
             waiting = sum(each is kind for each in self.waiting.values())
             assert self._depths[kind] == waiting, (kind, waiting)
@@ -239,18 +239,18 @@ class Core:
         return True
 
     def clock_moved(self) -> None:
-        """Arm the timer that remembers the clocks, as not each of their steps is remembered."""
+        """Arm the timer that persists the clocks; they are not persisted on every change."""
         if self._remember_timer is None and self.config.snapshot:
             at = self.now + self.config.remember_interval
             self._remember_timer = self.timers.arm(at, self._remember_clocks)
 
     def remember(self, record: Record) -> None:
-        """Put a record out for the snapshot, if one is kept."""
+        """Emit a record for the snapshot, if snapshots are enabled."""
         if self.config.snapshot:
             self.outputs.append(Remember(record))
 
     def remember_clocks(self) -> None:
-        """Put out the clocks that moved since they were put out last."""
+        """Emit records for the clocks that have advanced since their last record."""
         self.timers.cancel(self._remember_timer)
         self._remember_clocks(None)
 

@@ -3,7 +3,7 @@
 1. Gossip the leave intent, for at most `broadcast_timeout`.
 2. Finish sending the events and queries that this member has accepted.
 3. Leave the membership layer.
-4. Wait `leave_propagate_delay` for the news to spread.
+4. Wait `leave_propagate_delay` for the leave to propagate.
 
 Source: serf/serf.go Leave. Deviation: Serf has no second step, and loses the events that it cannot
 send during the other steps.

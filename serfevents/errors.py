@@ -1,7 +1,7 @@
-"""What can be refused, and how: one small tree of exceptions.
+"""The exceptions of the `serfevents` package.
 
 A command that raises has changed nothing. `DecodeError` is raised by the codec's functions only;
-inside the machine it becomes a `PayloadRejected` event.
+inside the state machine it becomes a `PayloadRejected` event.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ class SerfEventsError(Exception):
 
 
 class DecodeError(SerfEventsError):
-    """Bytes of a peer that are not what the protocol allows, or exceed a named limit.
+    """Input from a peer violates the protocol or exceeds a configured limit.
 
     Attributes:
         reason: A short stable word for counters and events, such as `malformed` or `too-large`.
@@ -28,7 +28,7 @@ class DecodeError(SerfEventsError):
 
 
 class InvalidExpression(SerfEventsError):
-    """A tag expression that RE2 refuses too, or that would cost more than is allowed.
+    """A tag expression that RE2 rejects too, or that exceeds a cost limit.
 
     Attributes:
         reason: A short stable word for counters and events, such as `invalid-escape` or
@@ -41,7 +41,7 @@ class InvalidExpression(SerfEventsError):
 
 
 class PayloadTooLarge(SerfEventsError):
-    """An event, a query, an answer or tags that exceed their limit.
+    """An event, a query, a response or tags that exceed their limit.
 
     Attributes:
         what: What is too large: `user event`, `query`, `response` or `tags`.
@@ -57,7 +57,7 @@ class PayloadTooLarge(SerfEventsError):
 
 
 class QueueFull(SerfEventsError):
-    """A bounded queue has no room; try again after some of it was sent, or answered.
+    """A bounded queue is full; retry after some of its entries have been sent or answered.
 
     Attributes:
         queue: What the queue holds, such as `queries`.
@@ -71,7 +71,7 @@ class QueueFull(SerfEventsError):
 
 
 class UnknownQuery(SerfEventsError):
-    """A query that never came, was answered already, or whose deadline has passed.
+    """The query is unknown, has already been answered, or has expired.
 
     Attributes:
         query: The number that was given.
@@ -99,11 +99,11 @@ class UnsupportedVersion(SerfEventsError):
 
 
 class RotationRunning(SerfEventsError):
-    """Another staged key rotation is under way; one at a time."""
+    """Another key rotation is in progress; only one can run at a time."""
 
 
 class NotRunning(SerfEventsError):
-    """The machine has left, is leaving, or was shut down."""
+    """The member has left, is leaving, or was shut down."""
 
 
 def _restore(kind: type[Exception], args: tuple[object, ...]) -> Exception:

@@ -1,7 +1,7 @@
-"""Which members a query is for: filters by name and by tag expression, all of which must match.
+"""Query filters, by member name and by tag expression; a member must match all of them.
 
-Owns the matching, and its memory of compiled filters (a bounded memo keyed by their bytes is a
-pure function). Knows nothing of queries.
+Owns the matching, and a cache of compiled filters (a bounded cache keyed by their bytes is a pure
+function). Independent of queries.
 
 Source: serf/query.go shouldProcessQuery.
 """

@@ -1,7 +1,7 @@
-"""Encryption keys: answering for our own keyring, and asking all members about theirs.
+"""Encryption keys: handling key queries for the local keyring, and querying all members.
 
-Owns Serf's key queries on both sides. The composite owns the keyring: each change is put out as
-`ChangeKeyring`, and the member that asked gets its answer after `keyring_changed`.
+Owns Serf's key queries on both sides. The combined state machine owns the keyring: each change is
+emitted as `ChangeKeyring`, and the requesting member gets its response after `keyring_changed`.
 
 Source: serf/keymanager.go, serf/internal_query.go.
 """
@@ -43,7 +43,7 @@ EMPTY_KEYRING: Final = "Keyring is empty (encryption not enabled)"
 
 
 class Keys:
-    """Answers key queries.
+    """Responds to key queries.
 
     Args:
         core: Clock, counters and outputs.
@@ -91,7 +91,7 @@ class Keys:
         core.emit(ChangeKeyring(asked, change, key))
 
     def changed(self, number: int, error: str) -> None:
-        """Answer the member that asked for a change of our keyring, once it is done."""
+        """Respond to the member that requested a keyring change, once the change is done."""
         query = self._changes.pop(number, None)
         if query is not None:
             self._respond(query, KeyResponse(result=not error, message=error))
@@ -122,7 +122,7 @@ class Keys:
 
 
 class KeyManager:
-    """Asks all members about their keyrings."""
+    """Sends key queries to all members."""
 
     __slots__ = ("_core", "_queries", "_roster")
 

@@ -1,6 +1,6 @@
-"""Keys as text: standard base64, as Serf writes them in answers and files.
+"""Keys as text: standard base64, as Serf writes them in responses and files.
 
-Written out here because the packages import pure modules only, and `base64` does files too.
+Implemented here because the packages import only pure modules, and `base64` also has file I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Lamport's logical clock: one number that is always ahead of everything it has seen.
 
-Knows nothing of messages. Source: Lamport, Time, Clocks, and the Ordering of Events in a
-Distributed System (1978); serf/lamport.go.
+Independent of messages. Source: Lamport, Time, Clocks, and the Ordering of Events in a Distributed
+System (1978); serf/lamport.go.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ class LamportClock:
     """A logical clock.
 
     Attributes:
-        time: The time of the next message; 0 before the first increment. It never goes back, and
-            stops at `LTIME_MAX` (where Serf's begins anew at 0).
+        time: The time of the next message; 0 before the first increment. It never decreases, and
+            stops at `LTIME_MAX` (where Serf's wraps around to 0).
 
     >>> clock = LamportClock()
     >>> clock.increment(), clock.witness(41), clock.witness(30)
@@ -30,13 +30,13 @@ class LamportClock:
         self.time = time
 
     def increment(self) -> int:
-        """Move on by one and return the new time."""
+        """Advance by one and return the new time."""
         if self.time < LTIME_MAX:
             self.time += 1
         return self.time
 
     def witness(self, ltime: int) -> int:
-        """Move ahead of a time that was seen on a message; return the time now."""
+        """Advance past a time that was seen in a message; return the new time."""
         if ltime >= self.time:
             self.time = min(ltime + 1, LTIME_MAX)
         return self.time

@@ -1,6 +1,6 @@
-"""What is known of one member: a name, an address, tags, a status, versions.
+"""The record of one member: name, address, tags, status and versions.
 
-Owns the record that the application sees. Knows nothing of rules or time (membership.py).
+Owns the record that the application sees. Independent of rules or time (membership.py).
 
 Source: serf/serf.go Member and MemberStatus.
 """
@@ -70,7 +70,7 @@ class Member:
 def is_valid_name(name: str) -> bool:
     """Return whether a name has only letters, digits, dashes and dots, at most 128 of them.
 
-    Serf demands it where ValidateNodeNames is on; a composite may in memberlist's `accept`.
+    Serf requires this if ValidateNodeNames is on. A caller can enforce it in memberlist's `accept`.
 
     >>> is_valid_name("web-1.example"), is_valid_name("web_1")
     (True, False)

@@ -1,13 +1,13 @@
-"""Which members are here, failed or left, by memberlist's reports and the members' own intents.
+"""Member statuses, derived from memberlist's events and the members' own intents.
 
 Owns every change of a member's status. An intent counts if its Lamport time is newer than that of
-the newest one known about its member; intents about unknown members are kept for a while. Knows
-nothing of user events and queries.
+every known intent about the same member; intents about unknown members are kept for a while.
+Independent of user events and queries.
 
 Deviations from Serf:
 - a leave that memberlist reports is a leave, whether or not its intent arrived;
-- of a join and a leave intent with one Lamport time the join counts, whichever came first, so that
-  all members come to believe the same (`roster.Entry.evidence`);
+- if a join intent and a leave intent have the same Lamport time, the join wins regardless of
+  arrival order, so that all members converge (`roster.Entry.evidence`);
 - pruning a member that is leaving arms a timer; Serf sleeps with its lock held;
 - if a member's state shows that it lacks our newest intent, we announce that again.
 
@@ -54,7 +54,7 @@ class _EarlyIntent:
 
 
 class Membership:
-    """Keeps the roster."""
+    """Maintains the roster."""
 
     def __init__(
         self,
@@ -84,7 +84,7 @@ class Membership:
             core.timers.arm(core.now + core.config.reconnect_interval, self._reconnect)
 
     def stop(self) -> None:
-        """Report the gathered changes now."""
+        """Report the coalesced changes now."""
         self._window.shut()
         self.flush()
 
@@ -96,7 +96,7 @@ class Membership:
     # --- memberlist's reports ----------------------------------------------------------------
 
     def joined(self, name: str, address: Address, meta: bytes, versions: bytes) -> None:
-        """A member is alive that was unknown, failed or left."""
+        """Handle a member that was unknown, failed or left, and is now alive."""
         core, roster = self._core, self._roster
         entry = roster.get(name)
         if entry is None:
@@ -129,7 +129,7 @@ class Membership:
         entry.prune_timer = None
 
     def updated(self, name: str, address: Address, meta: bytes, versions: bytes) -> None:
-        """A member changed its metadata, address or versions."""
+        """Handle a change of a member's metadata, address or versions."""
         entry = self._roster.get(name)
         if entry is None:
             # It was pruned here while it was alive, and so comes back.
@@ -145,7 +145,7 @@ class Membership:
         self._changed(Change.UPDATE, entry.member)
 
     def failed(self, name: str) -> None:
-        """A member was declared dead."""
+        """Handle a member that was declared dead."""
         entry = self._roster.get(name)
         if entry is None or not is_active(entry):
             return
@@ -158,7 +158,7 @@ class Membership:
         self._changed(Change.FAILED, entry.member)
 
     def left(self, name: str) -> None:
-        """A member left on purpose, whether or not its intent arrived."""
+        """Handle a member that left gracefully, whether or not its intent arrived."""
         entry = self._roster.get(name)
         if entry is not None and entry.status is not LEFT:
             self._depart(entry)
@@ -180,7 +180,7 @@ class Membership:
     # --- intents -----------------------------------------------------------------------------
 
     def receive_join(self, payload: bytes, source: Source) -> bool:
-        """Process a join intent; pass it on and return True if it is news.
+        """Process a join intent; if it is new, forward it and return True.
 
         Raises:
             DecodeError: `payload` is malformed.
@@ -191,7 +191,7 @@ class Membership:
         return self._pass_on(intent.node, payload, self._apply_join(intent))
 
     def receive_leave(self, payload: bytes, source: Source) -> bool:
-        """Process a leave intent; pass it on and return True if it is news.
+        """Process a leave intent; if it is new, forward it and return True.
 
         Raises:
             DecodeError: `payload` is malformed.
@@ -214,7 +214,7 @@ class Membership:
         return news
 
     def _apply_join(self, intent: JoinIntent, evidence: int = JOIN) -> bool:
-        """Apply a join intent, or the hearsay of one; return whether it was news."""
+        """Apply a join intent, or one implied by a peer's state; return whether it was new."""
         entry = self._roster.get(intent.node)
         if entry is None:
             return self._store_early(intent.node, intent.ltime, evidence)
@@ -233,12 +233,12 @@ class Membership:
         return True
 
     def _apply_leave(self, intent: LeaveIntent) -> bool:
-        """Apply a leave intent; return whether it was news."""
+        """Apply a leave intent; return whether it was new."""
         entry = self._roster.get(intent.node)
         if entry is None:
             return self._store_early(intent.node, intent.ltime, LEAVE)
         if self._is_self(entry) and not self._core.leaving:
-            # Refute one of the same time as our join too: members without our join may believe it.
+            # Refute one of the same time as our join too: members without our join may accept it.
             if intent.ltime >= entry.status_ltime:
                 self._core.stats.refutations += 1
                 self.announce()
@@ -248,7 +248,7 @@ class Membership:
         if intent.ltime == entry.status_ltime and entry.evidence != HEARSAY:
             entry.evidence |= LEAVE
             return False
-        # Store it even if the status stays: else members would pass it on to each other for ever.
+        # Store it even if the status stays: else members would pass it on to each other forever.
         entry.status_ltime, entry.evidence = intent.ltime, LEAVE
         if entry.status is ALIVE:
             self._roster.set_status(entry, LEAVING)
@@ -259,7 +259,7 @@ class Membership:
         return True
 
     def _store_early(self, name: str, ltime: int, evidence: int) -> bool:
-        """Keep an intent about a member that is not known yet; return whether it was news."""
+        """Keep an intent about a member that is not known yet; return whether it was new."""
         known = self._early.get(name)
         if known is not None:
             if ltime == known.ltime:
@@ -273,7 +273,7 @@ class Membership:
         return True
 
     def _prune(self, entry: Entry) -> None:
-        """Forget a member that left; if it is still leaving, once the news have spread."""
+        """Forget a member that left; if it is still leaving, after the leave has propagated."""
         if entry.status is LEFT:
             self._forget(entry)
         elif entry.prune_timer is None:
@@ -288,8 +288,8 @@ class Membership:
     def _forget(self, entry: Entry) -> None:
         """Erase a member, but keep the time of its newest intent.
 
-        Otherwise an older intent that is still on its way would be news about an unknown member,
-        and would replace the prune in the queues of those that pass it on.
+        Otherwise an older intent that is still in flight would count as a new intent about an
+        unknown member, and would replace the prune in the queues of members that forward it.
         """
         self._erase([entry])
         self._store_early(entry.member.name, entry.status_ltime, JOIN)
@@ -297,7 +297,7 @@ class Membership:
     # --- our own intents ---------------------------------------------------------------------
 
     def announce(self) -> None:
-        """Announce to all members that we are here, newer than all known intents about us."""
+        """Broadcast a join intent that is newer than all known intents about this member."""
         core = self._core
         own = self._own()
         own.status_ltime, own.evidence = core.clock.time, JOIN
@@ -316,7 +316,7 @@ class Membership:
         return core.broadcast(_INTENT, encode_leave(intent), _key(name))
 
     def come_back(self) -> None:
-        """Announce that we are here again after a leave."""
+        """Announce that this member has rejoined after a leave."""
         own = self._own()
         if own.status is LEFT:
             self._core.stats.member_join += 1
@@ -342,9 +342,10 @@ class Membership:
         )
 
     def merge(self, state: PushPull, source: Source) -> None:
-        """Apply what another member knows of all members. Nothing of it is passed on. O(n).
+        """Merge another member's view of all members, without forwarding any of it. O(n).
 
-        A Lamport time that is too far ahead ends it: the rest of that state is not trusted either.
+        A Lamport time that is too far ahead aborts the merge: the rest of that state is not trusted
+        either.
         """
         core = self._core
         # Its clock is one ahead of the newest message.
@@ -451,7 +452,7 @@ class Membership:
         core = self._core
         for entry in entries:
             if is_active(entry):
-                # Deviation: Serf's snapshot goes on listing a member that was pruned.
+                # Deviation: Serf's snapshot keeps listing a member that was pruned.
                 self._remember_gone(entry)
             core.timers.cancel(entry.prune_timer)
             entry.prune_timer = None
@@ -468,7 +469,7 @@ class Membership:
     # --- internals ---------------------------------------------------------------------------
 
     def flush(self) -> None:
-        """Report the changes that were gathered."""
+        """Report the changes that were coalesced."""
         self._core.outputs.extend(self._changes.flush())
 
     def _changed(self, change: Change, member: Member) -> None:

@@ -1,7 +1,7 @@
-"""Everything that a machine puts out: effects for the driver, events for the application.
+"""The outputs of a `SerfEvents`: effects for the driver, events for the application.
 
-Effects are imperatives and may fail; events are past tense. They come in one queue, in the order
-in which things happened.
+Effects are named in the imperative and may fail; events are named in the past tense. Both share one
+queue, in the order in which they occurred.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ class Kind(Enum):
 class Broadcast:
     """Gossip `payload` to all members, as memberlist's user message.
 
-    Report `broadcast_finished(number)` once it was sent often enough, was superseded or dropped:
-    so the machine knows how many wait.
+    Call `broadcast_finished(number)` once the broadcast has been sent often enough, superseded or
+    dropped, so that the state machine can track the queue depth.
 
     Attributes:
-        number: For the report; unique in the machine's life.
+        number: The argument for `broadcast_finished`; unique within this state machine.
         payload: The bytes.
         kind: What it is about.
         key: A later broadcast of the same key supersedes this one; None if nothing does.
@@ -76,7 +76,7 @@ class UpdateMeta:
 
 
 class KeyChange(Enum):
-    """A change of a keyring, in Serf's words."""
+    """A change of a keyring, named as in Serf."""
 
     INSTALL = "install-key"
     USE = "use-key"
@@ -85,12 +85,12 @@ class KeyChange(Enum):
 
 @frozen
 class ChangeKeyring:
-    """Change our keyring, store it if it has to last, then report `keyring_changed(number)`.
+    """Change our keyring, persist it if required, then call `keyring_changed(number)`.
 
-    The report is sent to the member that asked.
+    The result is sent to the member that requested the change.
 
     Attributes:
-        number: For the report.
+        number: The argument for `keyring_changed`.
         change: What to do.
         key: The key, raw.
     """
@@ -102,7 +102,7 @@ class ChangeKeyring:
 
 @frozen
 class Reconnect:
-    """Look for a failed member again, with memberlist's `look_for`; no report is wanted."""
+    """Try to reach a failed member with memberlist's `look_for`; no report is needed."""
 
     name: str
     address: Address
@@ -110,12 +110,12 @@ class Reconnect:
 
 @frozen
 class Rejoin:
-    """Try to join the cluster of an earlier life, through one member after the other.
+    """Try to rejoin the cluster of an earlier run, through one member after another.
 
     Attributes:
         addresses: Where members were alive in the snapshot, shuffled.
-        names: Their names, in the same order. Ask for these members first, as another cluster may
-            have an address by now.
+        names: Their names, in the same order. Ping these members by name first, because another
+            cluster may use an address by now.
     """
 
     addresses: tuple[Address, ...]
@@ -179,11 +179,12 @@ class NameConflictSeen:
 
 @frozen
 class NameConflictDecided:
-    """The vote over our own name is over.
+    """The vote on our own name has finished.
 
     Attributes:
-        kept: Whether we stay. True if no member answered. If False, the machine is over: stop
-            memberlist too, without leaving, since the name isn't ours.
+        kept: Whether this member keeps its name; True if no member responded. If False, the state
+            machine has stopped: stop memberlist too, without leaving, because the name belongs to
+            another member.
         votes: Members that answered with an address.
         ours: How many of them answered with our address.
     """
@@ -198,7 +199,7 @@ class NameConflictDecided:
 
 @frozen
 class UserEventReceived:
-    """A user event, of our own or another's, for the first time.
+    """A user event, from this or another member, was received for the first time.
 
     Attributes:
         ltime: Its Lamport time; events of one member mostly come in this order.
@@ -215,15 +216,15 @@ class UserEventReceived:
 
 @frozen
 class QueryReceived:
-    """A query for us, of our own or another member's, for the first time.
+    """A query for this member, from itself or another member, was received for the first time.
 
     Attributes:
         query: Our number for it: `respond(query, payload)` answers it, once.
         ltime: Its Lamport time.
-        id: The asker's number for it.
+        id: The ID that the query's originator chose.
         name: The query's name.
         payload: The application's bytes.
-        source: The member that asks; empty if it did not send its name.
+        source: The member that sent the query; empty if it did not send its name.
         deadline: Until when it can be answered, seconds of the caller's clock.
     """
 
@@ -256,7 +257,7 @@ class QueryAnswered:
     Attributes:
         query: The number that `query` returned.
         source: The member's name.
-        payload: The answer.
+        payload: The response.
     """
 
     query: int
@@ -266,11 +267,11 @@ class QueryAnswered:
 
 @frozen
 class QueryFinished:
-    """Our query is over: all expected members have answered, or its time is up.
+    """Our query has finished: all expected members have responded, or it has timed out.
 
     Attributes:
         query: The number that `query` returned.
-        expected: How many members it was for, without those that went away.
+        expected: The number of members that the query addressed, minus those that failed or left.
         acks: How many acknowledged it.
         responses: How many answered.
         complete: Whether all expected members answered.
@@ -288,7 +289,7 @@ class QueryFinished:
 
 @frozen
 class KeysAnswered:
-    """A key operation of ours is over, with the answers of the whole cluster.
+    """A key operation has finished; contains the responses of the whole cluster.
 
     Attributes:
         operation: The number that the command returned.
@@ -296,7 +297,7 @@ class KeysAnswered:
         members: How many members there are.
         responses: How many answered.
         errors: How many of them failed.
-        messages: Pairs of a member's name and its remark, in the order of arrival.
+        messages: Pairs of a member's name and its message, in the order of arrival.
         keys: Pairs of a key (base64) and how many members have it.
         primary_keys: Pairs of a key (base64) and how many members encrypt with it.
     """
@@ -312,7 +313,7 @@ class KeysAnswered:
 
     @property
     def error(self) -> str:
-        """Why it didn't work everywhere, in Serf's words; empty if it did."""
+        """The error in Serf's wording; empty if the operation succeeded on every member."""
         if self.errors:
             return f"{self.errors}/{self.members} nodes reported failure"
         if self.responses != self.members:
@@ -349,7 +350,7 @@ class Rotation:
 
 @frozen
 class RotationAdvanced:
-    """A stage of the rotation is complete on every member; with `Stage.DONE` all of it."""
+    """A rotation stage is complete on every member; `Stage.DONE` ends the rotation."""
 
     rotation: Rotation
 
@@ -361,7 +362,7 @@ class RotationStopped:
     Attributes:
         rotation: Its progress, to resume from.
         reason: Why it stopped.
-        result: The cluster's answers; None if it was not asked.
+        result: The cluster's responses; None if no query was sent.
     """
 
     rotation: Rotation
@@ -374,7 +375,7 @@ class RotationStopped:
 
 @frozen
 class Left:
-    """Our leave is complete: the machine is over until `rejoin`."""
+    """The leave is complete; the state machine is stopped until `rejoin`."""
 
 
 @frozen
@@ -384,7 +385,7 @@ class PayloadRejected:
     Attributes:
         source: The sender, as it was passed to the input.
         reason: A short stable word, also the key in `SerfEvents.stats.rejected`.
-        detail: More for a person.
+        detail: A human-readable explanation.
     """
 
     source: str | Address | None

@@ -1,8 +1,8 @@
-"""Asking the cluster: our own queries, the members expected to answer, and when a query is over.
+"""Outgoing queries: the members expected to respond, and when a query has finished.
 
 Owns the open queries, keyed by Lamport time and id together, as two may have one Lamport time; and
-the formula of the default timeout. A query is over as soon as all expected members have answered
-or gone away. Knows nothing of how members answer (answers.py).
+the formula of the default timeout. A query finishes as soon as all expected members have responded,
+failed or left. Incoming queries are handled in answers.py.
 
 Source: serf/query.go, serf/serf.go Query, handleQueryResponse.
 """
@@ -74,7 +74,7 @@ def default_query_timeout(members: int, gossip_interval: float, mult: int) -> fl
 
 
 class Collector:
-    """Receives the answers to a query: `_Reporter` reports them, internal queries use them.
+    """Receives the responses to a query: `_Reporter` reports them, internal queries use them.
 
     Attributes:
         expects_self: Whether we answer the query ourselves, like all other members.
@@ -89,7 +89,7 @@ class Collector:
         """Called when a member answered."""
 
     def finished(self, outcome: QueryFinished) -> None:
-        """Called when the query is over."""
+        """Called when the query has finished."""
 
 
 class _Open:
@@ -146,7 +146,7 @@ class _Open:
 
 
 class Queries:
-    """Sends our own queries, and gathers the answers."""
+    """Sends our own queries, and gathers the responses."""
 
     __slots__ = ("_address", "_core", "_open", "_over", "_process", "_roster")
 
@@ -167,7 +167,7 @@ class Queries:
 
     @property
     def open_count(self) -> int:
-        """How many queries wait for answers."""
+        """The number of queries that await responses."""
         return len(self._open)
 
     @property
@@ -189,12 +189,12 @@ class Queries:
         broadcast: bool = True,
         collector: Collector | None = None,
     ) -> int:
-        """Ask all members that match the filters; return the query's number.
+        """Query all members that match the filters; return the query's number.
 
         Raises:
             PayloadTooLarge: The encoding exceeds the limit.
             QueueFull: Too many queries are open, or wait to be sent.
-            ValueError: Without `broadcast` it is for too many members.
+            ValueError: `broadcast` is false and too many members match.
         """
         core = self._core
         config = core.config
@@ -266,7 +266,7 @@ class Queries:
     # --- answers -----------------------------------------------------------------------------
 
     def receive(self, payload: bytes, source: Source) -> bool:
-        """Process an answer; return whether it was news.
+        """Process a response; return whether it was new.
 
         Raises:
             DecodeError: `payload` is malformed.
@@ -274,7 +274,7 @@ class Queries:
         return self.take(decode_query_response(payload), source)
 
     def take(self, response: QueryResponse, source: Source) -> bool:
-        """Process a decoded answer; return whether it was news."""
+        """Process a decoded response; return whether it was new."""
         core = self._core
         key = response.ltime, response.id
         opened = self._open.get(key)
@@ -331,7 +331,7 @@ class Queries:
         return True
 
     def member_gone(self, name: str) -> None:
-        """Stop waiting for a member's answers. O(open queries)."""
+        """Stop waiting for a member's responses. O(open queries)."""
         for opened in list(self._open.values()):
             if name in opened.expected:
                 opened.give_up(name)
@@ -365,12 +365,12 @@ class Queries:
         )
 
     def stop(self) -> None:
-        """End all queries; later answers are not reported."""
+        """End all queries; later responses are not reported."""
         for opened in list(self._open.values()):
             self._finish(opened)
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the invariants; for tests."""
         for opened in self._open.values():
             missing = opened.wants_ack * sum(n not in opened.acks for n in opened.expected)
             missing += opened.wants_response * sum(

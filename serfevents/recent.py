@@ -1,14 +1,14 @@
-"""Payloads that came lately: gossip brings each of them many times.
+"""Recently received payloads, for detecting the duplicates that gossip delivers.
 
-A repeat is recognised by its bytes alone, before anything is decoded. Two generations, so that
-forgetting the oldest costs nothing. Knows nothing of what the bytes mean.
+A duplicate is recognised by its bytes alone, before decoding. Payloads are kept in two generations,
+so that evicting the oldest takes constant time.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-#: Larger payloads are not remembered; those of gossip fit a packet.
+#: Larger payloads are not remembered; gossiped payloads always fit a packet.
 PAYLOAD_SIZE_MAX: Final = 2048
 
 

@@ -1,8 +1,8 @@
-"""What a machine needs to remember over a restart, one record at a time.
+"""The state that is persisted across restarts, as individual records.
 
-Owns the records and their sum (`Recovered`). Knows nothing of files: the machine puts out
-`Remember(record)`, snapshots/ turns records into lines of Serf's snapshot file and back, and a new
-machine gets what was recovered.
+Owns the records and their combined result (`Recovered`). Independent of files: the state machine
+emits `Remember(record)`, snapshots/ turns records into lines of Serf's snapshot file and back, and
+a new machine gets what was recovered.
 
 Source: serf/snapshot.go.
 """
@@ -55,7 +55,7 @@ class QueryClock:
 
 @frozen
 class Leave:
-    """We left on purpose: without `rejoin_after_leave` all earlier records are void (`leave`)."""
+    """We left gracefully: without `rejoin_after_leave` all earlier records are void (`leave`)."""
 
 
 @frozen
@@ -74,7 +74,7 @@ Record: TypeAlias = Alive | NotAlive | Clock | EventClock | QueryClock | Leave |
 
 @frozen
 class Recovered:
-    """The sum of a snapshot's records; a machine starts from it.
+    """The combined result of a snapshot's records; a state machine starts from it.
 
     Attributes:
         alive: Members that were alive at the end, in the order in which they were first written.

@@ -1,7 +1,7 @@
-"""The table of members: names, addresses, statuses, and since when.
+"""The member table: names, addresses, statuses, and when members failed or left.
 
-Owns the records and the ways to find one: by name, by address, at random. Knows nothing of
-intents, messages or events.
+Owns the records and the ways to find one: by name, by address, at random. Independent of intents,
+messages or events.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ JOIN_AND_LEAVE: Final = JOIN | LEAVE
 def make_member(
     name: str, address: Address, meta: bytes, status: Status, versions: bytes
 ) -> Member:
-    """Return a record; equal arguments give one object, which many machines of a test share."""
+    """Return a record; equal arguments give one object, which simulated members then share."""
     return Member(name, address, decode_tags(meta), status, versions)
 
 
@@ -47,7 +47,7 @@ class Entry:
         status_ltime: Lamport time of the newest intent about it.
         evidence: Which intents of this time are known: `HEARSAY`, `LEAVE`, `JOIN` or both.
         gone_at: When it failed or left, in seconds of the caller's clock.
-        index: Its place in the list for random draws.
+        index: Its index in the list used for random sampling.
         prune_timer: Armed while it is to be pruned.
     """
 
@@ -156,7 +156,7 @@ class Roster:
             del self._by_address[member.address]
 
     def sample(self, count: int, rng: Random, fits: Callable[[Entry], bool]) -> list[Entry]:
-        """Return up to `count` random members that fit. O(count) if most of them do."""
+        """Return up to `count` random eligible members. O(count) if most members are eligible."""
         order = self._order
         chosen: dict[str, Entry] = {}
         for _ in range(_TRIES * count):
@@ -182,7 +182,7 @@ class Roster:
         }
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the invariants; for tests."""
         assert len(self._order) == len(self._entries)
         for index, entry in enumerate(self._order):
             name = entry.member.name
@@ -195,5 +195,5 @@ class Roster:
 
 
 def is_active(entry: Entry) -> bool:
-    """Return whether a member is here: alive, or about to leave."""
+    """Return whether a member is active: alive, or about to leave."""
     return entry.status is ALIVE or entry.status is LEAVING

@@ -56,7 +56,7 @@ class KeyRotation:
         """Run a rotation from its first stage: members may have joined since it was stopped.
 
         Raises:
-            RotationRunning: Another one runs.
+            RotationRunning: Another rotation is in progress.
             QueueFull, PayloadTooLarge: As in `Queries.ask`.
         """
         if self._rotation is not None:
@@ -85,7 +85,7 @@ class KeyRotation:
                 self._manager.ask(LIST_KEYS, then=self._answered)
 
     def _answered(self, result: KeysAnswered) -> None:
-        """Check the members' answers, and go on or stop."""
+        """Check the members' responses, and continue or stop."""
         rotation = self._rotation
         if rotation is None:
             return
@@ -121,7 +121,7 @@ class KeyRotation:
         self._core.emit(RotationStopped(rotation, reason, result))
 
     def stop(self) -> None:
-        """Stop the rotation, as this member ends."""
+        """Stop the rotation, because this member is stopping."""
         if self._rotation is not None:
             self._stop(self._rotation, "this member ends", None)
 

@@ -1,9 +1,9 @@
-"""The machine: one member's events layer, without sockets, clock or threads.
+"""The `SerfEvents` state machine: one member's events layer, without sockets, clock or threads.
 
-Owns the inputs, their checks, and the wiring of the parts. The rules themselves live in
-user_events.py, queries.py (our own) and answers.py (to those of others), membership.py (statuses
-and intents), keys.py (encryption keys) and conflict.py (of names). It knows nothing of memberlist:
-a composite turns memberlist's events into inputs, and these outputs into its commands.
+Contains the inputs, their validation, and the setup of the components. The protocol rules are in
+user_events.py, queries.py (outgoing), answers.py (incoming), membership.py (statuses and intents),
+keys.py (encryption keys) and conflict.py (name conflicts). It does not depend on memberlist: the
+caller turns memberlist's events into inputs, and these outputs into its calls.
 """
 
 from __future__ import annotations
@@ -86,24 +86,24 @@ _GOSSIPED: Final = (
 
 
 class SerfEvents:
-    """One member: feed it what arrives, carry out its outputs, wake it when it asks.
+    """One member: pass in received data, carry out its outputs, and call it on each timeout.
 
     Every input takes the caller's monotonic time in seconds as its last positional argument and
-    queues outputs; `poll` hands them out one by one. Options follow the time.
+    queues outputs; `poll` returns them one by one. Options are keyword arguments.
 
     Args:
         name: Unique in the cluster; at most 128 bytes.
         address: The IP and port at which others reach this member: where responses go. None if
             members are addressed by name; every address is then `(name, 0)`.
         config: Its configuration.
-        rng: The only source of randomness: `Random()` for a service, a seeded one for runs that
-            are to be repeated. One draw of it and the name seed the member's own generator, so
-            equal seeds do no harm.
-        now: The present time.
+        rng: The only source of randomness: `Random()` in production, a seeded one in tests. One
+            number from it, together with the name, seeds the member's own generator, so members may
+            have equal seeds.
+        now: The current time.
         tags: This member's tags; memberlist has to announce them as `meta`.
         versions: Six bytes: memberlist's protocol minimum, maximum, current, then Serf's own.
         keys: Returns the keyring, primary key first; None if there is no encryption. Pure.
-        recovered: What was recovered from the snapshot of an earlier life.
+        recovered: What was recovered from the snapshot of an earlier run.
         forget_after: Overrides how long a failed or left member is kept: given the member and the
             configured timeout, returns seconds. Pure.
 
@@ -240,7 +240,7 @@ class SerfEvents:
         return encode_state(state)
 
     def statistics(self) -> dict[str, str]:
-        """Return the values that `serf info` shows of the events layer, under its names."""
+        """Return the values that `serf info` shows for the events layer, under its names."""
         core, roster = self._core, self._roster
         values = {
             "members": len(roster),
@@ -295,7 +295,7 @@ class SerfEvents:
 
     @property
     def is_leaving(self) -> bool:
-        """Whether `leave` was called, and `rejoin` not since."""
+        """Whether `leave` was called without a later `rejoin`."""
         return self._core.leaving
 
     @property
@@ -315,19 +315,19 @@ class SerfEvents:
         return self._core.timers.next()
 
     def handle_timeout(self, now: float) -> None:
-        """Fire what is due at `now`; early calls do nothing, late ones fire each timer once."""
+        """Fire the timers due at `now`, each once however late; an early call does nothing."""
         self._advance(now)
         if self._over:
             return
         core = self._core
-        # Timers that these arm anew are due later, unless their period is 0.
+        # Timers that these arm again are due later, unless their period is 0.
         while (due := core.timers.pop_due(core.now)) is not None:
             due[0](due[1])
 
     # --- inputs from the network -------------------------------------------------------------
 
     def receive(self, payload: bytes, source: str | Address | None, now: float) -> None:
-        """Process a user message from memberlist, gossiped or direct, whatever it holds."""
+        """Process a user message from memberlist, gossiped or direct; it may contain any bytes."""
         if type(payload) is not bytes:
             raise TypeError(f"payload must be bytes, not {type(payload).__name__}")
         core = self._core
@@ -387,7 +387,7 @@ class SerfEvents:
     def member_joined(
         self, name: str, address: Address, meta: bytes, versions: bytes, now: float
     ) -> None:
-        """Report from memberlist that a member is alive that was unknown, dead or left."""
+        """Report from memberlist that a member that was unknown, dead or left is now alive."""
         check_record(name, meta, versions)
         if self._enter(now):
             self._membership.joined(name, address, meta, versions)
@@ -407,7 +407,7 @@ class SerfEvents:
             self._departure.member_gone()
 
     def member_left(self, name: str, now: float) -> None:
-        """Report from memberlist that a member left on purpose."""
+        """Report from memberlist that a member left gracefully."""
         if self._enter(now) and check_text(name, "name") != self._core.name:
             self._membership.left(name)
             self._departure.member_gone()
@@ -430,7 +430,7 @@ class SerfEvents:
         """Report that memberlist's `join` was called.
 
         Args:
-            now: The present time.
+            now: The current time.
             ignore_old: Whether events in states that are merged until `join_ended` are ignored.
         """
         if self._enter(now):
@@ -438,7 +438,7 @@ class SerfEvents:
             self._joins += 1
 
     def join_ended(self, contacted: int, now: float) -> None:
-        """Report how many seeds were reached; above 0 our join intent is broadcast."""
+        """Report how many seeds were reached; if any was, our join intent is broadcast."""
         if not self._enter(now):
             return
         self._ignore_old = False
@@ -447,12 +447,12 @@ class SerfEvents:
             self._membership.announce()
 
     def membership_left(self, now: float) -> None:
-        """Report that memberlist's `leave` is complete, as `LeaveMembership` asked for."""
+        """Report that memberlist's `leave` is complete, as `LeaveMembership` requested."""
         if self._enter(now):
             self._departure.membership_left()
 
     def keyring_changed(self, number: int, now: float, *, error: str = "") -> None:
-        """Report that a `ChangeKeyring` is done and stored, or by `error` why it failed."""
+        """Report that a `ChangeKeyring` is done and stored, or pass `error` if it failed."""
         if self._enter(now):
             self._keys.changed(number, error)
 
@@ -492,7 +492,7 @@ class SerfEvents:
         timeout: float | None = None,
         broadcast: bool = True,
     ) -> int:
-        """Ask all members, or those that match the filters, and return the query's number.
+        """Query all members, or those that match the filters, and return the query's number.
 
         Outputs: `QueryAcknowledged` and `QueryAnswered` for each member, then `QueryFinished`.
 
@@ -500,12 +500,12 @@ class SerfEvents:
             name: The query's name; not `_serf_*`, except for `_serf_ping` without a payload, which
                 members acknowledge but don't report to their application.
             payload: The application's bytes.
-            now: The present time.
+            now: The current time.
             nodes: Names of the members to query; None for all members. An empty collection also
                 selects all members, as in Serf, and causes a `FutureWarning`.
             tags: Only members whose tags match these expressions (RE2, unanchored), all of them.
             ack: Whether members should acknowledge the query.
-            relay_factor: Further members, 0 to 255, through which each answer is sent too.
+            relay_factor: Further members, 0 to 255, through which each response is sent too.
             timeout: Seconds for which members can answer; by default
                 `default_query_timeout(members, ...)`.
             broadcast: Whether it is gossiped. If not, it is sent directly to the members that
@@ -575,7 +575,7 @@ class SerfEvents:
         self._departure.begin()
 
     def rejoin(self, now: float) -> None:
-        """Come back after a `leave`, in the same object; call memberlist's `rejoin` too."""
+        """Rejoin after a `leave`, using the same object; also call memberlist's `rejoin`."""
         if self._shut_down:
             raise NotRunning("this member was shut down")
         core = self._core
@@ -593,7 +593,7 @@ class SerfEvents:
         self._membership.come_back()
 
     def shutdown(self, now: float) -> None:
-        """End at once, without leaving: others will report a failure."""
+        """Stop immediately, without leaving; other members will report a failure."""
         if self._enter(now):
             self._stop()
 
@@ -609,7 +609,7 @@ class SerfEvents:
         self._membership.declare_leave(name, prune=prune)
 
     def install_key(self, key: bytes, now: float, *, relay_factor: int = 0) -> int:
-        """Have all members install a key; return the operation's number.
+        """Install a key on all members; return the operation's number.
 
         Outputs: `KeysAnswered`, once.
         """
@@ -617,17 +617,17 @@ class SerfEvents:
         return self._operate(KeyChange.INSTALL.value, key, relay_factor, now)
 
     def use_key(self, key: bytes, now: float, *, relay_factor: int = 0) -> int:
-        """Have all members encrypt with an installed key; return the operation's number."""
+        """Make an installed key the primary on all members; return the operation's number."""
         check_key(key)
         return self._operate(KeyChange.USE.value, key, relay_factor, now)
 
     def remove_key(self, key: bytes, now: float, *, relay_factor: int = 0) -> int:
-        """Have all members remove a key that is not in use; return the operation's number."""
+        """Remove a non-primary key from all members; return the operation's number."""
         check_key(key)
         return self._operate(KeyChange.REMOVE.value, key, relay_factor, now)
 
     def list_keys(self, now: float, *, relay_factor: int = 0) -> int:
-        """Ask all members which keys they have; return the operation's number."""
+        """Query all members for their keys; return the operation's number."""
         return self._operate(LIST_KEYS, b"", relay_factor, now)
 
     def _operate(self, name: str, key: bytes, relay_factor: int, now: float) -> int:
@@ -637,7 +637,7 @@ class SerfEvents:
         return self._at(now, lambda: self._manager.ask(name, key, relay_factor=relay_factor))
 
     def rotate_keys(self, rotation: bytes | Rotation, now: float) -> None:
-        """Replace all keys by one, in stages each of which is verified on every member.
+        """Replace all keys with one key, in stages that are each verified on every member.
 
         Outputs: `RotationAdvanced` for each stage, `RotationStopped` if a stage failed or a member
         is listed as failed.
@@ -653,7 +653,7 @@ class SerfEvents:
         self._at(now, lambda: self._rotation.begin(checked))
 
     def check_invariants(self) -> None:
-        """Assert everything that must always hold; for tests and simulations. O(n)."""
+        """Assert the invariants; for tests and simulations. O(n)."""
         self._core.timers.check_invariants()
         self._core.check_invariants()
         self._roster.check_invariants()
@@ -692,7 +692,7 @@ class SerfEvents:
             self._core.now = max(check_time(now), self._core.now)
 
     def _enter(self, now: float) -> bool:
-        """Advance to the time of an input; return False if the machine is over."""
+        """Advance to the time of an input; return False if the state machine has stopped."""
         self._advance(now)
         return not self._over
 

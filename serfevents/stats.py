@@ -1,4 +1,4 @@
-"""Plain counters of one machine: what a metrics exporter reads. They only grow.
+"""Monotonic counters of one state machine, for a metrics exporter.
 
 Source: Serf's metrics (`serf.events`, `serf.member.join`, ...), under readable names.
 """
@@ -10,23 +10,23 @@ from attrs import Factory, define
 
 @define
 class Stats:
-    """Counters since the machine was made; sizes in bytes.
+    """Counters since the state machine was made; sizes in bytes.
 
     Attributes:
         messages_received: Payloads in. `bytes_received` counts their size.
         messages_sent: Payloads out, broadcasts and replies. `bytes_sent` counts their size.
-        duplicates: Payloads without news, as gossip brings each of them many times.
+        duplicates: Payloads that contained nothing new; gossip delivers each payload many times.
         events: User events delivered. `event_names` counts them by name.
         queries: Queries that were new here. `query_names` counts them by name.
-        query_acks: Acknowledgements of our queries; `query_duplicate_acks` came again.
-        query_responses: Answers to our queries; `query_duplicate_responses` came again.
-        query_late: Answers to queries of ours that were over.
-        relayed: Answers of others that we passed on.
+        query_acks: Acknowledgements of our queries; `query_duplicate_acks` counts duplicates.
+        query_responses: Responses to our queries; `query_duplicate_responses` counts duplicates.
+        query_late: Responses that arrived after our query had finished.
+        relayed: Other members' responses that we relayed.
         member_join: Members that joined. `member_update`, `member_left`, `member_failed` and
             `member_reap` likewise.
         member_flap: Members that were back within `Config.flap_timeout` after failing.
         refutations: Leave intents about ourselves that we refuted.
-        rejected: Payloads, and parts of them, that were refused, by reason.
+        rejected: Payloads, and parts of them, that were rejected, by reason.
     """
 
     messages_received: int = 0
@@ -79,7 +79,7 @@ class Stats:
 
 
 def count_name(names: dict[str, int], name: str, limit: int) -> None:
-    """Count one more of a name; if there are `limit` names, new ones are not counted."""
+    """Increment a name's counter; once there are `limit` names, new ones are not counted."""
     count = names.get(name)
     if count is not None:
         names[name] = count + 1

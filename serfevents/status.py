@@ -1,4 +1,4 @@
-"""The states of a member, in a module that loads at once.
+"""The statuses of a member, in a separate module that is fast to import.
 
 Source: serf/serf.go MemberStatus.
 """

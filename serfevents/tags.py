@@ -1,7 +1,7 @@
 """Tags: how a member describes itself, in memberlist's metadata.
 
 Owns both encodings: a map since protocol version 3, and before that the bare text of one tag,
-`role`. Knows nothing of members.
+`role`. Independent of members.
 
 Source: serf/serf.go encodeTags, decodeTags.
 """
@@ -32,12 +32,12 @@ def encode_tags(tags: Mapping[str, str], protocol_version: int) -> bytes:
     r"""Return tags as metadata, in the order of their names.
 
     Args:
-        tags: Texts by name; before version 3 only `role` is encoded, as in Serf.
+        tags: A mapping of strings to strings; before version 3 only `role` is encoded, as in Serf.
         protocol_version: Serf's.
 
     Raises:
         PayloadTooLarge: More than `TAGS_SIZE_MAX` bytes.
-        TypeError: A name or value is not text.
+        TypeError: A name or value is not a string.
 
     >>> encode_tags({"role": "web"}, 5), encode_tags({"role": "web"}, 2)
     (b'\xff\x81\xa4role\xa3web', b'web')
@@ -54,7 +54,7 @@ def encode_tags(tags: Mapping[str, str], protocol_version: int) -> bytes:
 
 @lru_cache(maxsize=16384)
 def decode_tags(meta: bytes) -> Mapping[str, str]:
-    r"""Return the tags in metadata, read only; if it is damaged, those before the damage.
+    r"""Return the tags in metadata, read-only; if it is corrupt, the tags before the corruption.
 
     >>> dict(decode_tags(b"web")), dict(decode_tags(b"\xff\x82\xa1a\xa1b\xa1c"))
     ({'role': 'web'}, {'a': 'b'})
@@ -78,7 +78,7 @@ def decode_tags(meta: bytes) -> Mapping[str, str]:
 
 
 def check_tags(tags: Mapping[str, str]) -> None:
-    """Refuse `tags` that are not a mapping of texts by name."""
+    """Reject `tags` unless it is a mapping of strings to strings."""
     if not isinstance(tags, Mapping):
         raise TypeError(f"tags must be a mapping of str to str, not {type(tags).__name__}")
     for name, value in tags.items():

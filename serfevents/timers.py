@@ -1,7 +1,7 @@
-"""One heap of deadlines, so that a machine has a single aggregated timeout.
+"""One heap of deadlines, so that a state machine has a single aggregated timeout.
 
-Owns the order in which equal deadlines fire (that of arming, so that the same inputs give
-the same outputs) and cancellation. Knows nothing of what a timer means.
+Owns the order in which equal deadlines fire (that of arming, so that the same inputs give the same
+outputs) and cancellation. Independent of what a timer means.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class Timers:
         return len(self._heap) - self._cancelled
 
     def arm(self, at: float, action: Callable[[Any], None], argument: object = None) -> Timer:
-        """Have `pop_due` return `action` and `argument` at `at`; keep the result to cancel."""
+        """Schedule `action` and `argument` for `pop_due` at `at`; return a handle for `cancel`."""
         self._count += 1
         timer: Timer = [at, self._count, action, argument]
         heapq.heappush(self._heap, timer)
@@ -75,7 +75,7 @@ class Timers:
         self._cancelled = 0
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the invariants; for tests."""
         assert not self._heap or self._heap[0][2] is not None, (
             "a cancelled timer is at the top of the heap"
         )

@@ -1,7 +1,7 @@
 """User events: delivered once to every member, mostly in the order of their Lamport times.
 
-Owns the buffer that recognises repeats and is sent to new members, and the rules of which events
-are too old. Knows nothing of members.
+Owns the buffer that detects duplicates and is sent to new members, and the rules of which events
+are too old. Independent of members.
 
 Source: serf/serf.go UserEvent, handleUserEvent.
 """
@@ -23,7 +23,7 @@ from serfevents.wire.states import in_ltime_order
 
 _EVENT: Final = Kind.EVENT
 
-#: Estimated bytes that an event costs in the buffer beside its name and payload.
+#: Estimated bytes that an event costs in the buffer in addition to its name and payload.
 _OVERHEAD: Final = 64
 
 NEW: Final = "new"
@@ -50,7 +50,7 @@ class EventBuffer:
     """The events of the newest Lamport times.
 
     Attributes:
-        ltime_min: Events before it are too old, whatever the buffer holds; it never falls.
+        ltime_min: Events before it are too old, whatever the buffer holds; it never decreases.
         size: Bytes that the events cost.
     """
 
@@ -108,7 +108,7 @@ class EventBuffer:
         return found
 
     def _make_room(self, cost: int, ltime: int) -> bool:
-        """Forget the oldest times before `ltime`, an eighth at once; return whether that helps."""
+        """Evict the oldest eighth of the times before `ltime`; return whether that made room."""
         goal = self.size_max - max(cost, self.size_max // 8)
         oldest = sorted((slot.ltime, index) for index, slot in self._slots.items())
         for time, index in oldest:
@@ -123,7 +123,7 @@ class EventBuffer:
         self.size -= sum(map(_cost, slot.events.values()))
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the invariants; for tests."""
         assert self.size == sum(map(_cost, self)) <= self.size_max
         for index, slot in self._slots.items():
             assert slot.ltime % self._times == index
@@ -135,10 +135,10 @@ def _cost(event: UserEvent) -> int:
 
 
 class UserEvents:
-    """Fires user events, and processes those of others.
+    """Fires user events, and processes other members' events.
 
     Attributes:
-        buffer: Recognises repeats, and is replayed to new members.
+        buffer: Detects duplicates, and is replayed to new members.
     """
 
     __slots__ = ("_coalesced", "_core", "_newest", "_window", "buffer")
@@ -224,12 +224,12 @@ class UserEvents:
         self.buffer.ltime_min = max(self.buffer.ltime_min, ltime)
 
     def flush(self) -> None:
-        """Report the gathered events."""
+        """Report the coalesced events."""
         for event in self._newest.flush():
             self._report(event)
 
     def stop(self) -> None:
-        """Report the gathered events now."""
+        """Report the coalesced events now."""
         self._window.shut()
         self.flush()
 

@@ -1,24 +1,24 @@
-"""Network coordinates: each node learns where it sits, and so how far any other node is.
+"""Vivaldi network coordinates, with which each node estimates its round trip time to any other.
 
-A node sends its coordinate with every answer and measures the round trip of every
-question it asks; from these samples alone `Client` moves the coordinate until distances
-between coordinates predict round trip times, also to peers that were never measured.
+A node sends its coordinate with every response, and measures the round trip time of each of its
+requests. From these samples alone `Client` adjusts the coordinate until distances between
+coordinates predict round trip times, even to peers that were never measured.
 
-The package is a cell: pure, synchronous, deterministic. It has no sockets, no clock and no
-queue; the same constructor arguments, seed and samples give the same bits. One owner calls
-it; it makes no calls. What a peer sends is used or refused (`SampleRejected`), and never does harm.
+The package is pure, synchronous and deterministic. It has no sockets, clock or queue; the same
+constructor arguments, seed and samples give bit-identical results. It has a single owner and makes
+no callbacks. A peer's sample is either used or rejected with `SampleRejected`.
 
-- `Client` with `Config()`: accurate, stable, hard to poison. With `Config.serf()`: Serf's
-  arithmetic to the bit, for joining Serf or Consul pools. Both read each other's coordinates.
-- `Coordinate`: immutable by convention; `encode` and `decode` speak Serf's ping payload.
-- `Peers`: which peers are near, within reach, in which datacenter.
+- `Client` with `Config()`: accurate, stable, hard to poison. With `Config.serf()`: bit-identical to
+  Serf, for joining Serf or Consul pools. Both read each other's coordinates.
+- `Coordinate`: immutable by convention; `encode` and `decode` use Serf's ping payload.
+- `Peers`: sorts peers and datacenters by distance, and finds the peers within a given distance.
 - `Publisher`: when a coordinate has changed enough to be sent to a directory.
-- `Memory`: what to keep over a restart.
+- `Memory`: the state to persist across restarts.
 - `vivaldi.testing`: latency models, a simulation loop and error statistics.
 
-The model has limits. Real networks violate the triangle inequality (79 % of PlanetLab's pairs
-have a shorter detour), paths through proxies measure the proxy, and an estimate says nothing
-of whether a peer can be reached. Ask `Client.interval_to` how far an estimate can be trusted.
+The model has limits. Real networks violate the triangle inequality (79 % of PlanetLab's pairs have
+a shorter detour), paths through proxies measure the proxy, and an estimate does not indicate
+whether a peer can be reached. `Client.interval_to` returns a confidence band for an estimate.
 
 >>> from random import Random
 >>> from vivaldi import Client, Coordinate

@@ -1,7 +1,7 @@
 """The client: one node's coordinate, moved by samples of round trip times to its peers.
 
-Owns the checks that both profiles share and the counters; the rules own the arithmetic. Knows
-nothing of time, of the network, or of other peers' coordinates (`Peers` keeps those).
+Owns the checks that both profiles share and the counters; the rules own the arithmetic. Independent
+of time, of the network, or of other peers' coordinates (`Peers` keeps those).
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from vivaldi.stats import Stats
 from vivaldi.steady_rule import SteadyRule, check_ranges
 
 BAND_FACTOR = 1.6
-"""Width of the band in errors, on each side: it covers four fifths of PlanetLab's pairs."""
+"""Half-width of the band in multiples of the error: it covers four fifths of PlanetLab's pairs."""
 
 
 class Client:
     """One node's network coordinate.
 
-    A cell: a function of its constructor arguments, `rng` and the sequence of its inputs, to
-    the bit. It has no time and no queue of outputs; `update` returns what it did. Whatever a
-    peer sends is either used or refused with `SampleRejected`, and a refusal changes nothing
-    but a counter.
+    The client is deterministic: its state is a function of its constructor arguments, `rng` and the
+    sequence of its inputs. It has no clock and no output queue; `update` returns the result. A
+    peer's sample is either used or rejected with `SampleRejected`, and a rejection changes only a
+    counter.
 
     Args:
         config: Profile and parameters.
-        rng: Chooses the direction in which nodes at the same place move apart; one per client.
+        rng: Chooses the direction in which nodes at the same position move apart; one per client.
 
     >>> client = Client(Config(dimensions=2), rng=Random(7))
     >>> peer = Coordinate((0.03, 0.04), error=0.2, height=0.001)
@@ -79,8 +79,8 @@ class Client:
     def interval_to(self, other: Coordinate) -> Interval:
         """Return the estimated round trip time with its confidence band.
 
-        The band covers the true round trip time of at least four fifths of the pairs on
-        PlanetLab. It says nothing of whether the peer can be reached.
+        The band covers the true round trip time of at least four fifths of the pairs on PlanetLab.
+        It does not indicate whether the peer can be reached.
 
         Args:
             other: The coordinate of a peer; an error out of range counts as the largest.
@@ -95,7 +95,7 @@ class Client:
         return confidence_band(own.distance_to(other), own.error, other_error, factor=BAND_FACTOR)
 
     def update(self, peer: str, other: Coordinate, rtt: float) -> Coordinate:
-        """Move by one sample: a peer, the coordinate it claims, the round trip measured.
+        """Update the coordinate from one sample: a peer, its coordinate and the measured RTT.
 
         Args:
             peer: Name of the peer, the key of its latency filter.
@@ -165,15 +165,15 @@ class Client:
         self._rule.filters.forget(peer)
 
     def export(self) -> Memory:
-        """Return what a restart should remember: the coordinate and the round trip times."""
+        """Return the state to persist across a restart: the coordinate and round trip times."""
         return Memory(self.coordinate, self._rule.filters.export())
 
     def restore(self, memory: Memory, *, age: float) -> None:
         """Continue from what `export` returned before a restart.
 
-        The ranges are checked as the default profile does it, in Serf's profile too; then the
-        coordinate's confidence is capped and falls with its age. So a bad state does not
-        survive. Round trip times that are too old are left out.
+        The ranges are checked by the default profile's rules, even in Serf's profile. The
+        coordinate's confidence is then capped, and decreases with its age, so that a bad state does
+        not survive restarts. Round trip times that are too old are dropped.
 
         Args:
             memory: What was exported.
@@ -192,7 +192,7 @@ class Client:
         self._rule.filters.restore(younger.round_trips, self.config.rtt_max)
 
     def check_invariants(self) -> None:
-        """Assert what always holds between two inputs; for tests, never in production."""
+        """Assert the invariants that hold between inputs; for tests, not for production."""
         own = self.coordinate
         assert len(own.vector) == self._dimensions
         assert own.is_finite, own

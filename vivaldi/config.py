@@ -1,4 +1,4 @@
-"""Configuration of a client: two profiles, checked when they are made."""
+"""Configuration of a client: two profiles, validated on construction."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ class Config:
     """Parameters of one client; `Config()` is the default profile, `Config.serf()` is Serf's.
 
     All nodes of a space need the same `dimensions`, and should have the same `error_max` and
-    `rtt_max`, as each refuses coordinates beyond its own bounds (see `SteadyRule`). Nodes of
-    both profiles understand each other. The constants of the default profile were measured.
+    `rtt_max`, as each rejects coordinates beyond its own bounds (see `SteadyRule`). Nodes of both
+    profiles understand each other. The constants of the default profile were chosen by measurement.
 
     Attributes:
         profile: The update rule.
         dimensions: Length of the vector; 1 to 64. Serf: 8.
-        error_max: Error of a node that knows nothing, and upper bound of any error, our own
-            or a peer's; 0.1 to 1000. Serf: 1.5.
+        error_max: Error of a node without samples, and upper bound of any error, our own or a
+            peer's; 0.1 to 1000. Serf: 1.5.
         error_step: Weight of a sample in the moving average of the error (ce in the paper);
             0 < ce <= 1. Serf: 0.25.
         position_step: Largest share of a sample's residual by which a node moves (cc in the
@@ -39,18 +39,18 @@ class Config:
             Serf: 3.
         filter_percentile: Which of these times counts; 0 <= percentile < 1. Serf: 0.5.
         rtt_max: Seconds; longer round trips, and peers' heights and adjustments beyond it, are
-            refused; a millisecond to a million seconds. Serf: 10.
+            rejected; a millisecond to a million seconds. Serf: 10.
         peers_max: Peers whose round trip times are remembered; 1 to 2**30. Serf: no bound.
-        space: Tag of the space, such as "lan" or "wan"; coordinates of other spaces are refused.
-        clock_resolution: Seconds, the grain of the clock that measures round trips; shorter
+        space: Tag of the space, such as "lan" or "wan"; coordinates of other spaces are rejected.
+        clock_resolution: Seconds, the resolution of the clock that measures round trips; shorter
             ones count as this long. Default profile; from a nanosecond to rtt_max.
         averaging: Share by which the published coordinate follows the working one in steady
             state; 0 < averaging <= 1. Default profile.
         centring: Share of each peer's position that is subtracted from our own, which keeps
             the centroid of all nodes at the origin; 0 <= centring < 0.05, of which
             at most a twentieth of `position_step` is used. Default profile.
-        adjustment_window: Residuals behind the adjustment term; 0 to 1024, and 0 means no
-            adjustment. Serf profile. Serf: 20.
+        adjustment_window: Number of residuals averaged for the adjustment term; 0 to 1024, and 0
+            means no adjustment. Serf profile. Serf: 20.
         gravity_rho: Seconds, scale of the gravity towards the origin; > 0. Serf profile.
             Serf: 150.
 

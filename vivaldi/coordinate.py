@@ -1,7 +1,7 @@
-"""A network coordinate: where a node sits, how sure it is, and what distance that means.
+"""A network coordinate: a node's position, its error estimate, and the distance formula.
 
-Owns the formula of distance, its confidence band and the two encodings that Serf and Consul
-use. Knows nothing of samples or of how a coordinate comes about.
+Owns the formula of distance, its confidence band and the two encodings that Serf and Consul use.
+Independent of samples or of the update rules.
 
 Source: serf/coordinate (fields, distance), serf's ping delegate (payload), Consul's HTTP API
 (field names in JSON); Lee et al. for the adjustment term, Vivaldi (2004) for the height.
@@ -22,7 +22,7 @@ PING_VERSION = 1
 """First byte of the payload that Serf puts into the acknowledgement of a ping."""
 
 DIMENSIONS_MAX = 64
-"""More dimensions than this are refused when decoding and in `Config`; Serf uses 8."""
+"""More dimensions than this are rejected when decoding and in `Config`; Serf uses 8."""
 
 PAYLOAD_BYTES_MAX = 2048
 """A longer payload is not a coordinate: 64 dimensions take 630 bytes."""
@@ -57,8 +57,8 @@ class Coordinate:
 
     Attributes:
         vector: Euclidean part; seconds, a tuple of length `dimensions`.
-        error: How wrong the node believes its estimates to be, as a share of the round trip
-            time; 0.0 is perfect, 1.5 is a node that knows nothing.
+        error: The node's estimate of its own error, as a share of the round trip time; 0.0 is
+            perfect, 1.5 is a node without samples.
         adjustment: Seconds added to each distance, may be negative (Serf's profile only).
         height: Seconds from the node to the core of the network, its access link; > 0.
         space: Tag of the space, such as "lan" or "wan"; never on the wire. Distances exist
@@ -175,8 +175,8 @@ class Coordinate:
     def decode(cls, payload: bytes, *, space: str = "") -> Coordinate:
         """Return the coordinate in the payload of a ping's acknowledgement.
 
-        As Serf does it: fields that are missing are zero, unknown ones and trailing bytes
-        are ignored. `Client.update` checks whether the coordinate makes sense.
+        As Serf does it: fields that are missing are zero, unknown ones and trailing bytes are
+        ignored. `Client.update` checks whether the coordinate is plausible.
 
         Args:
             payload: What `encode` or a Serf agent made; at most `PAYLOAD_BYTES_MAX` bytes.
@@ -259,7 +259,7 @@ def confidence_band(
         estimate: Seconds, >= 0.
         error: Error of one coordinate, >= 0.
         other_error: Error of the other, >= 0.
-        factor: Width of the band in errors; > 0.
+        factor: Width of the band in multiples of the error; > 0.
 
     >>> confidence_band(0.1, 0.25, 0.25, factor=4.0)
     Interval(low=0.05, estimate=0.1, high=0.2)

@@ -1,6 +1,6 @@
-"""Refusals of the package: what was wrong with a sample, a coordinate or a payload.
+"""The exceptions of the `vivaldi` package, for invalid samples, coordinates and payloads.
 
-Every refusal leaves the state that it would have changed as it was.
+A call that raises one of them leaves the state unchanged, except for rejection counters.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from enum import Enum
 
 
 class Rejection(Enum):
-    """Why a sample from a peer was refused; the counters in `Stats` have the same names."""
+    """Why a sample from a peer was rejected; the counters in `Stats` have the same names."""
 
     SPACE = "coordinate of another space"
     DIMENSIONS = "coordinate of another number of dimensions"
@@ -30,11 +30,11 @@ class VivaldiError(Exception):
 
 
 class DecodeError(VivaldiError):
-    """Bytes or a mapping that do not hold a coordinate; nothing was made of them."""
+    """The bytes or the mapping do not contain a valid coordinate."""
 
 
 class SampleRejected(VivaldiError):
-    """A sample that was refused; the client is as it was, but for its counters.
+    """A sample was rejected; the client is unchanged, except for its counters.
 
     Attributes:
         reason: What was wrong with it.

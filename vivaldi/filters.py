@@ -1,8 +1,8 @@
 """Latency filters: the last few round trip times of each peer, reduced to one.
 
-Owns what is remembered of a peer between samples, and its bounds: at most `window` floats
-for each of at most `peers_max` peers. A new peer replaces the peer that has been known longest.
-Knows nothing of coordinates.
+Contains what is remembered of a peer between samples, and its bounds: at most `window` floats for
+each of at most `peers_max` peers. A new peer replaces the peer that has been known longest.
+Independent of coordinates.
 
 Source: serf/coordinate latencyFilter (median of 3); Ledlie (2006), moving percentile.
 """

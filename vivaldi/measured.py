@@ -1,8 +1,8 @@
-"""Tables of measured round trips, as people write them: the numbers, and the nodes' names.
+"""Parse tables of measured round trip times, with optional node names.
 
 Owns the reading of a square matrix from text. Numbers may be separated by white space, commas,
 semicolons or tabs, and have decimal points or decimal commas; the first row and column may be
-names. Text that can be read in two ways is refused, not guessed at.
+names. Ambiguous input is rejected.
 
 A pair that was not measured is missing: its cell is empty, or -1, `nan`, `inf`, `NA` or `-`.
 """
@@ -18,7 +18,7 @@ from typing import Final, TypeAlias
 
 __all__ = ["read_table"]
 
-#: Missing pairs are None here, so that two readings of a text can be compared.
+#: Missing pairs are None here, so that two readings of a string can be compared.
 _Row: TypeAlias = list[float | None]
 _Cells: TypeAlias = list[tuple[int, list[str]]]
 
@@ -55,8 +55,8 @@ def read_table(text: str) -> tuple[tuple[tuple[float, ...], ...], tuple[str, ...
     r"""Return the rows of a square matrix, `nan` for missing pairs, and the names of its nodes.
 
     Raises:
-        ValueError: `text` is not a square matrix of at least two nodes, holds something else
-            than times, or can be read in two ways. The message names the line.
+        ValueError: `text` is not a square matrix of at least two nodes, contains values that are
+            not times, or is ambiguous. The message names the line.
 
     >>> read_table("paris;london\n0;10,5\n10,5;-1")
     (((0.0, 10.5), (10.5, nan)), ('paris', 'london'))
@@ -103,7 +103,7 @@ def _time(value: float, line: int) -> float | None:
 
 
 def _read_filled(lines: Sequence[tuple[int, str]]) -> tuple[list[_Row], tuple[str, ...]]:
-    """Return the rows and names of a text with separators; if need be, skip empty rows.
+    """Return the rows and names of a string with separators; if need be, skip empty rows.
 
     Spreadsheets write rows of separators below a table; but such a row may also be a node that
     measured nothing, so they are read first.

@@ -1,8 +1,8 @@
-"""What a node remembers over a restart: its coordinate and recent round trip times.
+"""The state that a node persists across restarts: its coordinate and recent round trip times.
 
-Serf once wrote coordinates into its snapshot and stopped (serf #489), as a bad one survived
-every restart. Hence three rules: a restored coordinate must be within its ranges, it is never
-trusted more than that of a node with a few samples, and the less the older it is.
+Serf stopped writing coordinates into its snapshot (serf #489), because a bad coordinate survived
+every restart. Three rules prevent that here: a restored coordinate must be within its ranges, its
+confidence is capped at that of a node with a few samples, and its confidence decreases with age.
 """
 
 from __future__ import annotations
@@ -18,23 +18,24 @@ from vivaldi.errors import DecodeError
 FORMAT_VERSION = 1
 """Version of what `Memory.to_json` returns.
 
-New keys that older releases may ignore leave it as it is. A change that they must not ignore
-raises it, and they refuse the memory. A memory without a version has version 1.
+New keys that older releases may ignore do not change the version. A change that they must not
+ignore increments it, and older releases then reject the state. State without a version has version
+1.
 """
 
 ERROR_RESTORED_MIN = 0.3
-"""A restored coordinate claims at least this error: some ten samples confirm or correct it."""
+"""A restored coordinate claims at least this error: about ten samples confirm or correct it."""
 
 ERROR_PER_HOUR = 0.1
 """Error that a coordinate gains per hour without samples."""
 
 ROUND_TRIPS_AGE_MAX = 3600.0
-"""Seconds after which remembered round trip times say nothing about the next one."""
+"""Seconds after which remembered round trip times no longer predict the next one."""
 
 
 @attrs.frozen
 class Memory:
-    """The memory of one client; plain data, to be stored as the caller likes.
+    """The persisted state of one client: plain data, which the caller may store in any way.
 
     Attributes:
         coordinate: The coordinate that was published.
@@ -56,7 +57,7 @@ class Memory:
 
     @classmethod
     def from_json(cls, fields: object) -> Memory:
-        """Return the memory in a mapping that `to_json` returned.
+        """Return the state in a mapping that `to_json` returned.
 
         Raises:
             DecodeError: `fields` is not such a mapping, or is of a later release. The values are

@@ -1,7 +1,7 @@
-"""A table of peers' coordinates: which are near, in which order, in which datacenter.
+"""A table of peers' coordinates, for sorting peers and datacenters by distance.
 
-Owns the last coordinate of each peer. Knows nothing of how coordinates come about, nor
-whether a peer can be reached: an estimate is not reachability.
+Holds the last coordinate of each peer. A distance estimate does not indicate whether the peer is
+reachable.
 
 Source: Consul's `?near=` sorting and its order of datacenters; serf issues #730 and #761 ask
 for the rest.
@@ -20,14 +20,14 @@ from vivaldi.errors import IncompatibleCoordinates, InvalidCoordinate, Rejection
 class Peers:
     """The known coordinates of one space, by the peer's name.
 
-    Peers stand in the order in which they were added; that order breaks ties. A peer without
+    Peers are kept in the order in which they were added; that order breaks ties. A peer without
     coordinate is known too, at infinite distance.
 
     Args:
         space: Tag of the space that all coordinates belong to.
         dimensions: Length of their vectors.
 
-    Memory: about 200 bytes per peer beside its coordinate, until `remove`.
+    Memory: about 200 bytes per peer in addition to its coordinate, until `remove`.
 
     >>> peers = Peers(dimensions=2)
     >>> peers.put("far", Coordinate((0.3, 0.4)))
@@ -53,7 +53,7 @@ class Peers:
         return self._coordinates.get(_check_name(peer))
 
     def put(self, peer: str, coordinate: Coordinate | None, *, datacenter: str = "") -> None:
-        """Add a peer, or replace what is known of it; it keeps its place.
+        """Add a peer, or replace its entry without changing its position in the order.
 
         Args:
             peer: Name of the peer.

@@ -1,10 +1,10 @@
-"""When a coordinate is worth publishing: only when it changed so much that others care.
+"""Decide when a coordinate has changed enough to be published.
 
-Published here means sent to a directory, such as Consul's catalogue; peers get
-`Client.coordinate` with each answer anyway.
+Published here means sent to a directory, such as Consul's catalogue; peers get `Client.coordinate`
+with each response anyway.
 
-Owns the coordinate that was last published and the rule of significant change. A gossip of
-each update costs a cluster more than the coordinates are worth (consul #5874, consul-esm #214).
+Owns the coordinate that was last published and the rule of significant change. Gossiping every
+update costs a cluster more than the coordinates are worth (consul #5874, consul-esm #214).
 
 Source: Ledlie (2006), application-level coordinates; the thresholds are ours.
 """

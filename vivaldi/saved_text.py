@@ -1,10 +1,10 @@
-"""Text as people save it: the bytes of a file, whatever program wrote them, as text.
+"""Decode a text file's bytes, whichever encoding or compression the writing program used.
 
-Windows writes UTF-16 or puts a byte-order mark in front, servers compress their logs. Both are
-recognised by their first bytes. A code page is not: the caller has to name it.
+Windows programs write UTF-16 or a byte-order mark, and servers compress their logs. Both are
+detected from the first bytes. A code page can't be detected, so the caller must name it.
 
-`kvstore.testing` and `vivaldi` both read files of users and may not import each other, so this
-module stands in both, the same to the letter; a test compares the copies.
+`kvstore.testing` and `vivaldi` both read users' files and may not import each other, so each has an
+identical copy of this module; a test compares the copies.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 import zlib
 from typing import Final
 
-#: The most bytes that a compressed file may unpack to.
+#: The maximum number of bytes that a compressed file may unpack to.
 UNPACKED_MAX: Final = 1 << 30
 
 _GZIP: Final = b"\x1f\x8b"
@@ -37,11 +37,11 @@ def decode_saved(data: bytes, *, code_page: str | None = None) -> str:
 
     Args:
         data: The whole file: UTF-8, UTF-16 or UTF-32, plain or compressed with gzip.
-        code_page: The encoding of text that is not in one of these; None refuses such text.
+        code_page: The encoding of text that is not in one of these; None rejects such text.
 
     Raises:
-        ValueError: The file is compressed otherwise, damaged, too large, or in a code page while
-            `code_page` is None.
+        ValueError: The file uses another compression format, or is, damaged, too large, or in a
+            code page while `code_page` is None.
 
     >>> decode_saved("\ufeff0 25".encode("utf-16-le"))
     '0 25'

@@ -1,4 +1,4 @@
-"""Serf's update rule, to the bit: what `Config.serf()` selects.
+"""Serf's update rule, bit for bit; `Config.serf()` selects it.
 
 Owns the order of the steps (filter, spring, adjustment, gravity, reset) and nothing else.
 It keeps Serf's weaknesses too, as a node among Serf agents should behave like one:
@@ -8,8 +8,8 @@ Deviation: a filter of size 0 panics in Serf; here the newest sample counts.
 Deviation: the filters of at most `Config.peers_max` peers are kept; Serf keeps them until a
 peer is forgotten.
 
-Source: serf/coordinate, written down in the Vivaldi paper (2004), section 2.5, with the height
-vector of section 5.4, the adjustment of Lee et al. and the gravity of Ledlie et al. (2007).
+Source: serf/coordinate, described in the Vivaldi paper (2004), section 2.5, with the height vector
+of section 5.4, the adjustment of Lee et al. and the gravity of Ledlie et al. (2007).
 """
 
 # Comparisons are written out: `min` and `max` are calls, and would slow each update by a fifth.
@@ -29,7 +29,7 @@ from vivaldi.stats import Stats
 from vivaldi.vectors import SAME_PLACE, difference, distance, moved, random_direction
 
 FLOOR = 1e-6
-"""Least round trip time in seconds, and least sum of two errors."""
+"""Minimum round trip time in seconds, and minimum sum of two errors."""
 
 NANOSECONDS_END = float(1 << 63)
 """Distances of so many nanoseconds overflow Serf's durations (on amd64) to `OVERFLOWN`."""
@@ -58,9 +58,9 @@ class SerfRule:
         self._error_step = config.error_step
         self._position_step = config.position_step
         self._height_min = config.height_min
-        # The window of Serf is a ring: residuals of this turn, then those of the last one.
-        # Invariant: len(newer) + len(older) == Config.adjustment_window; older is empty only
-        # if there is no window.
+        # The window of Serf is a ring: residuals of this pass, then those from the previous pass.
+        # Invariant: len(newer) + len(older) == Config.adjustment_window; older is empty only if
+        # there is no window.
         self._newer: list[float] = []
         self._older = [0.0] * config.adjustment_window
         # Invariant: sum of `newer`, added from the left.
@@ -79,7 +79,7 @@ class SerfRule:
         return self.coordinate
 
     def check(self, other: Coordinate) -> None:
-        """Raise `InvalidCoordinate` unless every field is finite, all that Serf asks for."""
+        """Raise `InvalidCoordinate` unless every field is finite, which is all that Serf checks."""
         if not other.is_finite:
             raise InvalidCoordinate(Rejection.NOT_FINITE)
 
@@ -88,7 +88,7 @@ class SerfRule:
         self.coordinate = coordinate
 
     def update(self, peer: str, other: Coordinate, rtt: float) -> Coordinate:
-        """Move by one sample of the same space and dimensions; returns the new coordinate.
+        """Apply one sample of the same space and dimensions, and return the new coordinate.
 
         This is `_update_any` written out for eight dimensions and samples that meet none of its
         guards: the same bits in half the time. Up to three assignments in a row are as fast as
@@ -220,7 +220,7 @@ def apply_force(
         force: Seconds; the vector moves by as much, the height in proportion to the heights.
         other: A coordinate of the same space and dimensions.
         height_min: Seconds, lower bound of the height.
-        rng: Chooses the direction if both are at the same place; the height then stays.
+        rng: Chooses the direction if both are at the same position; the height then stays.
 
     Source: serf/coordinate ApplyForce.
 

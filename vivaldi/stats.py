@@ -9,13 +9,13 @@ from vivaldi.errors import Rejection
 
 @attrs.define
 class Stats:
-    """What a client has counted since it was made; read it, never write it.
+    """A client's counters since it was created; treat them as read-only.
 
     Attributes:
         updates: Samples accepted.
         zero_rtts: Samples accepted with a round trip time of exactly zero.
         resets: How often our own coordinate had become unusable and was reset.
-        rejected: Samples and coordinates refused, by reason; every reason is present.
+        rejected: Samples and coordinates rejected, by reason; every reason is present.
     """
 
     updates: int = 0

@@ -1,16 +1,16 @@
 """The default update rule: accurate, stable, hard to poison.
 
-It differs from Serf's rule, and from the paper, in what the measurements asked for
-(`python -m tests.benchmarks.vivaldi_figures` prints them):
+It differs from Serf's rule, and from the paper, in ways that measurements justify (`python -m
+tests.benchmarks.vivaldi_figures` prints them):
 
-1. A step is weighted by typical over sampled round trip time, so that relative errors shrink
-   and near peers, which people look for, count more than far ones.
+1. A step is weighted by the ratio of typical to sampled round trip time, so that relative errors
+   shrink and near peers, which applications usually select, count more than far ones.
 2. Vector and height move together so that the estimate changes by exactly the force
    (the vector-with-height norm of the paper, section 5.4).
-3. A sample whose residual is many times what our own error explains is trusted less, down
-   to not at all. Its residual is measured against sampled plus typical round trip time,
-   otherwise near peers would be the suspects. A node with an error of `LOST` or more trusts all
-   samples, so that it finds back after it was dragged away or its network has changed.
+3. A sample whose residual is many times what our own error explains is trusted less, down to not at
+   all. Its residual is measured against sampled plus typical round trip time, because near peers
+   would otherwise be distrusted. A node with an error of `LOST` or more trusts all samples, so that
+   it recovers after it was pulled off position or its network has changed.
 4. A peer's fields are checked for sign and range, and an error below `CLAIM_MIN` counts as
    `CLAIM_MIN`.
 5. The published coordinate is a moving average of the working one, fast while the error is
@@ -19,10 +19,10 @@ It differs from Serf's rule, and from the paper, in what the measurements asked 
    all nodes at the origin. Nothing else pulls towards the origin, as that would shrink
    distances.
 
-Invariants: all fields are finite, errors within [ERROR_MIN, error_max], heights within
-[height_min, rtt_max], the vector no longer than `REACH` times rtt_max. One sample moves the
-working coordinate by at most position_step times the larger of round trip time and estimate;
-the published one only ever goes a part of the way to it.
+Invariants: all fields are finite, errors within [ERROR_MIN, error_max], heights within [height_min,
+rtt_max], the vector no longer than `REACH` times rtt_max. One sample moves the working coordinate
+by at most position_step times the larger of round trip time and estimate; the published one only
+moves part of the way towards the working one.
 """
 
 # Comparisons are written out: `min` and `max` are calls, and would slow each update by a fifth.
@@ -47,7 +47,7 @@ from vivaldi.vectors import (
 )
 
 ERROR_MIN = 0.005
-"""Lower bound of our own error: a node without any would never move again."""
+"""Lower bound of our own error: a node with zero error would never move again."""
 
 CLAIM_MIN = 0.05
 """A peer that claims a smaller error is treated as if it claimed this one."""
@@ -56,19 +56,19 @@ WRONG_MAX = 2.0
 """Upper bound of the relative error that one sample can bring into the moving average."""
 
 NEAR_MAX = 3.0
-"""Upper bound of typical over sampled round trip time as a weight of a step."""
+"""Upper bound of the ratio of typical to sampled round trip time as a weight of a step."""
 
 DOUBT_SCALE = 2.0
 """Residuals of this many times our own error are trusted by half."""
 
 DOUBT_ERROR_MIN = 0.15
-"""Least value of our own error in the formula of trust."""
+"""Minimum value of our own error in the formula of trust."""
 
 DOUBT_MIN = 0.3
-"""Least share with which a sample that is not trusted still enters the error."""
+"""Minimum weight with which a sample that is not trusted still enters the error."""
 
 LOST = 1.0
-"""A node with this error or more, or with two thirds of error_max, trusts every sample alike."""
+"""A node with this error or more, or with two thirds of error_max, trusts all samples equally."""
 
 STEP_MIN, STEP_MAX = 0.25, 0.8
 """Bounds of the step, which equals our own error between them."""
@@ -77,17 +77,19 @@ TYPICAL_SHARE = 0.1
 """Weight of a sample in the moving average of round trip times."""
 
 REACH = 4.0
-"""Vectors longer than this many times rtt_max are refused; our own is reset."""
+"""Vectors longer than this many times rtt_max are rejected; our own is reset."""
 
 FOLLOWED_SAMPLES = 20
-"""This over the samples since the start is the largest share of the way to the working coordinate
-that the published one goes in one step."""
+"""The published coordinate's maximum step is this value divided by the sample count.
+
+The step is a fraction of the way to the working coordinate; samples count from the start.
+"""
 
 SAMPLES_MAX = 400
 """Samples since the start are counted up to here; while lost, each subtracts `FOLLOWED_SAMPLES`."""
 
 SETTLED = 0.1
-"""Below this error centring weakens with it, so as not to bias estimates that can be perfect."""
+"""Below this error, centring weakens in proportion, so that it does not bias exact estimates."""
 
 CENTRING_REACH = 10.0
 """Peers farther from the origin than this many round trips count less in centring."""
@@ -157,7 +159,7 @@ class SteadyRule:
         check_ranges(other, self._config)
 
     def update(self, peer: str, other: Coordinate, rtt: float) -> Coordinate:
-        """Move by one sample of the same space and dimensions; returns the new coordinate."""
+        """Apply one sample of the same space and dimensions, and return the new coordinate."""
         config = self._config
         rtt_max = config.rtt_max
         other_error, other_height = other.error, other.height

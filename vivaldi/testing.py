@@ -1,9 +1,9 @@
-"""Latency models, a simulation loop and error statistics, to judge any coordinate system.
+"""Latency models, a simulation loop and error statistics, to evaluate a coordinate system.
 
-Everything follows from the seed. A model says how long round trips take, `Simulation` lets
-each node of a model sample one random peer per round, and the statistics compare estimates
-with the model's truth. Relative error is |estimate - truth| / truth, over all pairs i < j
-whose truth is greater than zero.
+The seed determines every result. A model specifies how long round trips take, `Simulation` lets
+each node of a model sample one random peer per round, and the statistics compare estimates with the
+model's truth. Relative error is |estimate - truth| / truth, over all pairs i < j whose truth is
+greater than zero.
 
 >>> from random import Random
 >>> from vivaldi import Client
@@ -98,13 +98,13 @@ class Matrix:
 
 @attrs.frozen
 class Jittered:
-    """Another model with what real networks add: queues, a few slow answers, losses.
+    """Adds realistic noise to another model: queueing delays, latency spikes and loss.
 
     Attributes:
-        model: The model without noise; its truth is the truth.
+        model: The model without noise; it supplies the true round trip times.
         jitter: Mean of an exponential delay, as a share of the round trip time; >= 0.
         spikes: Share of round trips that take ten times as long; 0 to 1.
-        loss: Share of round trips without answer; 0 to 1.
+        loss: Share of round trips that get no response; 0 to 1.
     """
 
     model: LatencyModel
@@ -122,7 +122,7 @@ class Jittered:
         return self.model.truth(i, j)
 
     def sample(self, i: int, j: int, turn: int, rng: Random) -> float | None:
-        """Return a noisy sample; three draws each."""
+        """Return a noisy sample; each one consumes three random numbers."""
         lost, spike, delay = rng.random(), rng.random(), rng.random()
         rtt = self.model.sample(i, j, turn, rng)
         if rtt is None or lost < self.loss:
@@ -174,11 +174,11 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
             and names in the first row and column are understood. A missing pair is -1, `nan`,
             `inf`, `NA` or nothing.
         unit: Seconds per unit of the numbers.
-        check_unit: Refuse numbers that can hardly be milliseconds, if `unit` is 0.001.
+        check_unit: Reject numbers that are unlikely to be milliseconds, if `unit` is 0.001.
 
     Raises:
-        ValueError: `text` is not a square matrix of times, or can be read in two ways; the
-            message names the line.
+        ValueError: `text` is not a square matrix of times, or is ambiguous; the message names the
+            line.
 
     >>> parse_matrix("0 25\n25 0").truth(0, 1)
     0.025
@@ -276,10 +276,10 @@ CONTINENTS: tuple[tuple[str, float, float, float], ...] = (
 def internet(nodes: int, rng: Random) -> Matrix:
     """Return an internet-like model: continents, cables, access links, detours.
 
-    Nodes are strewn some 1,000 km around the middle of their continent. A round trip takes
-    1 ms per 66 km of great circle (light in fibre, there and back, by a route half as long
-    again), plus both access links (log-normal, median 2 ms), plus a detour of up to 30 %
-    that each pair has for itself. Labels are the continents.
+    Nodes are scattered about 1,000 km around the middle of their continent. A round trip takes 1 ms
+    per 66 km of great circle (light in fibre, there and back, by a route half as long again), plus
+    both access links (log-normal, median 2 ms), plus a detour of up to 30 % chosen separately for
+    each pair. Labels are the continents.
     """
     places, access, labels = [], [], []
     weights = [share for *_, share in CONTINENTS]
@@ -301,9 +301,8 @@ def internet(nodes: int, rng: Random) -> Matrix:
 def drift(side: float) -> tuple[Matrix, tuple[tuple[float, float], ...]]:
     """Return four nodes on a square of `side` seconds, and where in the plane they start.
 
-    They start beside the origin, two of them at the same place. They find the shape of the
-    square, but nothing that they measure says where it lies, so it drifts: compare `centroid`
-    after many rounds.
+    They start near the origin, two of them at the same position. They find the shape of the square,
+    but no measurement fixes its position, so it drifts: compare `centroid` after many rounds.
 
     Source: serf/coordinate, TestPerformance_Drift.
 
@@ -323,7 +322,7 @@ class Simulation:
         make: Returns the client of a node; seed each one differently.
         rng: Chooses peers and drives the model's noise.
         nodes: How many of the model's nodes take part; None means all.
-        liars: By node, what it claims instead of its coordinate; a liar makes no updates.
+        liars: Maps a node to the false coordinate that it reports; such a node makes no updates.
     """
 
     def __init__(
@@ -357,7 +356,7 @@ class Simulation:
         """Run some rounds; `moved`, `updates` and `rejected` start from 0 again.
 
         Args:
-            rounds: How many.
+            rounds: The number of rounds.
             on_update: Called with the node and its new coordinate after each update.
         """
         self.updates, self.rejected, self.moved = 0, 0, 0.0
@@ -412,8 +411,8 @@ def relative_errors(
 
     Args:
         coordinates: One per node.
-        model: Knows the truth.
-        among: Nodes to look at; None means all.
+        model: Supplies the true round trip times.
+        among: Nodes to include; None means all.
     """
     nodes = range(len(coordinates)) if among is None else among
     return [

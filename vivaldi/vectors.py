@@ -134,7 +134,7 @@ def blended(a: Vector, b: Vector, share: float) -> Vector:
 
 
 def random_direction(dimensions: int, rng: Random) -> Vector:
-    """Return a unit vector of random direction; draws once per dimension, in order."""
+    """Return a unit vector of random direction; uses one random number per dimension, in order."""
     draws = tuple([rng.random() - 0.5 for _ in range(dimensions)])
     size = length(draws)
     if size > SAME_PLACE:

@@ -1,6 +1,6 @@
 """The wire messages as plain objects, one class per type; an alive message is a `Node`.
 
-Independent of bytes (codec.py) nor of what a message means (memberlist.py). Attribute names are the
+Independent of bytes (codec.py) and of message handling (memberlist.py). Attribute names are the
 protocol's terms; the codec maps them to HashiCorp's field names.
 
 Source: memberlist `net.go`.

@@ -1,7 +1,7 @@
 """Which characters one step of an expression accepts: ranges, categories and scripts of Unicode.
 
-Owns which characters a set has, with or without regard to case, and the names of Perl's and POSIX's
-classes of ASCII characters. Knows nothing of syntax and programs.
+Defines character sets, with or without regard to case, and the names of Perl's and POSIX's classes
+of ASCII characters. Independent of syntax and programs.
 
 Sources: RE2's syntax page; Go's regexp/syntax (perl_groups.go, unicode tables and folding).
 """
@@ -72,7 +72,7 @@ class NamedClass:
     negated: bool = False
 
     def accepts(self, codes: tuple[int, ...]) -> bool:
-        """Return whether the class has a character, given the code points of all its cases."""
+        """Return whether the class contains a character, given the code points of all its cases."""
         return any(map(self._holds, codes)) is not self.negated
 
     def _holds(self, code: int) -> bool:
@@ -101,7 +101,7 @@ def unicode_class(name: str, *, negated: bool) -> NamedClass | None:
 class CharacterSet:
     """The characters that one step accepts.
 
-    Case is folded before the set is negated: `(?i)[^k]` refuses K and the Kelvin sign too.
+    Case is folded before the set is negated: `(?i)[^k]` rejects K and the Kelvin sign too.
 
     >>> letters = CharacterSet([(97, 99)], fold=True)
     >>> letters.accepts(ord("B")), letters.accepts(ord("d"))

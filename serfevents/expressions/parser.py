@@ -1,8 +1,8 @@
 r"""The syntax of Go's regular expressions, which is RE2's, read into programs.
 
-Owns the grammar: it accepts and refuses the same expressions as Go, and has a named reason for each
-refusal. Does not know how a program runs. It reads an expression in one pass, with its own stack,
-so that no nesting exhausts Python's.
+Owns the grammar: it accepts and rejects the same expressions as Go, and has a named reason for each
+rejection. It does not run programs. It reads an expression in one pass, with its own stack, so that
+no nesting exhausts Python's.
 
 Sources: RE2's syntax page; Go's regexp/syntax (parse.go), flags `Perl`, as `regexp.MatchString`
 uses it. Where the two differ this parser follows Go, as Serf is written in it: in `\C`, in names of
@@ -386,7 +386,7 @@ def parse_expression(expression: str) -> Fragment:
         expression: Its text; bytes that were not UTF-8 are surrogates in it.
 
     Raises:
-        InvalidExpression: Go refuses it too, or its program exceeds `SIZE_MAX`.
+        InvalidExpression: Go rejects it too, or its program exceeds `SIZE_MAX`.
 
     Complexity: O(length) and O(`SIZE_MAX`) for each level of nesting.
     """

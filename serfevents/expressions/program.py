@@ -42,14 +42,14 @@ class Assertion(IntFlag):
 
 @frozen
 class Split:
-    """Go on both with the next instruction and with the one at `offset` from here."""
+    """Continue both with the next instruction and with the one at `offset` from here."""
 
     offset: int
 
 
 @frozen
 class Jump:
-    """Go on with the instruction at `offset` from here."""
+    """Continue with the instruction at `offset` from here."""
 
     offset: int
 
@@ -64,7 +64,7 @@ class Fragment:
 
     Attributes:
         instructions: The piece itself.
-        copies: How many copies of its innermost piece the counted repeats ask for; >= 1.
+        copies: How many copies of its innermost piece the counted repeats require; >= 1.
         height: Nested operators; >= 1.
     """
 
@@ -106,12 +106,12 @@ def repeated(fragment: Fragment, least: int, most: int | None, *, counted: bool)
 
     Args:
         fragment: The piece to repeat.
-        least: Fewest times, >= 0.
-        most: Most times, >= `least`; None if there is no upper limit.
+        least: Minimum number of repeats, >= 0.
+        most: Maximum number of repeats, >= `least`; None if there is no upper limit.
         counted: Whether it was written with a count: `COPIES_MAX` limits only those.
 
     Raises:
-        InvalidExpression: It takes more copies, instructions or nesting than allowed.
+        InvalidExpression: The result needs more copies, instructions or nesting than allowed.
     """
     copies = fragment.copies
     if counted:
@@ -128,8 +128,8 @@ def repeated(fragment: Fragment, least: int, most: int | None, *, counted: bool)
         instructions = [*list(body) * least, Split(-len(body))]
     else:
         instructions = list(body) * least
-        # Each further copy is optional: the split before it jumps behind all the copies, not only
-        # behind this one, so that not all of them are active at once.
+        # Each further copy is optional: the split before it jumps past all the copies, not only
+        # past this one, so that not all of them are active at once.
         for rest in range(most - least, 0, -1):
             instructions += [Split(rest * (len(body) + 1)), *body]
     return _over([fragment], instructions, copies)

@@ -1,22 +1,23 @@
 """Tag expressions: whether a tag's value matches the expression of a query's filter.
 
 Serf filters by Go's regular expressions, which are RE2's. This module owns the search; parser.py
-owns the syntax. A search follows all possible matches at once, and never backtracks. It runs
+owns the syntax. A search follows all possible matches simultaneously, and never backtracks. It runs
 through the program by instructions, not through the text by characters: for each instruction it
-keeps all places in the text at which a match has reached it, as the bits of one integer.
+keeps all positions in the text at which a match has reached it, as the bits of one integer.
 
-Cost: each instruction is one step for all places together, so most searches take at most as many
+Cost: each instruction is one step for all positions together, so most searches take at most as many
 steps as the program has instructions. Only a repeat without an upper limit runs instructions again,
-for the places that are new. A search that would take more than `STEPS_MAX` steps is
-refused, and so is an expression whose program would exceed `SIZE_MAX`; RE2 and Go allow both.
+for the positions that are new. A search that would take more than `STEPS_MAX` steps is rejected,
+and so is an expression whose program would exceed `SIZE_MAX`; RE2 and Go allow both.
 
-Why not a binding of RE2: it is a compiled library, it differs from Go's where parser.py says so,
-and its own limits let one expression of a peer take megabytes. The tests compare both.
+A binding of RE2 is not used because it is a compiled library, it differs from Go's in the cases
+listed in parser.py, and its own limits let one expression of a peer take megabytes. The tests
+compare both.
 
 Text that was not UTF-8: a tag is decoded with `surrogateescape`, and each byte that was escaped is
 read as U+FFFD, as in Go.
 
-Source: RE2 (wiki Syntax); Go's regexp; serf/query.go shouldProcessQuery; sets of places as bits:
+Source: RE2 (wiki Syntax); Go's regexp; serf/query.go shouldProcessQuery; sets of positions as bits:
 Baeza-Yates and Gonnet, "A New Approach to Text Searching" (1992), here turned from the pattern to
 the text.
 """
@@ -38,7 +39,7 @@ from serfevents.expressions.program import Assertion, Instruction, Jump, Split
 # longest tag.
 STEPS_MAX: Final = 16_384
 
-# Texts whose outcome an expression remembers: the members of a cluster have few roles.
+# Number of results that an expression caches; a cluster has few distinct tag values.
 REMEMBERED_MAX: Final = 256
 
 _SURROGATES: Final = re.compile("[\ud800-\udfff]")
@@ -46,7 +47,7 @@ _WORD: Final = re.compile("[0-9A-Za-z_]")
 
 
 class _Text:
-    """A text, as the places at which a match may pass each instruction.
+    """A string, represented as the positions at which a match may pass each instruction.
 
     A place is before a character or at the end. Bit `n` of an integer stands for place `n`.
 
@@ -67,7 +68,7 @@ class _Text:
         self.steps = 0
 
     def allows(self, instruction: CharacterSet | Assertion) -> int:
-        """Return the places before the characters of a set, or where an assertion holds."""
+        """Return the positions before the characters of a set, or where an assertion holds."""
         places = self._known.get(instruction)
         if places is None:
             if isinstance(instruction, CharacterSet):
@@ -110,8 +111,8 @@ class TagExpression:
     Attributes:
         expression: The text that it was made from.
         size: Instructions of its program.
-        outcome: Given a text, returns whether any part of it matches, and the steps of the search.
-            More than `STEPS_MAX` steps mean that the search was given up.
+        outcome: Given a string, returns whether any part of it matches, and the steps of the
+            search. More than `STEPS_MAX` steps mean that the search was given up.
     """
 
     __slots__ = ("_program", "expression", "outcome", "size")
@@ -152,7 +153,7 @@ class TagExpression:
         # For each instruction: the places at which a match reached it, and those not yet followed.
         reached, new = [0] * (size + 1), [0] * (size + 1)
         new[0] = places.everywhere
-        # The first instruction first: later ones are then run for many places at once.
+        # Run the lowest instruction first, so that later ones run for many positions together.
         waiting = [0]
         steps = 0
         while waiting and steps + places.steps <= STEPS_MAX:
@@ -181,7 +182,7 @@ class TagExpression:
 
 
 def check_steps(steps: int) -> None:
-    """Refuse a search that took, or would take, too many steps.
+    """Reject a search that took, or would take, too many steps.
 
     Raises:
         InvalidExpression: `too-costly`.
@@ -197,7 +198,7 @@ def compile_expression(expression: str) -> TagExpression:
         expression: In the syntax of RE2 and Go; not anchored.
 
     Raises:
-        InvalidExpression: RE2 refuses it too, or its program would be too large; see `reason`.
+        InvalidExpression: RE2 rejects it too, or its program would be too large; see `reason`.
 
     Complexity: O(length + `SIZE_MAX`) for each level of nesting.
 

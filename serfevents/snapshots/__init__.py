@@ -1,1 +1,1 @@
-"""What a member remembers over a restart, in Serf's file format."""
+"""The state that a member persists across restarts, in Serf's file format."""

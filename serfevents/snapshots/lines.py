@@ -1,7 +1,7 @@
 """Records as lines of Serf's snapshot file, and back.
 
-Owns the format of one line. Knows neither how lines add up (reader.py) nor when they are written
-(snapshot.py).
+Owns the format of one line. reader.py combines the lines, and snapshot.py decides when they are
+written.
 
 Each line is a record: `alive: NAME ADDRESS`, `not-alive: NAME`, `clock: N`, `event-clock: N`,
 `query-clock: N`, `leave`, `coordinate: JSON` of old versions, or a comment after `#`. A name may
@@ -39,12 +39,12 @@ LINE_MAX: Final = NAME_MAX + 65
 
 
 def encode_record(record: Record) -> bytes:
-    r"""Return a record as a line, its end included.
+    r"""Return a record as a line, including the line break.
 
     Raises:
-        ValueError: `record` can't be a line: its name or text exceeds `NAME_MAX`, or has a line's
-            end in it, which would be read back as another record; its Lamport time exceeds 64
-            bits; or its address is not an IP and a port.
+        ValueError: `record` can't be encoded as a line: its name or text exceeds `NAME_MAX`, or
+            contains a line break, which would be read back as another record; its Lamport time
+            exceeds 64 bits; or its address is not an IP and a port.
 
     >>> encode_record(Alive("n1", ("2001:db8::1", 7946)))
     b'alive: n1 [2001:db8::1]:7946\n'
@@ -72,13 +72,13 @@ def encode_record(record: Record) -> bytes:
 
 
 def decode_line(line: bytes) -> Record | None:
-    """Return the record of a line without its end; None for a comment.
+    """Return the record of a line without its line break; None for a comment.
 
     Raises:
         DecodeError: The line is malformed: `too-long`, `address`, `number` or `unknown`.
 
-    Deviation: an address that is not an IP and a port is refused here. Serf keeps it until it tries
-    to join there.
+    Deviation: an address that is not an IP and a port is rejected here. Serf keeps it until it
+    tries to join there.
     """
     if len(line) > LINE_MAX:
         raise DecodeError("too-long", f"{len(line)} bytes")

@@ -1,10 +1,10 @@
-"""Reads a snapshot file, in pieces of any size, and whatever is in it.
+"""Parse a snapshot file incrementally, tolerating any content.
 
-Owns the sum of the lines and the report of those that were skipped. Knows no files: bytes come in
-as they are read. No content raises, and none costs more memory than `LINE_MAX` and `MEMBERS_MAX`
-allow.
+Combines the lines, and reports those that were skipped. It does no file I/O: the caller passes in
+bytes as it reads them. No content raises an exception, or uses more memory than `LINE_MAX` and
+`MEMBERS_MAX` allow.
 
-A file that was torn by a crash is good up to its last line's end: the rest is ignored, and
+A file that was torn by a crash is valid up to its last line break: the rest is ignored, and
 `Restored.end` is where to cut the file before anything is appended. A damaged line in the middle is
 skipped, as in Serf; all of them are counted, and the first ones reported.
 
@@ -47,8 +47,8 @@ class Damage:
     Attributes:
         line: Its number, from 1.
         offset: The byte that it begins at, from 0.
-        reason: `torn` (the last one has no end), `too-long`, `address`, `number`, `unknown`, or
-            `too-many-members`.
+        reason: `torn` (the last line has no line break), `too-long`, `address`, `number`,
+            `unknown`, or `too-many-members`.
         excerpt: Its beginning, at most `EXCERPT_MAX` bytes.
     """
 
@@ -63,8 +63,8 @@ class Restored:
     """The content of a snapshot file.
 
     Attributes:
-        recovered: The memory that a machine starts from.
-        left: Whether we had left on purpose, and no member was alive since.
+        recovered: The state that a state machine starts from.
+        left: Whether we had left gracefully, and no member was alive since.
         lines: Complete lines.
         end: Bytes up to the end of the last complete line: the rest is to be cut off.
         size: Bytes that were read.
@@ -127,7 +127,7 @@ class SnapshotReader:
         )
 
     def receive(self, data: bytes) -> None:
-        """Read the next bytes of the file. O(their number)."""
+        """Read the next bytes of the file. O(length)."""
         start = 0
         while (end := data.find(b"\n", start)) >= 0:
             self._hold(data, start, end)

@@ -1,24 +1,25 @@
 """The file from which a member starts after a crash: lines to append, and when to compact it.
 
-Owns the sum of the lines and how large the file may get. Opens no files: it returns the bytes to
-append and the bytes to replace the file with, and the driver writes them.
+Owns the file's combined state and its size limit. Opens no files: it returns the bytes to append
+and the bytes to replace the file with, and the driver writes them.
 
 The driver's part, as in Serf except for how the file is replaced:
 
 1. At the start, read the file and its replacement if they are there (`SnapshotReader`), let
-   `starting_steps` choose, do the steps that it returns, and make the `Snapshot` and the machine
-   from its choice.
-2. For each `Remember(record)` that the machine puts out, append `Snapshot.append(record)` to the
-   file. Gather lines for `FLUSH_INTERVAL` seconds before they are written. After a `Leave`, and
-   when it stops, write at once and sync the file.
-3. When `Snapshot.is_large`, write anything gathered, then do `replacing_steps` with
+   `starting_steps` choose, do the steps that it returns, and make the `Snapshot` and the state
+   machine from its choice.
+2. For each `Remember(record)` that the state machine emits, append `Snapshot.append(record)` to the
+   file. Buffer lines for `FLUSH_INTERVAL` seconds before they are written. After a `Leave`, and at
+   shutdown, write immediately and sync the file.
+3. When `Snapshot.is_large`, write the buffered lines, then do `replacing_steps` with
    `Snapshot.compacted()`, in their order and with no line appended in between. When all are done,
    call `Snapshot.replaced()` and append to the new file from then on.
-4. If a step fails, go on appending to the file that has the name now, and try again after
+4. If a step fails, continue appending to the file that has the name now, and try again after
    `RETRY_INTERVAL` seconds; `is_large` stays true until then.
 5. If an append fails, call `Snapshot.append_failed()`. The file lacks lines from then on and may
-   end in half a line, so append nothing while it `is_incomplete`: 3 and 4 write all of it anew.
-6. When the machine is to `rejoin` after a `leave`, call `Snapshot.resume()` first.
+   end in half a line, so append nothing while it `is_incomplete`: steps 3 and 4 rewrite the whole
+   file.
+6. When the state machine is to `rejoin` after a `leave`, call `Snapshot.resume()` first.
 
 Source: serf/snapshot.go.
 """
@@ -57,7 +58,7 @@ class Snapshot:
     Args:
         restored: The file's content; the file has been cut at `restored.end`.
         size_min: Bytes below which the file is never replaced, >= 0.
-        rejoin_after_leave: Whether members stay listed after we left on purpose.
+        rejoin_after_leave: Whether members stay listed after we left gracefully.
 
     >>> snapshot = Snapshot()
     >>> snapshot.append(Alive("n1", ("127.0.0.1", 7946)))
@@ -102,8 +103,8 @@ class Snapshot:
     def size_max(self) -> int:
         """Bytes above which the file is to be replaced by a compacted one.
 
-        Source: serf/snapshot.go snapshotMaxSize. Deviation: never less than twice what it was
-        compacted to, or names of hundreds of bytes would have it compacted at every line.
+        Source: serf/snapshot.go snapshotMaxSize. Deviation: never less than twice the compacted
+        size; otherwise names of hundreds of bytes would cause a compaction at every line.
         """
         estimate = len(self._alive) * BYTES_PER_MEMBER
         return max(self._size_min, GROWTH * estimate, GROWTH * self._compacted_size)
@@ -120,15 +121,15 @@ class Snapshot:
 
     @property
     def unwritable(self) -> int:
-        """Members that were left out, as their names have a line's end or their addresses no IP."""
+        """Members omitted because their name has a line break or their address is not an IP."""
         return self._unwritable
 
     def append(self, record: Record) -> bytes:
-        """Return the bytes to append to the file for a record; empty if it is no news.
+        """Return the bytes to append to the file for a record; empty if it changes nothing.
 
         After a `Leave`, members and the clocks of events and queries are no longer recorded, as in
-        Serf, so that a restart does not join again. A member that can't be a line is left out and
-        counted, not refused, as it came from a peer.
+        Serf, so that a restart does not join again. A member that can't be encoded as a line is
+        left out and counted, not rejected, as it came from a peer.
 
         Raises:
             ValueError: A Lamport time exceeds 64 bits.
@@ -153,8 +154,8 @@ class Snapshot:
     def compacted(self) -> bytes:
         """Return the shortest file with the same content. Pure. O(members).
 
-        Deviation: Serf forgets here that we left. Here a `leave` before the clocks keeps that, and
-        the clocks too.
+        Deviation: Serf's compaction drops the leave record. Here a `leave` line precedes the
+        clocks, which preserves both the leave and the clocks.
         """
         records: list[Record] = [Alive(name, address) for name, address in self._alive.items()]
         if self._is_leaving:
@@ -171,7 +172,7 @@ class Snapshot:
         self._is_incomplete = True
 
     def replaced(self) -> None:
-        """Report that `compacted` is the file now; nothing was appended in between."""
+        """Report that `compacted` has replaced the file, with nothing appended in between."""
         self._is_incomplete = False
         self._size = self._compacted_size = len(self.compacted())
 

@@ -4,13 +4,13 @@ Owns the order of the steps, so that a crash never loses both the file and its r
 nothing itself: a driver carries the steps out, and so do tests, on a disk that crashes after any
 step and loses whatever was not synced.
 
-The order: the replacement is written beside the file and synced; then it is renamed to the file's
+The order: the replacement is written next to the file and synced; then it is renamed to the file's
 name, in one step; then the folder is synced. At every moment the name belongs to the old file or to
 the whole new one.
 
 Deviation: Serf deletes the file before it renames the replacement (for Windows; `os.replace` is one
 step there too). After a crash in between there is only the replacement, and at its next start Serf
-makes an empty file beside it. `starting_steps` finds the replacement in both cases.
+makes an empty file next to it. `starting_steps` finds the replacement in both cases.
 
 Source: serf/snapshot.go compact.
 """
@@ -99,8 +99,8 @@ def starting_steps(
 ) -> tuple[Restored, tuple[Step, ...]]:
     """Return the content to start from, and the steps that leave the file with just that.
 
-    The replacement is chosen only if the file is missing or has no complete line. Serf may leave it
-    so, these steps never do.
+    The replacement is chosen only if the file is missing or has no complete line. Serf can leave
+    the file in that state; these steps never do.
 
     Args:
         path: The path of the snapshot file.

@@ -1,8 +1,8 @@
-"""Members in virtual time over a lossy medium: every fault, one seed, invariants at every step.
+"""A simulated cluster in virtual time: seeded fault injection, and invariants at every step.
 
-`Cluster` stands in for the layer beneath: gossip, direct messages, push/pulls, and a membership
-whose reports the test chooses. The same seed is the same run. To test with the real membership, run
-a composite of both in `memberlist.testing`.
+`Cluster` replaces the membership layer: it simulates gossip, direct messages and push/pulls, and
+the test chooses the membership events. The same seed produces the same run. To test with the real
+membership layer, run a state machine that combines both in `memberlist.testing`.
 
     start(3) / add("n4") / join("n4", "n1", replay=True)      members, with or without each other
     fire("n1", "deploy", b"v1") / ask("n2", "load", b"")      events and queries, checked to the end

@@ -1,8 +1,8 @@
-"""The medium: gossip, direct messages, push/pulls and a membership that the test controls.
+"""The simulated transport: gossip, direct messages, push/pulls and test-controlled membership.
 
-Owns what lies between the members: names and addresses, how payloads travel, what membership
-reports and when, and the files that outlive a crash. Part of the simulator; no machine uses it.
-Knows neither links (network.py) nor invariants (invariants.py).
+Contains what lies between the members: names and addresses, how payloads travel, what membership
+reports and when, and the files that outlive a crash. Part of the simulator; no state machine uses
+it. Link faults are in network.py, and the invariants in invariants.py.
 """
 
 from __future__ import annotations
@@ -53,16 +53,17 @@ class Cluster(Network):
     The layer beneath each of them does what memberlist does for Serf: every `gossip_interval` it
     sends a packet to each of `gossip_nodes` random members, each payload `retransmit_mult` x
     ceil(log10(n + 1)) times; it sends messages to one member; and every `push_pull_interval` it
-    does a push/pull with one of them. Links lose, repeat and delay packets; a push/pull fails only
-    at cuts and pauses. Membership reports what `notify` says, and those that join and leave.
+    does a push/pull with one of them. Links lose, duplicate and delay packets; a push/pull fails
+    only at cuts and pauses. The membership layer reports joins, leaves, and whatever is passed to
+    `notify`.
 
     Attributes:
         config: The configuration of every member.
         trace: Each event as (time, name, output).
         messages: Packets that were sent, lost ones included.
         fired: Each event as (time, name, (Lamport time, name, payload)).
-        files: The snapshot of each member, which outlives it.
-        keyrings: The keys of each member, the primary first; they outlive it too.
+        files: The snapshot of each member, which survives a crash.
+        keyrings: The keys of each member, the primary first; they survive a crash too.
         invariants: The checks; None if there are none.
         on_event: Called with a name and an event after it was recorded; it may call back in.
     """
@@ -86,18 +87,19 @@ class Cluster(Network):
         """Prepare an empty cluster.
 
         Args:
-            make: Makes one member's machine.
-            seed: Decides everything that is random.
+            make: Makes one member's state machine.
+            seed: The seed for all random choices.
             config: For every member; the defaults, with a snapshot, if None.
-            latency: Least and greatest seconds that a packet takes.
-            news: Least and greatest seconds that a report of membership takes to each member.
+            latency: Minimum and maximum time in seconds that a packet takes.
+            news: Minimum and maximum delay in seconds of a membership report to each member.
             gossip_nodes: Members that get gossip in one round.
             retransmit_mult: How often each payload is sent: see above.
             push_pull_interval: Seconds between two push/pulls of a member; 0 is never.
             keys: The keys of all members, the primary first; empty turns encryption off.
-            buffer: Packets that wait for a paused member; more are lost.
+            buffer: Maximum number of packets buffered for a paused member; more are lost.
             check: Whether to check invariants at every step.
-            check_every: In every so many steps the machine checks itself; 0 is never.
+            check_every: Interval in steps at which a state machine checks its own invariants; 0 for
+                never.
         """
         super().__init__(seed, latency=latency, buffer=buffer)
         self.config = config or Config(snapshot=True)
@@ -136,7 +138,7 @@ class Cluster(Network):
     # --- queries
 
     def machine(self, name: str) -> Any:
-        """Return the machine that runs under a name."""
+        """Return the state machine that runs under a name."""
         self.expect(name, running=True)
         return self._host(name).machine
 
@@ -154,11 +156,11 @@ class Cluster(Network):
         ]
 
     def beliefs(self, name: str) -> dict[str, str]:
-        """Return the status of all members as one sees it: names of `Status`, in lower case."""
+        """Return one member's view of all members' statuses, as lower-case `Status` names."""
         return {each.name: each.status.name.lower() for each in self.machine(name).members}
 
     def disagreement(self, among: Iterable[str] | None = None) -> str:
-        """Return the first status that is wrong, or on which members differ; else an empty text.
+        """Return the first status that is wrong or on which members differ; "" if there is none.
 
         Members that run and have not left must be alive, and all others must not. Whether these
         left or failed must be the same for all members that know of them.
@@ -190,10 +192,10 @@ class Cluster(Network):
     def missing(self) -> str:
         """Return the first event that a live member did not get; empty if there is none.
 
-        A member is live for an event if it has run, and been one of the cluster, ever since the
-        event was fired. An event that no live member got may have been lost in a crash, and does
-        not count. Neither do events that are older, by Lamport time, than the member's snapshot,
-        or than its join if that was without replay.
+        A member is live for an event if it has run, and been a member of the cluster, ever since
+        the event was fired. An event that no live member got may have been lost in a crash, and
+        does not count. Neither do events that are older, by Lamport time, than the member's
+        snapshot, or than its join if that was without replay.
         """
         assert self.invariants is not None, "deliveries are recorded with check=True only"
         for time, origin, event in self.fired:
@@ -226,7 +228,7 @@ class Cluster(Network):
     # --- members
 
     def start(self, count: int, *, warm: bool = True) -> list[str]:
-        """Start `count` members and return their names; `warm` ones know each other at once."""
+        """Start `count` members and return their names; `warm` ones already know each other."""
         first = len(self._addresses) + 1
         names = [self.add(f"n{number}") for number in range(first, first + count)]
         if warm:
@@ -292,7 +294,7 @@ class Cluster(Network):
         return name
 
     def join(self, name: str, *seeds: str, replay: bool = False) -> int:
-        """Let a member join others by their names, and report it to all members that these know.
+        """Join a member to the named seeds, and report the join to all members that they know.
 
         Args:
             name: The member that joins; nothing happens if it is paused.
@@ -311,7 +313,7 @@ class Cluster(Network):
         return contacted
 
     def notify(self, report: Report, subject: str, observers: Iterable[str] | None = None) -> None:
-        """Have membership report something of a member; each observer gets it after a delay.
+        """Inject a membership report about a member; each observer receives it after a delay.
 
         Args:
             report: What to report.
@@ -331,7 +333,7 @@ class Cluster(Network):
             self.at(at, self._reported, observer, life, (self._reports, report, subject, facts))
 
     def settle(self) -> None:
-        """Have membership report to all that run which members run, failed or left."""
+        """Report to all running members which members are running, failed or left."""
         running = self._running()
         self._reports += 1
         for observer in running:
@@ -357,7 +359,7 @@ class Cluster(Network):
         return True
 
     def drop(self, name: str, *types: int) -> None:
-        """Drop all messages of these types (first bytes) to a member; without types, end that."""
+        """Drop messages of these types (first bytes) to a member; no types ends the dropping."""
         self.expect(name, running=True)
         self._deaf[name] = frozenset(types)
         self._host(name).deaf = self._deaf[name]
@@ -372,9 +374,9 @@ class Cluster(Network):
         return ltime
 
     def ask(self, name: str, query: str, payload: bytes, **options: Any) -> int:
-        """Let a member ask a query, which must end in time; return its number.
+        """Send a query from a member, and check that it finishes in time; return its number.
 
-        Options are those of `SerfEvents.query`.
+        The options are the same as for `SerfEvents.query`.
         """
         timeout = options.get("timeout") or self.machine(name).default_query_timeout
         number: int = self.call(name, "query", query, payload, **options)
@@ -387,14 +389,14 @@ class Cluster(Network):
 
         Raises:
             ValueError: No member of that name runs.
-            AttributeError: The machine has no such input.
+            AttributeError: The state machine has no such input.
         """
         self.expect(name, running=True)
         self.expect_input(name, self._host(name).machine, method)
         return self.give(name, "command", (method, args, options))
 
     def crash(self, name: str, *, torn: int = 0) -> None:
-        """End a member's process at once: its memory is gone, and `torn` bytes of its snapshot.
+        """Kill a member's process: it loses its state and the last `torn` bytes of its snapshot.
 
         Membership does not report it: call `notify`.
         """
@@ -461,7 +463,7 @@ class Cluster(Network):
                 self._event(name, output)
 
     def stepped(self, name: str, machine: Any) -> None:
-        """Check the invariants that concern one machine."""
+        """Check the invariants that concern one state machine."""
         assert self.invariants is not None
         self.invariants.stepped(name, machine.machine, self.now)
 
@@ -558,7 +560,7 @@ class Cluster(Network):
         return True
 
     def _introduce(self, observer: str, subject: str) -> None:
-        """Report to a member at once that another is here."""
+        """Report immediately to a member that another member is alive."""
         self._reports += 1
         facts = self._host(subject).facts()
         self._report(observer, self._reports, Report.JOINED, subject, facts)
@@ -607,7 +609,7 @@ class Cluster(Network):
         return int(self.machine(name).statistics()["event_time"])
 
     def _living(self, name: str, life: int) -> Host | None:
-        """Return the host of a member, unless that life of it is over."""
+        """Return the host of a member, unless that run of the member has ended."""
         host: Host | None = self.machines.get(name)
         return host if host is not None and host.life == life else None
 

@@ -1,7 +1,7 @@
-"""The queue of what one member still has to gossip, in the order of a real peer.
+"""One member's gossip queue, which sends in the same order as a real Serf agent.
 
-Owns the order, supersession by key and the limit of transmits. Knows nothing of time and links.
-Part of the simulator; no machine uses it.
+Owns the order, supersession by key and the limit of transmits. Independent of time and links. Part
+of the simulator; no state machine uses it.
 
 Source: serf/delegate.go GetBroadcasts, memberlist/queue.go.
 """
@@ -16,7 +16,7 @@ from serfevents.outputs import Broadcast
 class GossipQueue:
     """Broadcasts: intents before queries before events, the least-sent first, then the newest.
 
-    Peers send the newest first too: so gossip overtakes itself without any fault.
+    Real peers also send the newest first, so gossip is reordered even without faults.
     """
 
     __slots__ = ("_entries", "_keys", "_mult")

@@ -1,8 +1,8 @@
-"""One life of one member: its machine, and the state of the driver around it.
+"""One run of one member: its state machine, and the state of its simulated driver.
 
-Owns the process between the medium and the machine: its gossip queue, the members that it believes
-alive, the messages that it never gets. Knows nothing of the other members' lives. For the kernel it
-is the machine.
+Owns the process between the transport and the state machine: its gossip queue, the members that it
+considers alive, and the message types that it drops. The network kernel treats it as the state
+machine.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from serfevents.testing.gossip import GossipQueue
 
 @frozen(kw_only=True)
 class Birth:
-    """The arguments for a factory of one member's machine.
+    """The arguments for the factory that creates one member's state machine.
 
     Attributes:
         name: The member's name.
         address: Where it receives.
         config: The cluster's configuration.
         rng: Its own random generator.
-        now: The present time.
+        now: The current time.
         tags: Its tags.
         keys: Returns its keyring; None without encryption.
         recovered: What was recovered from its snapshot.
@@ -63,13 +63,13 @@ class Host:
 
     Attributes:
         machine: What the factory made.
-        life: Number of the start, over all members.
+        life: A number that identifies this start among the starts of all members.
         address: Where it receives.
         queue: The broadcasts that it gossips.
         phase: The time of its round 0 of gossip, seconds.
         round: The newest round that was scheduled.
         ticking: Whether its next gossip is scheduled.
-        alive: The other members that its membership believes alive.
+        alive: The other members that its membership considers alive.
         deaf: Types of messages that it never gets.
     """
 
@@ -101,33 +101,33 @@ class Host:
     # --- what the kernel calls
 
     def poll(self) -> Any:
-        """Return the machine's next output."""
+        """Return the state machine's next output."""
         return self.machine.poll()
 
     def next_timeout(self) -> float | None:
-        """Return when the machine is due."""
+        """Return the state machine's next timeout."""
         due: float | None = self.machine.next_timeout()
         return due
 
     def handle_timeout(self, now: float) -> None:
-        """Let the machine do what is due."""
+        """Fire the state machine's timers that are due."""
         self.machine.handle_timeout(now)
 
     # --- inputs
 
     def receive(self, payloads: tuple[bytes, ...], source: Address, now: float) -> None:
-        """Pass the messages of one packet to the machine."""
+        """Pass the messages of one packet to the state machine."""
         for payload in payloads:
             if not payload or payload[0] not in self.deaf:
                 self.machine.receive(payload, source, now)
 
     def merge(self, state: bytes, source: Address, join: bool, now: float) -> None:
-        """Pass another member's part of a push/pull to the machine."""
+        """Pass another member's part of a push/pull to the state machine."""
         if state[0] not in self.deaf:
             self.machine.merge(state, now, join=join, source=source)
 
     def report(self, method: str, name: str, facts: tuple[Any, ...], now: float) -> None:
-        """Store and pass on a report of membership, unless the machine has left."""
+        """Store and pass on a report of membership, unless the state machine has left."""
         if self.machine.is_over:
             return
         if method in ("member_failed", "member_left"):
@@ -140,7 +140,7 @@ class Host:
     def command(
         self, method: str, args: tuple[Any, ...], options: Mapping[str, Any], now: float
     ) -> Any:
-        """Call any other input of the machine."""
+        """Call any other input of the state machine."""
         return getattr(self.machine, method)(*args, now, **options)
 
     # --- queries

@@ -1,7 +1,7 @@
-"""What must never happen in a cluster, whatever the medium does to it.
+"""The safety invariants of a simulated cluster, which must hold under any network fault.
 
 Owns the checks of one run, made as it runs; a step costs O(its outputs). Part of the simulator; no
-machine uses it. Knows nothing of links and faults (cluster.py), so that the checks apply to a
+state machine uses it. Independent of links and faults (cluster.py), so that the checks apply to a
 recorded run of real processes too.
 """
 
@@ -41,7 +41,7 @@ _CLOCKS: Final = ("member_time", "event_time", "query_time")
 
 
 class InvariantBroken(AssertionError):
-    """Something happened that must never happen, or a cluster does not agree.
+    """An invariant was violated, or the cluster did not converge.
 
     Attributes:
         rule: A short stable word; see `Invariants`, and `Cluster` for `delivery` and
@@ -90,8 +90,9 @@ class Invariants:
         """Begin without members.
 
         Args:
-            every: In every so many steps the machine checks itself; 0 is never.
-            coalesced: Whether changes of members are gathered, and so may skip a step.
+            every: Interval in steps at which a state machine checks its own invariants; 0 for
+                never.
+            coalesced: Whether changes of members are coalesced, and so may skip a step.
             events_max: How many events one input may deliver.
         """
         self._every = every
@@ -101,7 +102,7 @@ class Invariants:
         self._steps = 0
 
     def born(self, name: str, recovered: Recovered) -> None:
-        """Begin the record of a member that starts from its snapshot."""
+        """Start tracking a member that starts from its snapshot."""
         self._lives[name] = _Life(recovered)
 
     def fired(self, name: str, ltime: int, before: int) -> None:
@@ -158,10 +159,10 @@ class Invariants:
                 pass
 
     def stepped(self, name: str, machine: Any, now: float) -> None:
-        """Check one machine after an input whose outputs were all seen.
+        """Check one state machine after an input whose outputs were all seen.
 
         Raises:
-            InvariantBroken: The machine breaks a rule.
+            InvariantBroken: The state machine breaks a rule.
         """
         life = self._lives[name]
         outputs, life.outputs = life.outputs, 0

@@ -1,4 +1,4 @@
-"""The contents of packets, and the states of members, in records of events and queries.
+"""Describe packets and member states for the trace of a `serfevents` simulation.
 
 >>> from serfevents.testing import Cluster
 >>> cluster, records = Cluster(seed=1), []

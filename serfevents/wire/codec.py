@@ -1,8 +1,8 @@
 """Bytes to messages and back: the contents of memberlist's user messages in Serf.
 
-Owns the layout of each message. Knows nothing of rules: every well-formed message is decoded. A
+Owns the layout of each message. Independent of rules: every well-formed message is decoded. A
 decoder gets the whole payload, type byte included; messages that gossip repeats are decoded once (a
-bounded memo keyed by the bytes is a pure function).
+bounded cache keyed by the bytes is a pure function).
 
 Push/pull states are in states.py; tags, which travel in memberlist's metadata, in ../tags.py.
 
@@ -137,7 +137,7 @@ decode_query = _remembered(_decode_query)
 
 
 def decode_query_response(payload: bytes) -> QueryResponse:
-    """Return an answer to a query.
+    """Return a response to a query.
 
     Raises:
         DecodeError: `payload` is malformed.
@@ -153,7 +153,7 @@ def decode_query_response(payload: bytes) -> QueryResponse:
 
 
 def decode_relay(payload: bytes) -> Relay:
-    """Return a message to pass on, with its receiver.
+    """Return a message to relay, with its receiver.
 
     Raises:
         DecodeError: `payload` is not such a message.
@@ -332,7 +332,7 @@ def nanoseconds(seconds: float) -> int:
 
 
 def encode_query_response(response: QueryResponse) -> bytes:
-    """Return an answer to a query as bytes."""
+    """Return a response to a query as bytes."""
     return _QUERY_RESPONSE + encode_map(
         [
             ("Flags", encode_uint(response.flags)),
@@ -345,7 +345,7 @@ def encode_query_response(response: QueryResponse) -> bytes:
 
 
 def encode_relay(relay: Relay) -> bytes:
-    """Return as bytes a message for another member to pass on."""
+    """Return as bytes a message for another member to relay."""
     host, port = _endpoint(relay.address, relay.name)
     to = [
         ("IP", encode_bytes(pack_ip(host) if host else b"")),
@@ -388,14 +388,14 @@ def encode_conflict_response(response: ConflictResponse | None) -> bytes:
 
 
 def conflict_response_of(member: Member) -> ConflictResponse:
-    """Return our record of a member as an answer about its disputed name."""
+    """Return our record of a member as a response about its disputed name."""
     versions = member.versions if len(member.versions) == 6 else bytes(6)
     tags = tuple(member.tags.items())
     return ConflictResponse(member.name, member.address, tags, int(member.status), versions)
 
 
 def encode_pairs(pairs: Iterable[tuple[str, str]]) -> bytes:
-    """Return a map of texts as bytes, in the order given."""
+    """Return a map of strings as bytes, in the order given."""
     return encode_map((key, encode_text(value)) for key, value in pairs)
 
 
@@ -405,7 +405,7 @@ def encode_key_request(request: KeyRequest) -> bytes:
 
 
 def encode_key_response(response: KeyResponse) -> bytes:
-    """Return our answer to a key query as bytes."""
+    """Return our response to a key query as bytes."""
     keys = encode_array(map(encode_text, response.keys)) if response.keys else NIL
     return _KEY_RESPONSE + encode_map(
         [

@@ -2,7 +2,7 @@
 
 Encoders write the old "raw" family only (no str8, no bin), integers in their shortest form, empty
 bytes as nil. Decoders accept more: raw, str8 and bin alike, any order, unknown keys, nil for the
-zero value, an array of small integers for bytes. Knows nothing of messages (codec.py).
+zero value, an array of small integers for bytes. Independent of messages (codec.py).
 
 Stricter than upstream, because no peer writes these: a struct as an array, a map for bytes or for
 an array, an integer for a bool, and unknown fields that msgpack's timestamp extension can't
@@ -24,8 +24,9 @@ from serfevents.wire.claims import check_claims
 
 Fields: TypeAlias = Mapping[bytes, object]
 
-#: Largest map that is decoded at once, in bytes. Objects take up to a hundred times their
-#: encoding (an empty map is one byte on the wire), so this bounds what a bomb may allocate.
+#: Largest map that is decoded in one piece, in bytes. Objects take up to a hundred times their
+#: encoding (an empty map is one byte on the wire), so this bounds the memory that hostile input can
+#: allocate.
 MESSAGE_SIZE_MAX: Final = 131072
 #: Most elements of a map or an array; no field has so many.
 ELEMENTS_MAX: Final = 4096
@@ -69,7 +70,7 @@ def encode_bytes(value: bytes) -> bytes:
 
 
 def encode_text(value: str) -> bytes:
-    """Return a text as raw UTF-8; surrogate escapes become the bytes that they stand for."""
+    """Return a string as raw UTF-8; surrogate escapes become the bytes that they stand for."""
     return encode_raw(value.encode("utf-8", "surrogateescape"))
 
 
@@ -77,7 +78,7 @@ def encode_uint(value: int) -> bytes:
     """Return an integer, 0 to 2**64 - 1, in its shortest form.
 
     Raises:
-        ValueError: It is negative or too large.
+        ValueError: The value is negative or too large.
     """
     if 0 <= value < 128:
         return _FIXINT[value]

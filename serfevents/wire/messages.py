@@ -1,8 +1,8 @@
 """Serf's messages, decoded.
 
-Owns their fields and type numbers; knows neither bytes (codec.py) nor what the messages cause.
-Most classes are not frozen, for speed, as each payload that arrives makes an object; treat them as
-immutable all the same: equal bytes may share one object.
+Owns their fields and type numbers; knows neither bytes (codec.py) nor what the messages cause. Most
+classes are not frozen, for speed, as each payload that arrives makes an object; treat them as
+immutable anyway: equal bytes may share one object.
 
 Source: serf/messages.go.
 """
@@ -40,10 +40,10 @@ class FilterType(IntEnum):
 
 
 class QueryFlag(IntFlag):
-    """Flags of queries and their answers.
+    """Flags of queries and their responses.
 
-    `ACK` on a query asks members to acknowledge it; on an answer it marks the acknowledgement.
-    `NO_BROADCAST` asks members not to pass the query on.
+    `ACK` on a query requests acknowledgements; on a response it marks an acknowledgement.
+    `NO_BROADCAST` means that members must not forward the query.
     """
 
     ACK = 1
@@ -84,7 +84,7 @@ class UserEvent:
 
     Attributes:
         ltime: Lamport time of the event clock.
-        name: The event's name, by which handlers choose.
+        name: The event's name, which handlers filter on.
         payload: The application's bytes.
         coalesce: Whether only the newest of a name matters.
     """
@@ -97,18 +97,18 @@ class UserEvent:
 
 @define
 class Query:
-    """A question to the cluster.
+    """A query to the cluster.
 
     Attributes:
         ltime: Lamport time of the query clock; with `id` the query's identity.
         id: A random number, u32.
-        address: Where answers go; None if the bytes were not an address.
-        source: The name of the member that asks; empty from members that don't send it.
+        address: The address for responses; None if the bytes were not an address.
+        source: The name of the member that sent the query; empty from members that don't send it.
         filters: Encoded filters, all of which must match.
         flags: See `QueryFlag`.
-        relay_factor: Further members, 0 to 255, through which an answer is sent too.
-        timeout: Seconds for which the asker waits for answers; may be negative.
-        name: The query's name; `_serf_*` are Serf's own.
+        relay_factor: Further members, 0 to 255, through which a response is sent too.
+        timeout: Seconds for which the originator waits for responses; may be negative.
+        name: The query's name; `_serf_*` is reserved for Serf.
         payload: The application's bytes.
     """
 
@@ -126,14 +126,14 @@ class Query:
 
 @define
 class QueryResponse:
-    """An answer to a query, or its acknowledgement.
+    """A response to a query, or its acknowledgement.
 
     Attributes:
         ltime: The query's `ltime`.
         id: The query's `id`.
         source: The name of the member that answers.
         flags: `QueryFlag.ACK` if it is an acknowledgement.
-        payload: The answer.
+        payload: The response.
     """
 
     ltime: int
@@ -145,7 +145,7 @@ class QueryResponse:
 
 @define
 class Relay:
-    """An answer to be passed on.
+    """A response that another member should relay.
 
     Attributes:
         address: The receiver's address; None if the bytes were not an address.
@@ -160,14 +160,14 @@ class Relay:
 
 @frozen
 class NodeFilter:
-    """Only the named members are asked."""
+    """A filter that selects the named members."""
 
     names: tuple[str, ...]
 
 
 @frozen
 class TagFilter:
-    """Only members are asked whose tag matches the expression; a missing tag is empty."""
+    """A filter that selects members whose tag matches the expression; a missing tag is empty."""
 
     tag: str
     expression: str
@@ -185,7 +185,7 @@ class ConflictResponse:
         address: Its address; None if the bytes were not an address.
         tags: Its tags, as pairs.
         status: Serf's number of its status.
-        versions: Protocol minimum, maximum, current; then those of the delegate.
+        versions: Protocol minimum, maximum, current; then the delegate's three versions.
     """
 
     name: str
@@ -221,7 +221,7 @@ class KeyResponse:
 
 @define
 class PushPull:
-    """A member's whole view, exchanged from time to time.
+    """A member's whole view, exchanged periodically.
 
     Attributes:
         ltime: Its member clock.

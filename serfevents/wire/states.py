@@ -1,11 +1,11 @@
 """Push/pull states: a member's whole view as bytes, and back.
 
 Owns the layout, and the bounds of what a peer's state may cost: it is read value by value, and
-unknown fields are skipped without building them. Knows nothing of how states are merged.
+unknown fields are skipped without building them. Independent of how states are merged.
 
-Three fields are ours alone; Serf ignores them. `LeavingMembers` has those that are about to leave
-and `StayingMembers` those whose join has the Lamport time of a leave, so that two members can agree
-about them; `CC` keeps an event's coalesce flag.
+Three fields are Shoal extensions; Serf ignores them. `LeavingMembers` has those that are about to
+leave and `StayingMembers` those whose join has the Lamport time of a leave, so that two members can
+agree about them; `CC` keeps an event's coalesce flag.
 
 Source: serf/messages.go messagePushPull, serf/delegate.go LocalState.
 """
@@ -85,9 +85,9 @@ def decode_state(data: bytes, *, size_max: int, members_max: int, events_size_ma
 
     Args:
         data: The whole state, type byte first.
-        size_max: Most bytes.
-        members_max: Most members that it may name.
-        events_size_max: Most bytes of names and payloads of events.
+        size_max: Maximum size in bytes.
+        members_max: Maximum number of members that it may name.
+        events_size_max: Maximum number of bytes of names and payloads of events.
 
     Raises:
         DecodeError: `unknown-type`, `malformed`, `bad-field` or `too-large`.
@@ -228,7 +228,7 @@ class _StateReader:
         return self._raw().decode("utf-8", "surrogateescape")
 
 
-#: First bytes of longer texts and bytes: bin8 to bin32, str8, raw16, raw32.
+#: First bytes of longer strings and bytes: bin8 to bin32, str8, raw16, raw32.
 _RAW: Final = (0xC4, 0xC5, 0xC6, 0xD9, 0xDA, 0xDB)
 
 _FIELDS: dict[bytes, tuple[str, Callable[[_StateReader], Any]]] = {
@@ -244,5 +244,5 @@ _FIELDS: dict[bytes, tuple[str, Callable[[_StateReader], Any]]] = {
 
 
 def in_ltime_order(events: Iterable[UserEvent]) -> list[UserEvent]:
-    """Return events sorted by Lamport time; those of one time keep their order."""
+    """Return events sorted by Lamport time; events with equal times keep their order."""
     return sorted(events, key=_by_ltime)
