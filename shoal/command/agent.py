@@ -1,4 +1,4 @@
-"""`shoal agent`: a member of a Serf cluster; the flags are Serf's, and `serf` drives it."""
+"""`shoal agent`: a Serf agent with Serf's flags, which the `serf` command can control."""
 
 from shoal.serf.process import main
 

@@ -61,7 +61,7 @@ def main(arguments: Sequence[str], program: str) -> int:
 
 
 def play(options: argparse.Namespace, parser: Parser) -> int:
-    """Run until the time is up or a signal comes; return the exit code."""
+    """Run until the duration has elapsed or a signal arrives; return the exit code."""
     check(options, parser)
     names = (attribute.name for attribute in Options.__attrs_attrs__)
     chosen = {name: getattr(options, name) for name in names}
@@ -70,7 +70,7 @@ def play(options: argparse.Namespace, parser: Parser) -> int:
 
 
 def check(options: argparse.Namespace, parser: Parser) -> None:
-    """Check arguments that are wrong only together, and those without a type."""
+    """Validate combinations of arguments, and arguments that have no argparse type."""
     last_port = options.bind[1] + options.members - 1
     if last_port > 65535:
         parser.error(f"argument --bind: the last member would have port {last_port}")

@@ -35,7 +35,7 @@ def main(arguments: Sequence[str], program: str) -> int:
 def play(
     options: argparse.Namespace, parser: argparse.ArgumentParser, *, needs_picture: bool = True
 ) -> int:
-    """Run both profiles, print the table, and draw the picture if it is wanted.
+    """Run both profiles, print the table, and draw the map if it was requested.
 
     Args:
         options: The command line.

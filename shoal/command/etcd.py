@@ -1,4 +1,4 @@
-"""`shoal etcd`: a server in the place of etcd's."""
+"""`shoal etcd`: an etcd-compatible server."""
 
 from __future__ import annotations
 

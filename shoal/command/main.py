@@ -16,7 +16,7 @@ import shoal
 from shoal.process.exit_codes import run_and_report
 from shoal.process.menu import choose
 
-#: The commands, the ones for newcomers first.
+#: The commands, with the introductory ones first.
 COMMANDS = {
     "cluster": "run several members with faults, and show failure detection",
     "serve": "run a server of a replicated store",
@@ -50,7 +50,7 @@ def run(words: Sequence[str]) -> int:
 
 def call(name: str, arguments: Sequence[str]) -> int:
     """Load a command and run it."""
-    # Else Python looks for garbage among all that is loaded: meanwhile, and before it ends.
+    # Avoid garbage collection of the imported modules, both during the import and at exit.
     atexit.register(gc.freeze)
     gc.disable()
     try:

@@ -1,4 +1,4 @@
-"""`shoal members`: the members of a cluster, as one of them knows them."""
+"""`shoal members`: list the members of a cluster, as one member sees them."""
 
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ from shoal.process.run import run
 
 LOGGER = logging.getLogger("shoal.serve")
 
-#: How the state of a server begins that has a vote in a store with a leader.
+#: The prefix of the status line of a voter in a cluster that has a leader.
 READY = "the store is ready"
 
 #: The port for Prometheus, if `--metrics` names none.
@@ -194,7 +194,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
 
 
 async def serve(node: Node, expect: int, port: Address | None = None) -> int:
-    """Run a server until it is cancelled, or can't go on."""
+    """Run a server until it is cancelled or stops permanently."""
     try:
         await node.start()
     except CannotStart as error:
@@ -206,7 +206,7 @@ async def serve(node: Node, expect: int, port: Address | None = None) -> int:
         logged = last = ""
         while True:
             state = state_of(node, expect)
-            if state == last != logged:  # a state that lasts only a moment is not worth a line
+            if state == last != logged:  # do not log transient states
                 LOGGER.info("%s: %s", node.name, state)
                 logged = state
             last = state
@@ -219,7 +219,7 @@ async def serve(node: Node, expect: int, port: Address | None = None) -> int:
 
 
 async def offer_metrics(node: Node, expect: int, at: Address) -> None:
-    """Answer Prometheus and supervisors from now on."""
+    """Start serving `/metrics` and `/ready`."""
 
     def missing() -> str:
         state = state_of(node, expect)
@@ -232,7 +232,7 @@ async def offer_metrics(node: Node, expect: int, at: Address) -> None:
 
 
 def with_flags(text: str) -> str:
-    """Return a message with the flags in place of the arguments of `Node`.
+    """Return a message with the argument names of `Node` replaced by flag names.
 
     >>> with_flags("bind='x:y': not a port"), with_flags("choose another store_port=")
     ("--bind 'x:y': not a port", 'choose another --store-port')
@@ -245,10 +245,10 @@ def with_flags(text: str) -> str:
 
 
 def state_of(node: Node, expect: int) -> str:
-    """Return `status`, also while the server waits for room on its disk.
+    """Return `status`, even while the server is waiting for free disk space.
 
     Raises:
-        NotRunning: It has ended for good.
+        NotRunning: The server has stopped permanently.
     """
     try:
         return node.inspect(lambda core: status(core, expect))
@@ -259,7 +259,7 @@ def state_of(node: Node, expect: int) -> str:
 
 
 def places(node: NodeCore) -> str:
-    """Return the line with the addresses for members and for the store."""
+    """Return the log line with the gossip address and the store address."""
     machine = node.machine
     assert machine.store is not None
     store = machine.servers[machine.store.raft.id].address
@@ -287,11 +287,11 @@ def status(node: NodeCore, expect: int) -> str:
 
 
 def describe_bootstrap_wait(servers: Mapping[str, ServerInfo], expect: int) -> str:
-    """Return what a server waits for that belongs to no cluster yet.
+    """Describe what a server without a cluster is waiting for.
 
     Args:
-        servers: The known servers by their ids, ours among them.
-        expect: How many found a cluster; 0 if ours only joins one.
+        servers: The known servers by ID, including this one.
+        expect: Number of servers needed to bootstrap a cluster; 0 if this server only joins one.
     """
     here = [known for known in servers.values() if known.is_alive]
     if not expect and len(here) < 2:
@@ -309,12 +309,12 @@ def describe_bootstrap_wait(servers: Mapping[str, ServerInfo], expect: int) -> s
 def describe_leader_wait(
     voters: AbstractSet[str], names: Mapping[str, str], here: AbstractSet[str]
 ) -> str:
-    """Return what a store without a leader waits for.
+    """Describe what a cluster without a leader is waiting for.
 
     Args:
         voters: The ids of the servers that vote.
         names: The names of all known servers, by their ids.
-        here: The ids of those that are alive.
+        here: The ids of the servers that are alive.
 
     >>> describe_leader_wait({"a.1", "b.1", "c.1"}, {"a.1": "a", "b.1": "b"}, {"a.1"})
     'waits for a leader; 2 of 3 servers must be there, and b, c are not'

@@ -1,4 +1,4 @@
-"""`shoal visualise`: a page that plays a run of any protocol."""
+"""`shoal visualise`: write an HTML page that replays a run of any protocol."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The background thread on which members and nodes run, whatever the application does.
+"""The background I/O thread (the engine), which runs members and nodes outside the application.
 
 | module | purpose |
 |---|---|

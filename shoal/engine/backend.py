@@ -1,4 +1,4 @@
-"""Which engine a member or node starts on: the process's thread, unless a program chose another."""
+"""Selects the engine for a member or node: the process's I/O thread, unless overridden."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ _T = TypeVar("_T")
 
 
 class Engine(Protocol):
-    """What runs the protocols, as applications' objects see it.
+    """An engine as seen by asyncio callers.
 
     Attributes:
-        is_forked: Whether it was left behind in the process that this one was forked from.
+        is_forked: Whether this process is a fork, so that the engine runs only in the parent.
     """
 
     is_forked: bool
@@ -27,40 +27,40 @@ class Engine(Protocol):
         """Whether the running event loop is the engine's."""
 
     async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        """Run a coroutine there, and return its result."""
+        """Run a coroutine on the engine, and return its result."""
 
     def ask(self, question: Callable[[], _T]) -> _T:
-        """Call a function there, and return its result."""
+        """Call a function on the engine, and return its result."""
 
     def look(self, question: Callable[[], _T]) -> _T:
-        """Call a function that changes nothing, while nothing changes there."""
+        """Call a read-only function while the engine is paused, and return its result."""
 
 
 class ThreadsEngine(Protocol):
-    """What runs the protocols, as threads see it that have no event loop.
+    """An engine as seen by threads without an event loop.
 
     Attributes:
-        is_forked: Whether it was left behind in the process that this one was forked from.
+        is_forked: Whether this process is a fork, so that the engine runs only in the parent.
     """
 
     is_forked: bool
 
     def wait(self, work: Coroutine[Any, Any, _T], *, until: float | None = None) -> _T:
-        """Run a coroutine there, and block this thread until it ends."""
+        """Run a coroutine on the engine, and block this thread until it finishes."""
 
     def ask(self, question: Callable[[], _T]) -> _T:
-        """Call a function there, and return its result."""
+        """Call a function on the engine, and return its result."""
 
 
 class ChosenEngine(Engine, ThreadsEngine, Protocol):
-    """One that a program chose in the place of the process's thread."""
+    """An engine that a program has chosen instead of the process's I/O thread."""
 
     def core(self, kind: type[_T]) -> type[_T]:
-        """Return what to start in the place of a member's or a node's core."""
+        """Return the class to instantiate instead of a member's or a node's core class."""
 
 
 class SameLoop:
-    """Runs everything on the caller's event loop, as tests in virtual time need it."""
+    """Runs everything on the caller's event loop, for tests in virtual time."""
 
     is_forked = False
     is_here = True
@@ -76,7 +76,7 @@ class SameLoop:
     look = ask
 
     def wait(self, work: Coroutine[Any, Any, _T], *, until: float | None = None) -> _T:
-        """Refuse: the coroutine would need the loop that waits for it."""
+        """Raise `RuntimeError`: blocking would stop the event loop that the coroutine needs."""
         del until
         work.close()
         raise RuntimeError("shoal.sync can't run on the caller's event loop: use shoal.Node")
@@ -86,12 +86,12 @@ class SameLoop:
         return kind
 
 
-#: What members and nodes start on in this context; None for the process's thread.
+#: The engine for members and nodes in this context; None for the process's I/O thread.
 CHOSEN: ContextVar[ChosenEngine | None] = ContextVar("engine", default=None)
 
 
 class _Shared:
-    """The thread of this process, as long as somebody uses it."""
+    """The process's I/O thread, which runs for as long as it has users."""
 
     def __init__(self) -> None:
         self._guard = threading.Lock()
@@ -106,7 +106,7 @@ class _Shared:
             return self._engine
 
     def leave(self, engine: ThreadEngine) -> bool:
-        """Return whether nobody uses it any more."""
+        """Remove a user; return whether it was the last one."""
         if engine is not self._engine:  # after a fork
             return False
         with self._guard:
@@ -129,12 +129,12 @@ def core(kind: type[_T]) -> type[_T]:
 
 
 def acquire() -> Engine:
-    """Return the engine to start on; give it back by `release`."""
+    """Return the engine to start on; call `release` when done."""
     return CHOSEN.get() or _shared.enter()
 
 
 async def release(engine: Engine) -> None:
-    """Give an engine back; its last user waits for the end of its thread."""
+    """Release an engine; the last user waits for its thread to exit."""
     if isinstance(engine, ThreadEngine) and _shared.leave(engine):
         await engine.end()
 
@@ -145,6 +145,6 @@ def acquire_thread() -> ThreadsEngine:
 
 
 def release_thread(engine: ThreadsEngine) -> None:
-    """Give an engine back; its last user blocks until the thread has ended."""
+    """Release an engine; the last user blocks until its thread has exited."""
     if isinstance(engine, ThreadEngine) and _shared.leave(engine):
         engine.end_now()

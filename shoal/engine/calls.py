@@ -1,4 +1,4 @@
-"""Calls of other event loops and threads that are under way on the engine, and their answers."""
+"""Calls from other event loops and threads that are in flight on the I/O thread."""
 
 from __future__ import annotations
 
@@ -15,34 +15,34 @@ _T_co = TypeVar("_T_co", covariant=True)
 
 
 class Pending(Protocol[_T_co]):
-    """Something that was begun, as `asyncio.Future` is."""
+    """An operation in progress, with an interface like `asyncio.Future`."""
 
     def __await__(self) -> Generator[Any, None, _T_co]:
-        """Wait for its result."""
+        """Wait for the result."""
 
     def add_done_callback(self, callback: Callable[[Any], object], /) -> None:
-        """Have a function called once it has ended."""
+        """Register a function to call when the operation is done."""
 
     def cancel(self) -> bool:
-        """End it."""
+        """Cancel the operation."""
 
     def cancelled(self) -> bool:
-        """Return whether it was cancelled."""
+        """Return whether the operation was cancelled."""
 
     def exception(self) -> BaseException | None:
-        """Return its error."""
+        """Return the operation's exception, or None."""
 
     def result(self) -> _T_co:
-        """Return its result."""
+        """Return the operation's result."""
 
 
 class Answering(Protocol):
-    """What calls need of their engine; `ThreadEngine` has it.
+    """What calls need from their engine; `ThreadEngine` implements it.
 
     Attributes:
-        calls: Those that have a task.
+        calls: The calls that have a running task.
         answered: The event loops to wake.
-        is_over: Whether it takes no more calls.
+        is_over: Whether the engine has stopped accepting calls.
     """
 
     calls: set[Call]
@@ -60,10 +60,10 @@ class Call(ABC):
 
     @abstractmethod
     def _reply(self, result: Any, error: BaseException | None) -> None:
-        """Tell the other thread (this one's work)."""
+        """Pass the outcome to the calling thread. This runs on the engine's thread."""
 
     def begin(self) -> None:
-        """Begin on the engine's thread."""
+        """Start the call on the engine's thread."""
         if self._engine.is_over:
             self._work.close()
             self._reply(None, NotRunning("it has left"))
@@ -72,10 +72,10 @@ class Call(ABC):
             self._engine.calls.add(self)
 
     def cancel(self) -> None:
-        """Cancel it where it waits for something; this comes after `begin`.
+        """Cancel the call at its next suspension point. This is called after `begin`.
 
-        It takes its first step in any case, as a coroutine does that is awaited: a `close` that is
-        cancelled at once has closed what it can.
+        The coroutine always runs its first step, as it would if it were awaited directly. A `close`
+        that is cancelled immediately has therefore still closed what it can.
         """
         if self.task is not None:
             asyncio.get_running_loop().call_soon(self.task.cancel)
@@ -109,7 +109,7 @@ class CoroutineCall(Call):
 
 
 class CallbackCall:
-    """Something that another event loop has begun on the engine, and that tells its end."""
+    """A call from another event loop that reports its completion by callback, without a task."""
 
     __slots__ = ("_answer", "_caller", "_engine", "_pending")
 
@@ -120,7 +120,7 @@ class CallbackCall:
         self._pending: Pending[Any] | None = None
 
     def begin(self, function: Callable[..., Pending[Any]], arguments: tuple[Any, ...]) -> None:
-        """Begin on the engine's thread."""
+        """Start the call on the engine's thread."""
         if self._engine.is_over:
             self._reply(None, NotRunning("it has left"))
             return
@@ -132,7 +132,7 @@ class CallbackCall:
             self._pending.add_done_callback(self._ended)
 
     def cancel(self) -> None:
-        """Cancel it; this comes after `begin`."""
+        """Cancel the call. This is called after `begin`."""
         if self._pending is not None:
             self._pending.cancel()
 
@@ -150,7 +150,7 @@ class CallbackCall:
 
 
 def settle(answer: asyncio.Future[Any], result: Any, error: BaseException | None) -> None:
-    """Set an answer, on the caller's thread, unless the caller was cancelled."""
+    """Set a future's outcome on the caller's thread, unless the caller was cancelled."""
     if answer.done():
         return
     if error is None:
@@ -162,7 +162,7 @@ def settle(answer: asyncio.Future[Any], result: Any, error: BaseException | None
 
 
 class BlockingCall(Call):
-    """A call from a thread that waits for its end."""
+    """A call from a thread that blocks until the call finishes."""
 
     def __init__(self, engine: Answering, work: Coroutine[Any, Any, Any]) -> None:
         super().__init__(engine, work)

@@ -1,8 +1,8 @@
-"""How long the requests of an event loop wait: only the time counts in which the loop could run.
+"""Request timeouts that exclude the time during which the event loop was blocked.
 
-An application may hold up its own event loop for longer than a request may take. By then the answer
-lies there, but the loop has not read it. So a clock stands still while the loop is held up, and
-afterwards nothing ends before the loop has had time to read what came.
+An application may block its own event loop for longer than a request's timeout. The response has
+then arrived, but the loop has not read it. The clock therefore stops while the loop is blocked, and
+afterwards no request times out before the loop has had time to read its sockets.
 """
 
 from __future__ import annotations
@@ -13,58 +13,58 @@ from math import inf
 from types import TracebackType
 from typing import Final
 
-#: The most seconds between two looks at the clock while something waits: what a loop that is held
-#: up costs a request at most.
+#: Maximum seconds between two clock checks while a timer is pending. A blocked loop costs a request
+#: at most this much of its timeout.
 STEP: Final = 0.75
 
-#: Seconds by which a look is late if the loop was held up.
+#: A check that is later than this many seconds shows that the loop was blocked.
 LATE: Final = 0.05
 
-#: Seconds that the loop then has to read what came.
+#: Seconds that the loop then gets to read its sockets.
 READING: Final = 0.25
 
 
 class DeadlineClock:
-    """The clock of the requests on one event loop, and what ends by it."""
+    """The clock and the timers for the requests on one event loop."""
 
     def __init__(self) -> None:
-        # Seconds for which the loop was held up while something waited.
+        # Total seconds for which the loop was blocked while a timer was pending.
         self._held_up = 0.0
         self._waiting: dict[Timer, None] = {}
-        # When the next look is due, by the loop's clock; `inf` if nothing waits.
+        # When the next check is due, in loop time; `inf` if no timer is pending.
         self._due = inf
         self._timer: asyncio.TimerHandle | None = None
         self._is_reading = False
 
     def time(self) -> float:
-        """Return the present time; only differences mean something."""
+        """Return the current time; only differences are meaningful."""
         now = asyncio.get_running_loop().time()
         if now > self._due + LATE and not self._is_reading:
             self._read_first(now)
         return now - self._held_up
 
     def limit(self, until: float) -> Limit:
-        """Return a limit for `with`: at `until` its body ends with a `TimeoutError`."""
+        """Return a context manager whose block raises `TimeoutError` at `until`."""
         return Limit(self, until)
 
     def call_later(self, seconds: float, function: Callable[[], None]) -> Timer:
-        """Have a function called, unless its alarm is given to `forget` before."""
+        """Schedule a function, and return a timer that `forget` cancels."""
         alarm = Timer(self.time() + seconds, function)
         self.begin(alarm)
         return alarm
 
     def begin(self, alarm: Timer) -> None:
-        """Have `alarm.ring` called when its time has come."""
+        """Schedule `alarm.ring` to be called at the timer's deadline."""
         self._waiting[alarm] = None
         if alarm.until + self._held_up < self._due:
             self._look_at(alarm.until + self._held_up)
 
     def forget(self, alarm: Timer) -> None:
-        """Let an alarm not ring."""
+        """Cancel a timer."""
         self._waiting.pop(alarm, None)
 
     def _look_at(self, due: float) -> None:
-        """Have the next look at `due`, or after a `STEP`."""
+        """Schedule the next check for `due`, or after `STEP` seconds if that is earlier."""
         loop = asyncio.get_running_loop()
         if self._timer is not None:
             self._timer.cancel()
@@ -72,27 +72,27 @@ class DeadlineClock:
         self._timer = loop.call_at(self._due, self._look)
 
     def _read_first(self, now: float) -> None:
-        """Have the clock stand still since the last look was due, and the next one come later."""
+        """Exclude the time since the check was due, and postpone the check to allow reading."""
         self._held_up += now - self._due
         self._is_reading = True
         self._look_at(now + READING)
 
     def _look(self) -> None:
-        """Ring what is due, unless the loop was held up until now."""
+        """Fire the timers that are due, unless the loop was blocked until now."""
         loop = asyncio.get_running_loop()
         now = loop.time()
         if now > self._due + LATE:
             if not self._is_reading:
                 self._read_first(now)
                 return
-            # Else who holds up the loop again and again would have requests that never end.
+            # Fire anyway; otherwise requests on a repeatedly blocked loop would never time out.
             self._held_up += now - self._due
         self._is_reading = False
         self._due, self._timer = inf, None
-        # The same sum as below: a difference may be rounded, and the next look would be due now.
+        # Use the same sum as below. A difference could be rounded and make the next check due now.
         for alarm in [each for each in self._waiting if each.until + self._held_up <= now]:
             del self._waiting[alarm]
-            loop.call_soon(alarm.ring)  # behind the tasks whose answers came in this turn
+            loop.call_soon(alarm.ring)  # after the tasks whose responses just arrived
         if self._waiting:
             self._look_at(min(each.until for each in self._waiting) + self._held_up)
 
@@ -125,7 +125,7 @@ class Limit(Timer):
         self._has_ended = False
 
     def _end(self) -> None:
-        """Cancel the block, unless it is over."""
+        """Cancel the block, unless it has already exited."""
         if self._task is not None:
             self._has_ended = True
             self._task.cancel()

@@ -1,7 +1,7 @@
-"""A thread for each call that blocks.
+"""Runs each blocking call in a new thread.
 
-Python's own executors take no more work once the main thread has ended, though others still run,
-and so do handlers of `atexit`.
+Python's executors reject work once the main thread has exited, although other threads and `atexit`
+handlers are still running.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _T = TypeVar("_T")
 
 
 def in_thread(function: Callable[_P, _T], /, *args: _P.args, **options: _P.kwargs) -> Future[_T]:
-    """Call a function in a thread of its own, which the end of the program doesn't wait for."""
+    """Call a function in a new daemon thread, which does not delay the program's exit."""
     future: Future[_T] = Future()
 
     def work() -> None:
@@ -31,7 +31,7 @@ def in_thread(function: Callable[_P, _T], /, *args: _P.args, **options: _P.kwarg
 
     try:
         Thread(target=work, name="shoal-call", daemon=True).start()
-    except RuntimeError:  # Python 3.12 starts none at the exit of a program
+    except RuntimeError:  # Python 3.12 cannot start threads during interpreter shutdown
         work()
     return future
 

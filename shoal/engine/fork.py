@@ -1,7 +1,7 @@
-"""What a forked process must let go: descriptors of things that live on in its parent.
+"""Closes, in a forked child, the file descriptors that belong to the parent's nodes.
 
-A child has copies of all descriptors. As long as it lives, they would keep a server's ports taken
-and its directory locked after the parent has ended.
+A child inherits all descriptors. While it is alive, they would keep a server's ports bound and its
+directory locked, even after the parent has exited.
 """
 
 from __future__ import annotations
@@ -16,19 +16,19 @@ _held: list[WeakMethod[Callable[[], Iterable[int]]]] = []
 
 
 def let_go_in_children(descriptors: Callable[[], Iterable[int]]) -> None:
-    """Have forked processes close descriptors.
+    """Register file descriptors that forked children must close.
 
     Args:
-        descriptors: A method that returns them. It is forgotten with its object.
+        descriptors: A bound method that returns the descriptors. It is referenced weakly.
     """
     _held[:] = [method for method in _held if method() is not None]
     _held.append(WeakMethod(descriptors))
 
 
 def _let_go() -> None:
-    """In a child, put nothing in the place of each descriptor.
+    """In a child, replace each registered descriptor with `/dev/null`.
 
-    Python's objects still own the numbers and close them some day, so they must not be reused.
+    Python objects still own the descriptor numbers and will close them, so they must not be reused.
     """
     nothing = os.open(os.devnull, os.O_RDWR)
     for held in _held:
@@ -45,7 +45,7 @@ if hasattr(os, "register_at_fork"):  # not on Windows, where nothing forks
 
 
 class ProcessBound:
-    """An object that is no good in another process, where `multiprocessing` would send it."""
+    """An object that is bound to its process, and therefore cannot be pickled."""
 
     def __reduce__(self) -> NoReturn:
         name = type(self).__name__

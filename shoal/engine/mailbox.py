@@ -1,4 +1,4 @@
-"""What other threads hand to the thread of an event loop: many things with one wake-up."""
+"""Passes batches of calls from other threads to an event loop, with one wake-up per batch."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ _here = threading.local()
 
 
 class Mailbox:
-    """Functions to call on the thread of a loop, in order.
+    """A queue of functions to call on an event loop's thread, in order.
 
-    Waking a loop takes a system call, and the other thread's turn at the interpreter. So only the
-    first function of a batch wakes it.
+    Waking a loop costs a system call and a GIL handover, so only the first function of a batch
+    wakes the loop.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -26,33 +26,33 @@ class Mailbox:
         self.will_wake = False
 
     def post(self, function: Callable[..., object], *arguments: Any) -> None:
-        """Have a function called soon; any thread may post.
+        """Schedule a function call; any thread may call this.
 
         Raises:
             RuntimeError: The loop is closed.
         """
-        self.posts.append((function, arguments))  # first, as `deliver` takes back the flag first
+        self.posts.append((function, arguments))  # first, because `deliver` clears the flag first
         self.wake()
 
     def wake(self) -> None:
-        """Have all functions called that are in `posts`, unless that is under way."""
+        """Schedule delivery of `posts`, unless it is already scheduled."""
         if not self._is_woken:
             self._is_woken = True
             self.loop.call_soon_threadsafe(self.deliver)
 
     def wake_here(self) -> None:
-        """Do the same on the thread of the loop."""
+        """Like `wake`, but called on the loop's own thread."""
         if not self._is_woken:
             self._is_woken = True
             self.loop.call_soon(self.deliver)
 
     def deliver(self) -> None:
-        """Call all functions that are there."""
+        """Call all queued functions."""
         self._is_woken = False
         while self.posts:
             try:
                 function, arguments = self.posts.popleft()
-            except IndexError:  # the loop is closed, and several threads look after the rest
+            except IndexError:  # the loop is closed, and several threads are draining the queue
                 return
             function(*arguments)
 

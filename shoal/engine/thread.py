@@ -1,8 +1,8 @@
-"""An event loop in a thread of its own, for all members and nodes of a process.
+"""The background I/O thread: one event loop for all members and nodes of a process.
 
-An application that computes, or waits for something without `await`, holds up its own event loop
-only. Other loops and threads hand their calls over by a mailbox. Between two steps of its loop the
-engine lets go of a lock, so that questions are answered in the thread that asks.
+An application that computes, or blocks without `await`, blocks only its own event loop. Other loops
+and threads submit calls through a mailbox. The thread releases a lock while it waits for I/O, so
+that read-only calls can run directly in the calling thread.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ from shoal.errors import NotRunning
 
 
 class Selector(selectors.DefaultSelector):
-    """Lets go of a lock while the loop waits.
+    """A selector that releases a lock while the loop waits for I/O.
 
     Args:
         lock: The lock.
         turn: Called before each wait; returns whether something is left to do.
 
     Attributes:
-        is_waiting: Whether the loop waits, or is about to: then it has to be woken.
-        is_back: Whether the loop has something to do, and wants the lock again.
+        is_waiting: Whether the loop is waiting or about to wait, and so must be woken.
+        is_back: Whether the loop has work to do and is reacquiring the lock.
     """
 
     def __init__(self, lock: threading.RLock, turn: Callable[[], bool]) -> None:
@@ -44,7 +44,7 @@ class Selector(selectors.DefaultSelector):
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         """Wait for events."""
-        self.is_waiting = True  # first, as others look at it after they have posted
+        self.is_waiting = True  # first, because other threads check it after posting
         if self._turn():
             timeout = 0
         self._lock.release()
@@ -66,14 +66,14 @@ class ThreadEngine:
         RuntimeError: The thread can't run an event loop.
 
     Attributes:
-        calls: Those under way.
+        calls: The calls in flight.
         answered: The event loops to wake before this one waits.
-        is_over: Whether it takes no more calls.
-        is_forked: Whether it was left behind in the process that this one was forked from.
+        is_over: Whether the engine has stopped accepting calls.
+        is_forked: Whether this process is a fork, so that the engine runs only in the parent.
     """
 
     def __init__(self) -> None:
-        # Held by the thread except while it waits. Reentrant for a logging handler that asks.
+        # Held by the thread except while it waits. Reentrant, because a logging handler may query.
         self._lock = threading.RLock()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._over = asyncio.Event()
@@ -101,7 +101,7 @@ class ThreadEngine:
     async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
         """Run a coroutine on the engine, and return its result.
 
-        If the caller is cancelled, so is the work, and its end is awaited.
+        If the caller is cancelled, the coroutine is cancelled too and awaited until it finishes.
         """
         caller = own_mailbox()
         if caller.loop is self._loop:
@@ -119,13 +119,13 @@ class ThreadEngine:
                     await call.answer
             raise
         finally:
-            del call  # an error's traceback has this frame
+            del call  # break the cycle through an exception's traceback
         return result
 
     async def call(self, begin: Callable[..., Pending[_T]], *arguments: Any) -> _T:
-        """Have something begun on the engine that tells its end, and return its result.
+        """Call `begin` on the engine, and return the result of the operation that it starts.
 
-        It takes no task there. If the caller is cancelled, so is what was begun.
+        No task is created on the engine. If the caller is cancelled, so is the operation.
         """
         caller = own_mailbox()
         if caller.loop is self._loop:
@@ -140,14 +140,15 @@ class ThreadEngine:
             self._post(call.cancel)
             raise
         finally:
-            del call, answer  # an error's traceback has this frame
+            del call, answer  # break the cycle through an exception's traceback
 
     def wait(self, work: Coroutine[Any, Any, _T], *, until: float | None = None) -> _T:
         """Run a coroutine on the engine, and block this thread until it ends; Ctrl-C cancels it.
 
         Args:
             work: The coroutine.
-            until: When it is cancelled, by `time.monotonic`; then this raises `TimeoutError`.
+            until: The deadline in `time.monotonic` time, at which the coroutine is cancelled and
+                `TimeoutError` is raised.
         """
         self._check(work)
         call = BlockingCall(self, work if until is None else self._limited(work, until))
@@ -160,7 +161,7 @@ class ThreadEngine:
                 futures.wait([call.answer])
             raise
         finally:
-            del call  # an error's traceback has this frame
+            del call  # break the cycle through an exception's traceback
         return result
 
     def ask(self, question: Callable[[], _T]) -> _T:
@@ -174,25 +175,25 @@ class ThreadEngine:
         return self.wait(answer())
 
     def look(self, question: Callable[[], _T]) -> _T:
-        """Call a function that changes nothing, while the engine changes nothing either."""
+        """Call a read-only function while the engine is paused, and return its result."""
         self._check()
         if not self.pause():
-            return self.ask(question)  # in its turn: the engine may be busy for long
+            return self.ask(question)  # queue the call: the engine may be busy for long
         try:
             return question()
         finally:
             self.resume()
 
     def pause(self) -> bool:
-        """Have the engine change nothing until `resume`; return False at once if it is busy.
+        """Pause the engine until `resume`; return False immediately if it is busy.
 
-        It never has to try for the lock again and again: who comes while it does is refused.
+        The engine cannot starve: this method fails while the engine is waiting for the lock.
         """
         may_try = not (self.is_forked or self._selector.is_back)
         return may_try and self._lock.acquire(blocking=False)
 
     def resume(self) -> None:
-        """Let the engine work again."""
+        """Resume the engine after `pause`."""
         self._lock.release()
 
     async def _limited(self, work: Coroutine[Any, Any, _T], until: float) -> _T:
@@ -216,8 +217,8 @@ class ThreadEngine:
     def _post_from(self, caller: Mailbox, function: Callable[..., object], *arguments: Any) -> None:
         self._mailbox.posts.append((function, arguments))
         if not caller.will_wake:
-            # Behind the callers that come in the same turn, and just before their loop waits: else
-            # the threads would fight for the interpreter's lock.
+            # Wake the engine after the other callers of this iteration, just before their loop
+            # waits. Otherwise the two threads would contend for the GIL.
             caller.will_wake = True
             caller.loop.call_soon(self._wake_for, caller)
 
@@ -226,20 +227,20 @@ class ThreadEngine:
         self._wake()
 
     def _wake(self) -> None:
-        """Have the engine take what was posted, unless it looks by itself."""
+        """Wake the engine if it is waiting; a running engine checks its mailbox anyway."""
         if self._selector.is_waiting:
             try:
                 self._mailbox.wake()
-            except RuntimeError:  # it has ended meanwhile
+            except RuntimeError:  # the loop has closed
                 self._refuse()
 
     def _refuse(self) -> None:
-        """Refuse the calls that came after the end of the loop."""
+        """Fail the calls that arrived after the loop stopped."""
         self._mailbox.deliver()
         self._wake_callers()
 
     def _wake_callers(self) -> None:
-        """Have other loops take their answers."""
+        """Wake the event loops that have results to collect."""
         callers, self.answered = self.answered, set()
         for caller in callers:
             with suppress(RuntimeError):  # the caller's loop is closed
@@ -248,7 +249,7 @@ class ThreadEngine:
     # --- life
 
     async def end(self) -> None:
-        """End the thread, after the calls under way."""
+        """Stop the thread after the calls in flight have finished."""
         if self.is_forked:
             return
         caller = own_mailbox()
@@ -259,7 +260,7 @@ class ThreadEngine:
         self._thread.join()
 
     def end_now(self) -> None:
-        """End the thread, after the calls under way, and block until then."""
+        """Stop the thread after the calls in flight, and block until it has exited."""
         if not self.is_forked:
             self._post(self._over.set)
             self._thread.join()
@@ -278,7 +279,7 @@ class ThreadEngine:
             self._selector.is_waiting = True  # so that later calls notice
             self._refuse()
         for tell in self._when_ended:
-            with suppress(RuntimeError):  # the loop of who waited is closed
+            with suppress(RuntimeError):  # the waiter's loop is closed
                 tell()
 
     def _make_loop(self) -> asyncio.AbstractEventLoop:
@@ -288,7 +289,7 @@ class ThreadEngine:
         return self._loop
 
     def _turn(self) -> bool:
-        """Hand over what is there before the loop waits; return whether it must not."""
+        """Deliver results and calls before the loop waits; return whether work is pending."""
         if self.answered:
             self._wake_callers()
         if self._mailbox.posts:
@@ -305,7 +306,7 @@ class ThreadEngine:
         self.is_over = True
 
     def _descriptors(self) -> Iterator[int]:
-        """In a forked process, return all descriptors; from now on every call is refused."""
+        """In a forked child, yield all descriptors, and reject every later call."""
         self.is_forked = True
         if self.is_over:
             return

@@ -1,13 +1,13 @@
-"""Metrics for Prometheus, for any server or program here.
+"""Prometheus metrics, for Shoal's servers and for applications.
 
-| module | what it owns |
+| module | purpose |
 |---|---|
-| families.py | a metric with its values, and its text in Prometheus' format |
+| families.py | metric families, and the Prometheus text format |
 | recording.py | counters, and the distribution of observed times and sizes |
-| serving.py | a port at which Prometheus finds them |
+| serving.py | an HTTP endpoint for Prometheus to scrape |
 
-What a machine counts itself is read when Prometheus asks; only what it can't know is recorded: how
-long the disk and the clients had to wait.
+The state machines' own counters are read at scrape time. Only what they cannot know is recorded
+here, such as disk and request latencies.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Metrics as values, and as the text that Prometheus reads.
+"""Metric families, and their rendering in the Prometheus text format.
 
 Source: Prometheus' text-based exposition format, version 0.0.4.
 """
@@ -15,7 +15,7 @@ from attrs import frozen
 #: The `Content-Type` of `render`.
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
-#: The labels of a value, as pairs of a name and a text.
+#: The labels of a sample, as (name, value) pairs.
 Labels: TypeAlias = tuple[tuple[str, str], ...]
 
 _FORBIDDEN: Final = re.compile(r"[^a-zA-Z0-9_:]")
@@ -40,9 +40,9 @@ class Family:
     """A metric with all its values.
 
     Attributes:
-        name: Its name; in the text `_` stands for each character that Prometheus doesn't allow.
+        name: The metric's name. Characters that Prometheus does not allow are rendered as `_`.
         kind: "counter", "gauge", "histogram" or "summary".
-        help: What it says, in one line.
+        help: A one-line description.
         samples: Its values.
     """
 
@@ -53,7 +53,7 @@ class Family:
 
 
 def gauge(name: str, help: str, value: float | Mapping[str, float], label: str = "") -> Family:  # noqa: A002  # Prometheus' word
-    """Return a value that goes up and down, or one such value for each text of a label.
+    """Return a gauge with one value, or with one value for each value of a label.
 
     >>> print(render([gauge("members", "Members.", {"alive": 2, "failed": 0}, "state")]), end="")
     # HELP members Members.
@@ -65,7 +65,7 @@ def gauge(name: str, help: str, value: float | Mapping[str, float], label: str =
 
 
 def counter(name: str, help: str, value: float | Mapping[str, float], label: str = "") -> Family:  # noqa: A002
-    """Return a value that only grows, or one such value for each text of a label."""
+    """Return a counter with one value, or with one value for each value of a label."""
     return Family(name, "counter", help, _samples(value, label))
 
 
@@ -76,7 +76,7 @@ def _samples(value: float | Mapping[str, float], label: str) -> tuple[Sample, ..
 
 
 def render(families: Iterable[Family]) -> str:
-    """Return metrics in the format that Prometheus reads."""
+    """Return metrics in the Prometheus text format."""
     return "".join(f"{line}\n" for family in families for line in _lines(family))
 
 

@@ -1,4 +1,4 @@
-"""What a server counts and measures while it works."""
+"""Counters and distributions that a server records while it runs."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from typing import Final
 
 from shoal.metrics.families import Family, Labels, Sample, counter
 
-#: The upper bounds of the buckets of times, in seconds: those of etcd's histograms.
+#: The upper bounds of the latency buckets in seconds, the same as in etcd's histograms.
 BOUNDS: Final = tuple(0.001 * 2**power for power in range(14))
 
 #: The quantiles of a summary.
 QUANTILES: Final = (0.5, 0.9, 0.99)
 
-#: Seconds for which an observed value counts for quantiles, and how many values count at most.
+#: The window for quantiles: its length in seconds, and its maximum number of values.
 RECENT: Final = 60.0
 RECENT_MAX: Final = 1024
 
@@ -30,7 +30,7 @@ class Distribution:
 
     Args:
         bounds: The upper bounds of the buckets of its histogram.
-        clock: Returns the present time in seconds.
+        clock: Returns the current time in seconds.
 
     Attributes:
         count: How many values were observed.
@@ -57,7 +57,7 @@ class Distribution:
         self._recent.append((self._clock(), value))
 
     def since(self, seconds: float = RECENT) -> list[float]:
-        """Return the values of the last seconds in order of size, at most the last 1024."""
+        """Return the values observed in the last `seconds`, sorted; at most the latest 1024."""
         begin = self._clock() - seconds
         return sorted(value for at, value in tuple(self._recent) if at >= begin)
 
@@ -93,13 +93,13 @@ class Recorder:
     """Counters and distributions by their names.
 
     Args:
-        counters: The names of counters and what they say. They are zero from the beginning, as
-            alerts compare them with earlier values.
-        summaries: The same for observed values.
-        clock: Returns the present time in seconds.
+        counters: The help text of each counter, by name. Counters are exported from the start with
+            value zero, because alerts compare them with earlier values.
+        summaries: The help text of each summary, by name.
+        clock: Returns the current time in seconds.
 
     Attributes:
-        help: What the metrics say, by their names.
+        help: The help text of each metric, by name.
         counts: The counters.
         observed: The distributions of observed values.
     """

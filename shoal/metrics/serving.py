@@ -1,4 +1,4 @@
-"""A port at which Prometheus finds the metrics of a program that serves no HTTP itself."""
+"""An HTTP endpoint for the metrics of a program that has no HTTP server."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from shoal.errors import ShoalError
 from shoal.metrics.families import CONTENT_TYPE
 
-#: Seconds that a request may take, and its most bytes.
+#: The request timeout in seconds, and the maximum request size in bytes.
 _PATIENCE: Final = 10.0
 _REQUEST_MAX: Final = 16_384
 
@@ -18,7 +18,7 @@ OK: Final = "200 OK"
 
 
 class Page(NamedTuple):
-    """What a port answers for a path."""
+    """The HTTP response for a path."""
 
     status: str
     body: str
@@ -28,16 +28,17 @@ class Page(NamedTuple):
 async def serve(
     text: Callable[[], str], host: str, port: int, *, missing: Callable[[], str] | None = None
 ) -> asyncio.Server:
-    """Answer `GET /metrics` until the server is closed, and `GET /ready` for supervisors.
+    """Serve `GET /metrics`, and `GET /ready` for supervisors, until the server is closed.
 
     Args:
         text: Returns the metrics: `node.metrics`, or a function of yours that calls `render`.
-        host: An address of this machine.
-        port: The port; 0 for a free one, which `sockets[0].getsockname()` of the result tells.
+        host: An address of this host.
+        port: The port; 0 selects a free port, which the result's `sockets[0].getsockname()`
+            returns.
         missing: Returns what the program still waits for, or "" if it is ready.
 
     Raises:
-        OSError: The port is in use, or the address is not ours.
+        OSError: The port is in use, or the address is not local.
     """
     return await serve_pages(metrics_at(text, missing), host, port)
 
@@ -45,7 +46,7 @@ async def serve(
 def metrics_at(
     text: Callable[[], str], missing: Callable[[], str] | None = None
 ) -> Callable[[str], Page]:
-    """Return what answers as `serve` does, for `serve_pages`."""
+    """Return a handler for `serve_pages` that responds as `serve` does."""
 
     def page(path: str) -> Page:
         if path == "/metrics":
@@ -59,10 +60,10 @@ def metrics_at(
 
 
 async def serve_pages(page: Callable[[str], Page], host: str, port: int) -> asyncio.Server:
-    """Answer `GET` by what a function returns for a path, until the server is closed.
+    """Serve `GET` requests with the response that `page(path)` returns, until closed.
 
     Raises:
-        OSError: The port is in use, or the address is not ours.
+        OSError: The port is in use, or the address is not local.
     """
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -78,7 +79,7 @@ async def serve_pages(page: Callable[[str], Page], host: str, port: int) -> asyn
 
 
 def _answer(head: bytes, page: Callable[[str], Page]) -> bytes:
-    """Return the answer to a request, given its first line and its headers."""
+    """Return the HTTP response, given the request line and headers."""
     method, _, rest = head.partition(b" ")
     path = rest.partition(b" ")[0].partition(b"?")[0]
     if method not in {b"GET", b"HEAD"}:

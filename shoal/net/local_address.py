@@ -1,4 +1,4 @@
-"""This host's own addresses, as the system's routes give them. Nothing is sent for it."""
+"""Finds this host's addresses from the routing table, without sending packets."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from memberlist import Address
 
 
 def reachable(bound: Address, advertised: Address | None, towards: Iterable[str] = ()) -> Address:
-    """Return the address that others reach us at: the advertised one, or the one we listen at.
+    """Return the address to advertise: the given one, or else the bound one.
 
-    If that stands for all addresses of the host, return the one that `own_host` finds.
+    If that is a wildcard address, return the address that `own_host` finds.
 
     Args:
-        bound: The address that we listen at.
-        advertised: The one that the user gave, or None.
+        bound: The listening address.
+        advertised: The address that the user specified, or None.
         towards: IPs of other members, if any are known.
     """
     host, port = advertised or bound
@@ -30,12 +30,12 @@ def reachable(bound: Address, advertised: Address | None, towards: Iterable[str]
 def moved_to(announced: Address, bound: Address) -> Address | None:
     """Return the host's new address if it no longer has the announced one, or None.
 
-    An announced address that the host still has is kept, even if its routes prefer another. None
-    also without a network, as there is no better address then.
+    An advertised address that the host still has is kept, even if its routes prefer another.
+    Without a network the result is also None, because no better address exists.
 
     Args:
-        announced: The address that we announced to others.
-        bound: The address that we listen at, which stands for all of the host.
+        announced: The currently advertised address.
+        bound: The listening address, which is a wildcard.
     """
     if not ip_address(announced[0]).is_loopback and has(announced[0]):
         return None
@@ -54,18 +54,20 @@ def has(host: str) -> bool:
     return True
 
 
-#: Addresses outside every network, which lead to the default route.
+#: Documentation addresses, which belong to no real network and so select the default route.
 OUTSIDE = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
 
 
 def own_host(family: socket.AddressFamily, towards: Iterable[str] = ()) -> str:
-    """Return the address at which others reach a socket that listens at all addresses.
+    """Return the address at which peers can reach a socket bound to a wildcard address.
 
-    Virtual machines may all have the same address on the way outside, and closed networks have no
-    way outside. So the route to another member counts first, and at last any interface.
+    Virtual machines may share one address on their default route, and isolated networks have no
+    default route. The route to another member is therefore preferred, and any interface is the last
+    resort.
 
     Args:
-        family: The socket's. One for IPv6 takes IPv4 too, where the host has no other address.
+        family: The socket's address family. IPv6 falls back to IPv4 if the host has no IPv6
+            address.
         towards: IPs of other members.
 
     Returns:
@@ -75,7 +77,7 @@ def own_host(family: socket.AddressFamily, towards: Iterable[str] = ()) -> str:
     for version in families:
         targets = [ip for ip in towards if (":" in ip) == (version == socket.AF_INET6)]
         sources = {ip: _source(version, (ip, 9)) for ip in (*targets, OUTSIDE[version])}
-        routed = [found for ip, found in sources.items() if found != ip]  # else that is ourselves
+        routed = [found for ip, found in sources.items() if found != ip]  # skip local targets
         for found in (*routed, *_of_interfaces(version)):
             ip = ip_address(found or 0)  # the loopback interface reports the unspecified address
             if not (ip.is_unspecified or ip.is_loopback or ip.is_link_local):
@@ -94,7 +96,7 @@ def _source(family: int, to: tuple[str, int], *options: tuple[int, int, bytes]) 
 
 
 def _of_interfaces(family: int) -> Iterator[str]:
-    """Return the address of each interface: the one that it would send to a group from."""
+    """Yield each interface's address, as the source address of a multicast packet."""
     with suppress(OSError):
         for index, _ in socket.if_nameindex():
             if family == socket.AF_INET6:

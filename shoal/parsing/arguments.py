@@ -6,7 +6,7 @@ from shoal.parsing.text import parse_key
 
 
 def read_key(key: str | bytes | None) -> bytes | None:
-    """Return the bytes of a valid key."""
+    """Validate an encryption key and return its bytes."""
     if key is None:
         return None
     if not isinstance(key, (str, bytes)):
@@ -15,7 +15,7 @@ def read_key(key: str | bytes | None) -> bytes | None:
 
 
 def check_count(argument: str, count: int, least: int) -> int:
-    """Return a whole number that is not below `least`."""
+    """Validate and return an integer that is at least `least`."""
     if type(count) is not int:
         raise TypeError(f"{argument} must be a whole number, not {count!r}")
     if count < least:
@@ -24,7 +24,7 @@ def check_count(argument: str, count: int, least: int) -> int:
 
 
 def check_request_timeout(seconds: float) -> float:
-    """Return a valid number of seconds to wait."""
+    """Validate and return a positive timeout in seconds."""
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
         raise TypeError(f"timeout must be a number of seconds, not {seconds!r}")
     if not seconds > 0:

@@ -1,4 +1,4 @@
-"""Durations: Go's as text, such as "1h30m" and "1.5s", and those of the store."""
+"""Parses and formats Go durations such as "1h30m" and "1.5s", and converts TTLs for the store."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Final
 
 SECOND: Final = 1_000_000_000
 
-#: Seconds below which a ttl must be: the store counts milliseconds in 63 bits.
+#: The exclusive upper bound of a TTL in seconds, because the store counts milliseconds in 63 bits.
 LIFE_MAX = 1e15
 
 _UNITS: Final = {

@@ -1,4 +1,4 @@
-"""Text for people and from them: addresses, keys, files, and names that other machines chose."""
+"""Parses encryption keys and text files, and escapes untrusted strings for output."""
 
 from __future__ import annotations
 
@@ -11,17 +11,18 @@ if TYPE_CHECKING:
 #: Sizes of keys in bytes: AES-128, AES-192 and AES-256.
 KEY_SIZES: Final = (16, 24, 32)
 
-#: From base64's alphabet for file names and URLs to the common one.
+#: Maps the URL-safe base64 alphabet to the standard one.
 _PLAIN_ALPHABET: Final = str.maketrans("-_", "+/")
 
 
 def parse_key(key: str | bytes) -> bytes:
     r"""Return a key's bytes, given as bytes or as `serf keygen` prints it.
 
-    Line ends, spaces and missing padding don't matter, nor the alphabet for URLs.
+    Whitespace and missing padding are ignored, and URL-safe base64 is accepted.
 
     Raises:
-        ValueError: It is not base64, or does not have 16, 24 or 32 bytes. The key is not shown.
+        ValueError: The key is not base64, or does not have 16, 24 or 32 bytes. The key is not
+            shown.
 
     >>> parse_key("AAECAwQFBgcICQoLDA0ODw==\n") == bytes(range(16))
     True
@@ -43,11 +44,11 @@ def parse_key(key: str | bytes) -> bytes:
 
 
 def read_text_file(path: str | PathLike[str]) -> str:
-    """Return the text of a file, whatever program saved it, with plain line ends.
+    """Return a file's text, detecting its encoding and normalising its line endings.
 
     Raises:
-        OSError: It can't be read.
-        ValueError: It is not text; the message says why.
+        OSError: The file can't be read.
+        ValueError: The file is not text; the message says why.
     """
     with open(path, "rb") as file:  # noqa: PTH123 - `pathlib` takes a while to load
         return decode_text(file.read())
@@ -65,8 +66,8 @@ def decode_text(data: bytes) -> str:
 def printable(text: str) -> str:
     r"""Return the text with every character that can't be printed escaped.
 
-    Names and tags come from other machines: they must not end the line, forge another line, or
-    control the terminal.
+    Names and tags come from other hosts: they must not end the line, forge another line, or control
+    the terminal.
 
     >>> printable("web1"), printable("a\nb"), printable("\x1b[2J")
     ('web1', 'a\\nb', '\\x1b[2J')

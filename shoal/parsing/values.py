@@ -1,7 +1,7 @@
-"""The reading of values of flags and configuration files.
+"""Parses the values of flags and configuration files.
 
-People copy values out of files and terminals. So space around a value is ignored where it has no
-meaning, and each error shows the value and how to write it.
+Values are often pasted from files and terminals, so surrounding whitespace is ignored where it has
+no meaning. Each error shows the value and the correct form.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from shoal.parsing.text import parse_key
 
 _T = TypeVar("_T")
 
-#: What reads a flag's text or a file's value.
+#: A function that parses a flag's string or a configuration file's value.
 Read: TypeAlias = Callable[[object], Any]
 
 _KINDS: Final = {
@@ -29,7 +29,7 @@ _KINDS: Final = {
 
 
 def read_duration(text: str) -> float:
-    """Read the seconds of a duration as Go writes it: `1m30s`, `250ms`.
+    """Parse a Go duration such as `1m30s` or `250ms`, and return seconds.
 
     Raises:
         ValueError: `text` is not a duration, or less than 0.
@@ -54,12 +54,12 @@ def read_key(text: str) -> bytes:
 
 
 def read_text(value: object) -> str:
-    """Read a text, without the space around it."""
+    """Read a string, and strip surrounding whitespace."""
     return typed(value, str).strip()
 
 
 def read_word(value: object) -> str:
-    """Read one of several words, in upper or lower case."""
+    """Read a keyword, ignoring case."""
     return read_text(value).lower()
 
 
@@ -70,15 +70,15 @@ def read_level(value: object) -> str:
 
 
 def read_texts(value: object) -> tuple[str, ...]:
-    """Read a list of texts, or one."""
+    """Read a list of strings, or a single string."""
     values = [value] if isinstance(value, str) else typed(value, list)
     return tuple(read_text(text) for text in values)
 
 
 def read_addresses(value: object) -> tuple[str, ...]:
-    """Read a list of addresses; one text may hold several, with commas between them.
+    """Read a list of addresses; one string may contain several, separated by commas.
 
-    An empty text is kept, so that the agent can warn of it.
+    An empty string is kept, so that the agent can warn about it.
     """
     found = [(text, part.strip()) for text in read_texts(value) for part in text.split(",")]
     return tuple(part for text, part in found if part or not text)
@@ -95,7 +95,7 @@ def read_tags(value: object) -> dict[str, str]:
 
 
 def read_flag(value: object) -> bool:
-    """Read a truth value."""
+    """Read a boolean."""
     if isinstance(value, str):
         word = value.strip().lower()
         if word not in ("true", "false", "1", "0", "t", "f"):
@@ -105,7 +105,7 @@ def read_flag(value: object) -> bool:
 
 
 def read_count(value: object) -> int:
-    """Read a whole number; a file may have it as 5.0 or in quotes, and as `true` for 1."""
+    """Read an integer; a file may also write it as 5.0, in quotes, or as `true` for 1."""
     if isinstance(value, bool):
         return value
     if isinstance(value, float) and value.is_integer():
@@ -135,7 +135,7 @@ def typed(value: object, kind: type[_T], name: str = "") -> _T:
 
 
 def merge(into: dict[str, Any], given: Mapping[str, Any]) -> None:
-    """Add settings to earlier ones: later values win, lists and objects add up."""
+    """Merge settings into earlier ones: later values win, and lists and objects are combined."""
     for name, value in given.items():
         if isinstance(value, tuple):
             into[name] = (*into.get(name, ()), *value)
@@ -145,7 +145,7 @@ def merge(into: dict[str, Any], given: Mapping[str, Any]) -> None:
             into[name] = value
 
 
-#: What reads a setting, by the type that its class declares.
+#: The parser for a setting, by its declared type.
 BY_TYPE: Final[dict[str, Read]] = {
     "bool": read_flag,
     "dict[str, str]": read_tags,

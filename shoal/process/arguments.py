@@ -1,4 +1,4 @@
-"""The types of the commands' arguments; an error is one line."""
+"""Argument types for the commands, and a parser with one-line errors."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from shoal.process.terminal import columns
 
 
 class _Formatter(argparse.HelpFormatter):
-    """Help as wide as the terminal; the original loads all kinds of compression to measure that."""
+    """Fits help to the terminal without importing `shutil`, which is slow to load."""
 
     def __init__(self, prog: str) -> None:
         super().__init__(prog, width=columns() - 2)
@@ -26,7 +26,7 @@ class Parser(argparse.ArgumentParser):
         super().__init__(**{"formatter_class": _Formatter, **options})
 
     def error(self, message: str) -> NoReturn:
-        """Print the error and end with code 2."""
+        """Print the error and exit with code 2."""
         self.exit(2, f"{self.prog}: {message} (see --help)\n")
 
 
@@ -39,7 +39,7 @@ def address(text: str) -> Address:
 
 
 def bind_address(text: str) -> Address:
-    """Read `HOST` or `HOST:PORT` to listen at; without a port, return 0 for free ports."""
+    """Parse a `HOST` or `HOST:PORT` to bind; the default port is 0, for a free port."""
     host, port = address(text)
     given = text.rpartition("]")[2].count(":") == 1
     return host, port if given else 0
@@ -54,14 +54,14 @@ def secret(text: str) -> bytes:
 
 
 def text(value: str) -> str:
-    """Read a text that is not empty."""
+    """Accept a string that is not blank."""
     if not value.strip():
         raise argparse.ArgumentTypeError("the value is empty: is a shell variable unset?")
     return value
 
 
 def utf8(value: str) -> str:
-    """Read a text whose bytes are UTF-8, as keys must be."""
+    """Accept a string that is valid UTF-8, as keys must be."""
     try:
         value.encode()
     except UnicodeEncodeError:
@@ -88,7 +88,7 @@ def add_place(parser: argparse.ArgumentParser) -> None:
 
 
 def natural(text: str) -> int:
-    """Read a whole number from 0 on."""
+    """Parse a non-negative integer."""
     if not text.isdecimal():
         raise argparse.ArgumentTypeError(f"{text!r} is not a non-negative number")
     if len(text) > 18:  # the store has 63 bits for it

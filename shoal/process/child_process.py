@@ -1,7 +1,7 @@
-"""Run another command for as long as we may: its whole process group ends with our permission.
+"""Runs a child command, and terminates its whole process group on cancellation.
 
-A command is often a script, whose work is done by its children. So all signals go to the group, and
-nothing of it is left when we return.
+A command is often a script whose children do the work. All signals therefore go to the process
+group, and no process of the group remains afterwards.
 """
 
 from __future__ import annotations
@@ -17,23 +17,22 @@ from contextlib import contextmanager, suppress
 from shoal.errors import describe_os_error
 from shoal.process.exit_codes import SIGNALLED
 
-#: Seconds that a command has to end before it is killed.
+#: Seconds that a command has to exit before it is killed.
 GRACE = 5.0
 
 #: The exit code of a shell for a command that doesn't exist, and for one that can't be run.
 NOT_FOUND, NOT_EXECUTABLE = 127, 126
 
-#: Seconds between two looks at whether a group has ended, and those that the system may take for
-#: the end of what was killed.
+#: Seconds between checks of whether a group has exited, and seconds to wait for it after SIGKILL.
 _PAUSE, _REMOVAL = 0.02, 2.0
 
-#: Signals that end a command if it doesn't go on; the others are only passed on.
+#: Signals that are followed by SIGKILL if the command keeps running; the others are only forwarded.
 _STOPPING = ("SIGINT", "SIGTERM")
 _PASSED = ("SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGWINCH")
 
 
 async def supervise(line: Sequence[str], environment: Mapping[str, str]) -> int:
-    """Run a command and return its exit code; if we are cancelled, end it first."""
+    """Run a command and return its exit code; on cancellation, terminate the command first."""
     with _without_pauses() as terminal:
         try:
             process = await asyncio.create_subprocess_exec(
@@ -42,7 +41,7 @@ async def supervise(line: Sequence[str], environment: Mapping[str, str]) -> int:
         except FileNotFoundError:
             print(f"there is no command {line[0]!r}", file=sys.stderr)
             return NOT_FOUND
-        except OSError as error:  # it is no program, or not ours to run
+        except OSError as error:  # not an executable, or no permission
             print(f"{line[0]!r} can't be run: {describe_os_error(error)}", file=sys.stderr)
             return NOT_EXECUTABLE
         group = process.pid
@@ -57,12 +56,12 @@ async def supervise(line: Sequence[str], environment: Mapping[str, str]) -> int:
 
 
 def end_group(group: int, reap: Callable[[], object] = lambda: None) -> None:
-    """End what is left of a process group: by SIGTERM, and after `GRACE` seconds by SIGKILL.
+    """Terminate a process group with SIGTERM, and after `GRACE` seconds with SIGKILL.
 
     Args:
-        group: The number of the group, which is that of its first process.
-        reap: Takes the exit code of its first process, if nobody else does: the group exists
-            until then.
+        group: The process group ID, which is the PID of the group leader.
+        reap: Reaps the group leader if nothing else does; the group exists until the leader is
+            reaped.
     """
     if not hasattr(os, "killpg"):  # Windows has no groups
         with suppress(OSError):
@@ -76,13 +75,13 @@ def end_group(group: int, reap: Callable[[], object] = lambda: None) -> None:
                 reap()
                 os.killpg(group, 0)
                 time.sleep(_PAUSE)
-        except (ProcessLookupError, PermissionError):  # gone, or become another user's
+        except (ProcessLookupError, PermissionError):  # gone, or now owned by another user
             return
 
 
 @contextmanager
 def _signals_passed_on(group: int) -> Iterator[None]:
-    """Have signals for us reach the command, which decides what they mean."""
+    """Forward this process's signals to the command's process group."""
     loop = asyncio.get_running_loop()
     added: list[int] = []
 
@@ -98,7 +97,7 @@ def _signals_passed_on(group: int) -> Iterator[None]:
 
     for name in (*_STOPPING, *_PASSED):
         number = getattr(signal, name, None)
-        # What is ignored stays so, as with `nohup`.
+        # An ignored signal stays ignored, as with `nohup`.
         if number is None or signal.getsignal(number) is signal.SIG_IGN:
             continue
         with suppress(NotImplementedError, RuntimeError, ValueError):  # Windows; another thread
@@ -115,9 +114,9 @@ def _signals_passed_on(group: int) -> Iterator[None]:
 
 @contextmanager
 def _without_pauses() -> Iterator[int | None]:
-    """Return our terminal if the command should have it; Ctrl-Z does nothing meanwhile.
+    """Yield the terminal if the command should get it, and ignore Ctrl-Z during the block.
 
-    A command that is paused while others get its lock would go on as if it had it.
+    A command that is suspended while it loses its lock would resume as if it still held the lock.
     """
     try:
         terminal = sys.stdin.fileno()
@@ -140,7 +139,7 @@ def _without_pauses() -> Iterator[int | None]:
 
 
 def _give(terminal: int, group: int) -> None:
-    """Give a command the terminal."""
-    with suppress(OSError):  # it has ended already
+    """Make a process group the terminal's foreground group."""
+    with suppress(OSError):  # the group has already exited
         os.tcsetpgrp(terminal, group)
-        os.killpg(group, signal.SIGCONT)  # it may have tried to read before
+        os.killpg(group, signal.SIGCONT)  # an earlier read may have stopped the group

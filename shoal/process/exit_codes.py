@@ -1,4 +1,4 @@
-"""The end of a command that is interrupted or fails: one line, and the usual exit code."""
+"""Turns a command's failure or interruption into a one-line message and the usual exit code."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Callable
 from shoal.errors import ShoalError, Unreachable, describe_os_error
 from shoal.parsing.text import printable
 
-#: A shell adds this to the number of the signal that ended a process. So do we.
+#: The exit code after a signal is this plus the signal number, as in a shell.
 SIGNALLED = 128
 
 #: The codes after Ctrl-C, and after writing to a pipe that nobody reads: SIGINT and SIGPIPE.
@@ -27,7 +27,7 @@ def run_and_report(command: Callable[[], int], program: str) -> int:
         program: The name for messages.
     """
     _open_missing()
-    if hasattr(sys.stdout, "reconfigure"):  # the terminal may lack characters of a cluster's text
+    if hasattr(sys.stdout, "reconfigure"):  # the terminal's encoding may lack some characters
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
         code = _code(command)
@@ -35,7 +35,7 @@ def run_and_report(command: Callable[[], int], program: str) -> int:
     except KeyboardInterrupt:
         return INTERRUPTED
     except BrokenPipeError:
-        # Python flushes once more at its end, and would print an error.
+        # Python flushes again at exit, and would print an error.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return UNREAD
     except Unreachable as error:
@@ -52,9 +52,9 @@ def run_and_report(command: Callable[[], int], program: str) -> int:
 
 
 def _open_missing() -> None:
-    """Stand in for standard streams that whoever started us has closed, as some supervisors do.
+    """Open `/dev/null` for standard streams that the parent closed, as some supervisors do.
 
-    Else Python has None for them, and the next socket would get their numbers.
+    Otherwise Python sets them to None, and the next socket would get their descriptors.
     """
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:

@@ -1,4 +1,4 @@
-"""Run a coroutine as a command: end it on signals, and say why it takes long."""
+"""Runs a coroutine as a command: cancels it on signals, and reports slow steps."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ async def _cancelled_by_signals(work: Coroutine[Any, Any, int], came: list[int])
 
     for name in ("SIGTERM", "SIGHUP"):
         number = getattr(signal, name, None)
-        # What is ignored stays so, as with `nohup`.
+        # An ignored signal stays ignored, as with `nohup`.
         if number is not None and signal.getsignal(number) is not signal.SIG_IGN:
             with suppress(NotImplementedError):  # Windows has no signal handlers in its loop
                 loop.add_signal_handler(number, end, number)
@@ -54,10 +54,10 @@ def report_if_slow(text: str) -> Iterator[None]:
 
 @contextmanager
 def ended_with_its_reader() -> Iterator[None]:
-    """End the block when the reader of our output has gone, even if there is nothing to print.
+    """Cancel the block when the reader of standard output exits, even if nothing is printed.
 
     Raises:
-        BrokenPipeError: The reader has gone, as with `| head`.
+        BrokenPipeError: The reader has exited, as with `| head`.
     """
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
     assert task is not None

@@ -1,4 +1,4 @@
-"""What a server tells systemd."""
+"""Readiness notifications for systemd."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from contextlib import suppress
 
 
 def notify(state: str) -> None:
-    """Tell our state to systemd, which waits for it if the unit has `Type=notify`."""
+    """Send a state to systemd, which waits for it if the unit has `Type=notify`."""
     place = os.environ.get("NOTIFY_SOCKET", "")
     if place:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sending, suppress(OSError):

@@ -1,4 +1,4 @@
-"""Output for people: tables that fit the terminal, and the progress of long work."""
+"""Terminal output: tables that fit the terminal's width, and progress reports."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from itertools import zip_longest
 #: Spaces between two columns of a table.
 GAP = 2
 
-#: The least width to which a column is folded.
+#: The minimum width to which a column is wrapped.
 NARROWEST = 8
 
 #: Seconds until the first line of progress, and between two lines.
@@ -25,7 +25,7 @@ _AMOUNT = re.compile(r"-?[\d.,]+(%| ?[a-zA-Z]{1,2})?")
 def terminal_width() -> int | None:
     """Return the width of the terminal; None if the output is not a terminal.
 
-    Then `COLUMNS` is ignored too: it may be set where a program reads our tables.
+    `COLUMNS` is ignored in that case, because it may be set while a program parses the tables.
     """
     return columns() if sys.stdout.isatty() else None
 
@@ -42,9 +42,9 @@ def columns() -> int:
 
 
 def say(line: str) -> None:
-    """Print a line and flush it; if the reader has gone, end the process by SIGTERM.
+    """Print and flush a line; if the pipe is closed, terminate the process with SIGTERM.
 
-    For programs that print while they run: they can't return an exit code from here.
+    This is for long-running programs, which cannot return an exit code from where they print.
     """
     try:
         print(line, flush=True)
@@ -70,10 +70,10 @@ def width(text: str) -> int:
 
 
 def table(heads: Sequence[str], rows: Sequence[Sequence[object]], room: int | None = None) -> str:
-    """Return a table of rows under heads, with numbers aligned to the right.
+    """Return a table with column headings, with numbers aligned to the right.
 
-    If it is wider than `room`, rows and columns are exchanged; if it is still too wide, the
-    widest columns are folded instead.
+    If the table is wider than `room`, it is transposed. If it is still too wide, the widest columns
+    are wrapped instead.
 
     >>> print(table(("name", "age"), [("ann", 7), ("bo", 41)]))
     name  age
@@ -150,7 +150,7 @@ class Progress:
         self._written = 0
 
     def tell(self, state: str) -> None:
-        """Print the state, unless one was printed just now."""
+        """Print the state, unless a state was printed recently."""
         now = time.monotonic()
         if now < self._next:
             return

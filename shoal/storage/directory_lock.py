@@ -1,4 +1,4 @@
-"""The lock of a directory that one server uses at a time."""
+"""A file lock that gives one server exclusive use of a directory."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ _TWICE: Final = (
     "the node only where WERKZEUG_RUN_MAIN or RUN_MAIN is in the environment"
 )
 
-#: The lock files that this process holds, by device and number; and who that process was.
+#: The lock files that are held, by device and inode, with the holder's process ID.
 _held: dict[tuple[int, int], int] = {}
 
 
 class DirectoryInUse(Exception):
-    """Another server has its log in this directory; two would destroy it."""
+    """Another server is using this directory; sharing it would corrupt the log."""
 
 
 class DirectoryLock:
@@ -35,7 +35,7 @@ class DirectoryLock:
         path: The directory.
 
     Raises:
-        DirectoryInUse: Somebody holds it.
+        DirectoryInUse: The lock is already held.
         OSError: The file can't be opened, or this system has no such locks.
     """
 
@@ -62,15 +62,15 @@ class DirectoryLock:
                 text = f"{path} is in use by another process"
             raise DirectoryInUse(text) from None
         _held[self._key] = os.getpid()
-        with suppress(OSError):  # a full disk: it only helps to explain
+        with suppress(OSError):  # the PID only improves error messages
             os.ftruncate(self._file, 0)
             os.pwrite(self._file, b"%d" % os.getpid(), 0)
         let_go_in_children(self._descriptors)
 
     def release(self) -> None:
-        """Give the directory free. A second call does nothing."""
+        """Release the lock. A second call does nothing."""
         if self._file >= 0:
-            fcntl.flock(self._file, fcntl.LOCK_UN)  # for copies in other processes, too
+            fcntl.flock(self._file, fcntl.LOCK_UN)  # also for descriptors inherited by children
             os.close(self._file)
             self._file = -1
             _held.pop(self._key, None)

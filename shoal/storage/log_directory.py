@@ -1,8 +1,8 @@
 """The log of one server in a directory: `raft.wal.WalStorage` on real files.
 
-Owns the directory: its lock, and the operations of `raft.wal.Files`. `WalStorage` decides which
-file is written, synced and deleted, and is tested on a simulated disk that loses what was not
-synced. All calls block: run them in a thread of their own.
+This module implements the directory lock and the operations of `raft.wal.Files`. `WalStorage`
+decides which files are written, synced and deleted, and is tested on a simulated disk that loses
+unsynced data. All calls block, so run them in a separate thread.
 
     00000001.wal ...                  segments of the log
     00000000000000000042.snapshot     the data of a snapshot, by the number of its record
@@ -31,11 +31,11 @@ __all__ = [
     "LogDirectory",
 ]
 
-#: Syncs of one file after which it gets room: zeros behind its end, which later writes replace. The
-#: file system then need not save a new size or new blocks, which takes most of a sync's time.
+#: Number of syncs after which a file is preallocated with zeros that later writes overwrite. The
+#: file system then need not persist a new size or new blocks, which dominates the time of a sync.
 SYNCS_BEFORE_ROOM: Final = 8
 
-#: The bytes of that room.
+#: Bytes to preallocate.
 ROOM_BYTES: Final = 1 << 20
 
 #: Makes a file's content durable, and only the metadata that reading it needs.
@@ -45,11 +45,11 @@ _sync = getattr(os, "fdatasync", os.fsync)
 class LogDirectory(WalStorage):
     """A server's log on disk.
 
-    After the first error it must not be used any more, only opened again, in this process or
-    another: a sync that failed may have lost its data.
+    After an error, the object must not be used again, because a failed sync may have lost data.
+    Reopen the directory instead, in this process or another.
 
     Args:
-        path: A directory for nothing else; created if it doesn't exist.
+        path: A directory dedicated to the log; created if it doesn't exist.
         segment_bytes: The size at which a new segment begins.
         trailing: How many entries before a snapshot are kept.
 
@@ -61,7 +61,7 @@ class LogDirectory(WalStorage):
         OSError: The disk failed, or is full; `write` raises it too.
 
     Attributes:
-        log_id: 16 bytes that no other log has.
+        log_id: The log's unique, random 16-byte ID.
     """
 
     def __init__(
@@ -99,16 +99,16 @@ class LogDirectory(WalStorage):
 class Directory(Files):
     """A directory that one process uses at a time, as `raft.wal.Files`.
 
-    After a crash a file may end with zeros, as after any crash that lost data before its sync.
-    Otherwise files end where their content does.
+    After a crash, a file may end with preallocated zeros, as it might after any crash that lost
+    unsynced data. After a clean close, files end with their content.
 
     Args:
         path: The directory; created if it doesn't exist.
 
     Raises:
-        DirectoryInUse: Another process uses it.
-        OSError: It can't be created or opened; every operation may raise it. `filename` names the
-            file.
+        DirectoryInUse: Another process uses the directory.
+        OSError: The directory can't be created or opened. Every operation may raise this error.
+            `filename` names the file.
         ValueError: From every operation after `close`.
     """
 
@@ -126,8 +126,8 @@ class Directory(Files):
         except BaseException:
             self._lock.release()
             raise
-        with suppress(PermissionError):  # it belongs to another user, but we may write there
-            path.chmod(0o700)  # the log has all that was ever stored, passwords and tokens too
+        with suppress(PermissionError):  # owned by another user, but writable
+            path.chmod(0o700)  # the log may contain passwords and tokens
 
     def close(self) -> None:
         """Unlock the directory. A second call does nothing."""
@@ -212,7 +212,7 @@ class _Open:
 
     def __init__(self, directory: Path, name: str) -> None:
         self._file = os.open(directory / name, os.O_WRONLY | os.O_CREAT, 0o644)
-        # The end of the content, and the end of the room behind it.
+        # The end of the content, and the end of the preallocated space after it.
         self._end = self._room_end = os.fstat(self._file).st_size
         self._syncs = 0
 
@@ -232,7 +232,7 @@ class _Open:
         self._syncs += 1
 
     def close(self) -> None:
-        """Close the file, and remove the room that is left."""
+        """Close the file, and truncate the unused preallocated space."""
         if self._room_end > self._end:
             with suppress(OSError):  # zeros may stay
                 os.ftruncate(self._file, self._end)

@@ -54,8 +54,9 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
     def __init__(self, original: _Original) -> None:
         self._original = original
         self._engine: backend.ThreadsEngine | None = None
-        self._last_thread = 0  # the thread that stops it at the exit of the process
-        # Has one item while it runs. `setdefault` and `pop` decide races between threads.
+        self._last_thread = 0  # the thread that stops it at process exit
+        # Has one item while the object is running. `setdefault` and `pop` decide races between
+        # threads.
         self._claims: dict[None, object] = {}
 
     def __enter__(self) -> Self:
@@ -66,13 +67,13 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         self.stop()
 
     def start(self) -> None:
-        """Start without a `with` block, as in a framework; return after the first search.
+        """Start without a `with` block, and return after the first join attempt.
 
-        An object that is still running at the exit of the process is stopped then.
+        An object that is still running when the process exits is stopped automatically.
 
         Raises:
             CannotStart: The address or the directory can't be used, or the tags are too large.
-            RuntimeError: It is running already.
+            RuntimeError: The object is already running.
         """
         original: Any = self._original
         engine = backend.acquire_thread()
@@ -92,7 +93,7 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
     def stop(self) -> None:
         """Do what the end of a `with` block does: `leave`, or `close` for a server.
 
-        A server keeps its place in the cluster, because it is expected to return.
+        A server remains a member of the cluster, because it is expected to restart.
         """
         original: Any = self._original
         self._finish(original.stop)
@@ -115,10 +116,10 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         self.stop()
 
     def _cut_off(self, error: Exception) -> None:
-        """Suspend a daemon thread whose call fails because the program ends.
+        """Suspend a daemon thread whose call failed because the program is exiting.
 
-        Python stops such a thread silently at the exit, so it must not print a traceback before. If
-        a `with` block has ended instead, the exit may follow immediately.
+        Python stops daemon threads silently at exit, so the thread must not print a traceback
+        first. If a `with` block has ended instead, the exit may follow immediately.
         """
         if self._last_thread not in {0, get_ident()}:
             Event().wait()

@@ -45,7 +45,7 @@ def connect(
     user: str | None = None,
     password: str | None = None,
 ) -> Client:
-    """Return a blocking client of a store, for `with`; the arguments are those of `shoal.connect`.
+    """Return a blocking client of a store, for `with`; the arguments are as for `shoal.connect`.
 
     Any thread may use the client. In a server that forks, connect after the fork.
     """

@@ -29,7 +29,7 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
     """A node for programs without asyncio, with the methods of `shoal.Node`.
 
     A `with node.lock(...)` block cannot be interrupted when its lock is lost: check `is_held`
-    before each step that only the holder may take. The end of the block raises `LockLost`.
+    before each step that only the holder may take. Exiting the block raises `LockLost`.
 
     Args:
         name: Unique in the cluster.
@@ -38,7 +38,8 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         expect: Number of servers needed to bootstrap a new cluster. Use the same value on every
             server, and more than half of the servers you start. By default a node without `join`
             bootstraps alone, and a node with `join` waits until it is added.
-        store_port: The port that serves the store; 0 for a free port. Others learn it by gossip.
+        store_port: The port that serves the store; 0 for a free port. Other nodes learn it by
+            gossip.
         timeout: Seconds after which a request to the store fails.
         consensus: The configuration of Raft. `reuse_ids` is always on, because a server's ID names
             its disk.
@@ -53,7 +54,7 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
             `ssl.SSLContext`, or three PEM files, which are reloaded when they change: the
             certificate authority, this node's certificate, and its private key.
         advertise_store_port: The port at which others reach the store, if it is not `store_port`,
-            as behind NAT; 0 if it is.
+            for example behind NAT; 0 to advertise `store_port`.
         replicated: The classes of the replicated objects that this server runs, by object name.
     """
 

@@ -15,7 +15,7 @@ _Run: TypeAlias = Callable[[Coroutine[Any, Any, bytes]], bytes]
 
 
 class StaleReplicated(Generic[_T]):
-    """Reads the nearest copy of a replicated object, which may lack the latest commands."""
+    """Reads the nearest replica of a replicated object, which may lack the latest commands."""
 
     def __init__(self, caller: Caller, run: _Run) -> None:
         self._caller = caller
@@ -36,7 +36,7 @@ class Replicated(Generic[_T]):
 
     Attributes:
         name: The object's name.
-        stale: Reads the nearest copy, without a quorum.
+        stale: Reads the nearest replica, without a quorum.
     """
 
     def __init__(self, caller: Caller, run: _Run) -> None:

@@ -27,7 +27,7 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Args:
             key: The key.
-            stale: Read the nearest copy, which may be behind.
+            stale: Read from the nearest replica, which may be out of date.
         """
         return self._run(self._original.get(key, stale=stale))
 
@@ -80,7 +80,8 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Args:
             prefix: The prefix.
-            separator: Cut each key after it, like the names in a directory, and remove duplicates.
+            separator: Truncate each key after the first separator that follows the prefix, and
+                remove duplicates, as in a directory listing.
         """
         return self._run(self._original.keys(prefix, separator=separator))
 
@@ -122,13 +123,13 @@ class StoreMethods(BlockingWrapper[_Original]):
     def watch_all(self, prefix: str = "", *, after: int | None = None) -> Watch:
         """Watch all keys that begin with a prefix; see `watch`.
 
-        The current entries come first, in the order of their revisions. Every later change comes
-        once and in order, whichever servers fail meanwhile.
+        The current entries come first, in the order of their revisions. Every later change is
+        delivered once and in order, even if servers fail.
         """
         return Watch(self, self._original.watch_all(prefix, after=after))
 
     def execute(self, command: Command, *, actor: str | None = None) -> Result:
-        """Write any command of `kvstore`, once, and return its result, which may be a refusal.
+        """Apply any `kvstore` command once, and return its result, which may be a `Refusal`.
 
         Args:
             command: The command.
@@ -141,8 +142,8 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Args:
             command: The command.
-            stale: Read the nearest copy, which may be behind. Otherwise the result includes every
-                write that was acknowledged before the call.
+            stale: Read from the nearest replica, which may be out of date. Otherwise the result
+                includes every write that was acknowledged before the call.
             actor: The accessor of a token, where access is controlled.
         """
         return self._run(self._original.read(command, stale=stale, actor=actor))
@@ -177,7 +178,8 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         The lock is reusable and can be shared by tasks or threads; it is not reentrant. If it is
         lost, an `async with` block is cancelled and raises `LockLost`. A `with` block of
-        `shoal.sync` cannot be interrupted: `is_held` turns false, and its end raises `LockLost`.
+        `shoal.sync` cannot be interrupted: `is_held` turns false, and exiting the block raises
+        `LockLost`.
 
         Args:
             name: The key that is locked.
@@ -235,7 +237,7 @@ class StoreMethods(BlockingWrapper[_Original]):
         return Queue(self, self._original.queue(name, ttl=ttl))
 
     def register(self, key: str, value: bytes, *, ttl: float = 5.0) -> Registration:
-        """Return a context manager that keeps a key in the store while this process lives.
+        """Return a context manager that keeps a key in the store while this process is alive.
 
         The key is renewed in the background, and written again after an outage or a deletion.
 

@@ -78,7 +78,7 @@ async def delete(store: Client, options: argparse.Namespace) -> int:
 
 
 async def watch(store: Client, options: argparse.Namespace) -> int:
-    """Print the present values, then a line for each change, until interrupted."""
+    """Print the current values, then a line for each change, until interrupted."""
     watched = store.watch_all if options.prefix else store.watch
     with ended_with_its_reader():
         async for event in watched(options.name):

@@ -98,7 +98,7 @@ def read_backup(name: str | None) -> list[Put]:
     """Return the commands that write the keys of a file, or of standard input without one.
 
     Raises:
-        Refused: It is not the output of `export`.
+        Refused: The input is not the output of `export`.
     """
     data = sys.stdin.buffer.read() if name is None else Path(name).read_bytes()
     try:

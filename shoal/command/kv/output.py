@@ -1,4 +1,4 @@
-"""How the answers to the short commands of `shoal kv` are printed; each returns the exit code."""
+"""Prints the results of `get`, `put` and `delete`; each function returns the exit code."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ def main(arguments: Sequence[str], program: str) -> int:
     about = "Use the store of a running cluster."
 
     def call(name: str, rest: Sequence[str]) -> int:
-        # Behind `--` there is another command, whose flags are not ours.
+        # The arguments after `--` belong to the child command.
         cut = rest.index("--") if name == "lock" and "--" in rest else len(rest)
         command = COMMANDS[name]
         parser = Parser(prog=f"{program} {name}", description=command.about)
@@ -81,7 +81,7 @@ def store_url(text: str) -> str:
 
 
 def read_credentials(options: argparse.Namespace) -> dict[str, Any]:
-    """Return the arguments of `connect`. A variable is used only by the store that it is for."""
+    """Return the arguments of `connect`; only the store's own environment variables apply."""
     url, key, login = parse_url(options.at), options.key, options.user
     if url.scheme == "shoal" and key is None and (text := os.environ.get("SHOAL_KEY")):
         try:
@@ -124,7 +124,7 @@ def add_put(parser: Parser) -> None:
 
 
 def read_value(options: argparse.Namespace) -> None:
-    """Set `options.value` to the bytes of the value, from the file or standard input if need be."""
+    """Set `options.value` to the bytes of the value, from the file or standard input if needed."""
     if options.file is not None:
         if options.value is not None:
             raise argparse.ArgumentTypeError("either VALUE or --file, not both")
@@ -138,13 +138,13 @@ def read_value(options: argparse.Namespace) -> None:
 
 def add_delete(parser: Parser) -> None:
     """Add the arguments of `delete`."""
-    only = parser.add_mutually_exclusive_group()  # a revision is that of one key
+    only = parser.add_mutually_exclusive_group()  # a revision applies to one key
     only.add_argument("--prefix", action="store_true", help="delete all keys that begin with KEY")
     add_if_revision(only)
 
 
 def add_if_revision(parser: argparse._ActionsContainer) -> None:
-    """Add the flag for the key's present revision."""
+    """Add `--if-revision`."""
     parser.add_argument(
         "--if-revision",
         type=natural,
@@ -213,14 +213,14 @@ def read_import(options: argparse.Namespace) -> None:
 
 
 class Command(NamedTuple):
-    """One of the commands; `actions` has what each does.
+    """A subcommand of `shoal kv`; its implementation is in `actions`.
 
     Attributes:
         story: Its purpose, in one line.
         about: The description for `--help`.
         add: Adds its arguments, except for the key and the cluster.
-        read: Reads files and standard input. This is done before the event loop begins, which
-            would keep Ctrl-C from ending a read.
+        read: Reads files and standard input. This runs before the event loop starts, so that Ctrl-C
+            can interrupt a read.
         takes_key: Whether the first argument is a key.
     """
 
