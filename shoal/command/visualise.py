@@ -57,7 +57,7 @@ def _nodes(text: str) -> int:
 
 
 def _films(options: argparse.Namespace, parser: Parser) -> list[Film]:
-    """Return the films of the page."""
+    """Return the replays for the page."""
     names = list(SCENARIOS) if options.what == ["all"] else options.what
     if all(name in SCENARIOS for name in names):
         return [shoot(name, seed=options.seed, nodes=options.nodes) for name in names]

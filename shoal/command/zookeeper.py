@@ -1,4 +1,4 @@
-"""`shoal zookeeper`: a server in the place of ZooKeeper's."""
+"""`shoal zookeeper`: a ZooKeeper-compatible server."""
 
 from __future__ import annotations
 

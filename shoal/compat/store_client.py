@@ -1,4 +1,4 @@
-"""The client of earlier releases for `examples/replicated_kv.py`; new programs use `shoal.Node`."""
+"""The client of version 0.1 for `examples/replicated_kv.py`; new programs use `shoal.Node`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from shoal.node.wire.responses import Done
 
 __all__ = ["Client", "OutcomeUnknown", "RequestRefused"]
 
-#: Seconds that a server has to tell its status.
+#: The timeout of a status request, in seconds.
 ATTEMPT = 1.0
 
 
@@ -57,7 +57,7 @@ class Client:
 
     @property
     def repeated(self) -> int:
-        """How often a request was repeated."""
+        """The number of retries so far."""
         if not self._is_started:
             return 0
         return self._node._store_client().repeated  # noqa: SLF001 - of no interest to others
@@ -66,8 +66,8 @@ class Client:
         """Execute a command exactly once, and return its result, which may be a refusal.
 
         Raises:
-            OutcomeUnknown: The command may have been executed, or not.
-            RequestRefused: It was not executed, and will not be.
+            OutcomeUnknown: The command may or may not have been executed.
+            RequestRefused: The command was not executed, and will not be.
         """
         await self._start()
         try:
@@ -76,7 +76,7 @@ class Client:
             raise OutcomeUnknown(str(error)) from error
 
     async def query(self, command: Operation, *, at: str | None = None) -> Result:  # noqa: ARG002
-        """Read linearizably; errors are those of `execute`. The node chooses the server."""
+        """Read linearizably; raises as `execute` does. The node chooses the server."""
         await self._start()
         try:
             return await self._node.read(command)
@@ -105,13 +105,13 @@ class Client:
 
 
 async def status(address: Address) -> dict[str, Any] | None:
-    """Return what a server of `examples/replicated_kv.py` says of itself, or None."""
+    """Return the status of a server of `examples/replicated_kv.py`, or None."""
     channel = ClientConnection(encode_hello(Hello("client", "status")), address, lambda: None)
     try:
         async with asyncio.timeout(ATTEMPT):
             await channel.open()
             answer = await channel.request(RequestKind.RELAY, b"status")
-    except OSError:  # as are `ConnectionError` and `TimeoutError`
+    except OSError:  # includes `ConnectionError` and `TimeoutError`
         return None
     finally:
         channel.close()

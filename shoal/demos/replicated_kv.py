@@ -31,7 +31,7 @@ SERVERS = ("n1", "n2", "n3")
 CLIENTS = 8
 KEYS = 6
 
-#: How many operations each act has.
+#: The number of operations in each phase.
 ACT = 400
 
 #: Seconds that the whole demonstration may take; it takes about twenty.
@@ -42,7 +42,7 @@ LIMIT = 120.0
 
 
 class Server(NodeCore):
-    """A node that tells its state to whoever asks."""
+    """A node that reports its state in response to any relay request."""
 
     async def _relay(self, data: bytes) -> Answer:  # noqa: ARG002 - there is only one question
         store = self.machine.store
@@ -124,7 +124,7 @@ class Process:
 
 
 class Load:
-    """Clients that write, read and compare-and-set, and record the answers.
+    """Clients that write, read and compare-and-set, and record the responses.
 
     Attributes:
         recorder: The history of all operations.
@@ -170,7 +170,7 @@ class Load:
     async def _do(
         self, number: int, request: Read | Write | CompareAndSet, work: Awaitable[Any]
     ) -> Any:
-        """Run one operation, and record its call and its return; None if it has no answer."""
+        """Run one operation, and record its call and its return; None without a response."""
         operation = self.recorder.called(number, request)
         try:
             output = await work
@@ -189,7 +189,7 @@ class Load:
         await self._node.put(key, value.encode())
 
     async def _swap(self, key: str, old: str, value: str) -> bool:
-        """Compare and set: if a command were executed twice, this would show it best."""
+        """Compare and set, which is the operation most likely to expose a duplicate execution."""
         when = Check(key, target="value", operand=old.encode())
         return (await self._node.transact(Put(key, value.encode()), when=[when])).branch
 
@@ -210,7 +210,7 @@ async def demonstrate(directory: Path, seed: int, script: str) -> int:
         name: Process([*program, "--id", name, "--directory", str(directory / name)], say)
         for name in SERVERS
     }
-    logging.basicConfig(level=logging.CRITICAL)  # that servers fail is no news here
+    logging.basicConfig(level=logging.CRITICAL)  # server failures are expected here
     node = shoal.Node("clients", bind="127.0.0.1:0", join=places.values(), profile="local")
     load = Load(node)
     try:
@@ -234,7 +234,7 @@ async def play(
     seed: int,
     say: Callable[[str], None],
 ) -> None:
-    """Run all acts."""
+    """Run all phases of the demonstration."""
     say("--- three servers bootstrap a cluster; eight clients write and read")
     await asyncio.gather(*(process.start("--found") for process in processes.values()))
     clients = asyncio.create_task(load.run(seed))
@@ -273,13 +273,13 @@ async def play(
 
 
 async def states(node: shoal.Node) -> list[dict[str, Any]]:
-    """Return what the servers that can be reached say of themselves."""
+    """Return the status of each reachable server."""
     servers = list(node.machine.servers.values())
     return [state for known in servers if (state := await status(known.address)) is not None]
 
 
 def judge(recorder: Recorder, directory: Path, say: Callable[[str], None]) -> int:
-    """Print whether a store with one operation at a time could have answered so."""
+    """Check the history for linearizability, and print the verdict."""
     report = check(Registers(), recorder.operations)
     say(f"    linearizability check: {report.verdict.value.upper()}")
     if report.verdict is Verdict.ILLEGAL:

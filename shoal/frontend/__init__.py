@@ -1,6 +1,7 @@
-"""Servers that speak another product's protocol over a replicated state of their own.
+"""Shared code for servers that implement another product's protocol on a replicated state.
 
-`serving` is such a server and `node` its member of the cluster, which `direct` asks for clients, as
-`asked` tells. `replica` runs requests from the log, and `service` writes that. `testing` runs a
-server beside a test, with `faults` between it and its clients.
+`server` is the base class of such a server, `node` is its cluster member, and `replica` executes
+requests from the log. `restarts` restarts a server after a full disk, and `tls` configures its
+client ports. `testing` runs a server inside a test, and `faults` injects faults between that server
+and its clients.
 """

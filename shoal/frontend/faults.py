@@ -1,7 +1,7 @@
-"""Faults between a server and its clients, for tests: connections that stall, or are slow.
+"""Fault injection between a server and its clients, for tests: stalled or slow connections.
 
-A test's clients see what they would see of a host behind a broken network: no error, only silence
-or delay. What was sent meanwhile arrives later, in order.
+Clients observe what they would with a broken network: no error, only silence or delay. Data sent
+during a fault is delivered later, in order.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ class Faults:
         self._waiting: deque[Callable[[], None]] = deque()
 
     def cut(self) -> None:
-        """Let nothing pass, both ways."""
+        """Hold back all traffic in both directions."""
         self._is_cut = True
 
     def slow(self, seconds: float) -> None:
-        """Delay all bytes by so many seconds, both ways."""
+        """Delay all traffic in both directions by the given time."""
         self._delay = seconds
 
     def heal(self) -> None:
-        """Let everything pass again, and what was held back first."""
+        """Remove all faults, and deliver the data that was held back."""
         self._is_cut, self._delay = False, 0.0
         while self._waiting:
             self._waiting.popleft()()
 
     def carry(self, deliver: Callable[[], None], *, is_late: bool = False) -> None:
-        """Call `deliver` now, later, or when the fault is over."""
+        """Call `deliver` now, after the delay, or when the fault is healed."""
         if self._is_cut:
             self._waiting.append(deliver)
         elif self._delay and not is_late:
@@ -47,18 +47,18 @@ class Faults:
 
 
 class FaultyProtocol:
-    """A connection between a client and a server's protocol, with faults on the way."""
+    """Wraps a server's protocol to inject faults into one connection."""
 
     def __init__(self, protocol: asyncio.Protocol, faults: Faults) -> None:
         self.protocol = protocol
         self._faults = faults
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Take the socket."""
+        """Pass a fault-injecting transport to the protocol."""
         self.protocol.connection_made(cast("Any", FaultyTransport(transport, self, self._faults)))
 
     def data_received(self, data: bytes) -> None:
-        """Take bytes of the client."""
+        """Receive bytes from the client."""
         self._faults.carry(lambda: self.protocol.data_received(data))
 
     def __getattr__(self, name: str) -> Any:  # the end of the connection, and back-pressure
@@ -66,7 +66,7 @@ class FaultyProtocol:
 
 
 class FaultyTransport:
-    """The server's end of such a connection."""
+    """Wraps the server's transport to inject faults."""
 
     def __init__(self, transport: Any, protocol: FaultyProtocol, faults: Faults) -> None:
         self._transport = transport
@@ -86,11 +86,11 @@ class FaultyTransport:
         self.write(b"".join(parts))
 
     def close(self) -> None:
-        """Close the connection behind what was sent."""
+        """Close the connection after the pending data has been sent."""
         self._faults.carry(self._transport.close)
 
     def set_protocol(self, protocol: asyncio.Protocol) -> None:
-        """Have another protocol take the connection."""
+        """Switch the connection to another protocol."""
         self._protocol.protocol = protocol
 
     def get_protocol(self) -> asyncio.Protocol:

@@ -20,7 +20,7 @@ from shoal.node.server.metrics import Timings
 from shoal.node.server.server import Answering
 from shoal.node.state.replicated_store import ReplicatedStore
 
-#: Seconds between two looks whether another server leads.
+#: Seconds between checks of whether a leadership transfer has completed.
 TRANSFER_PAUSE: Final = 0.01
 
 #: Seconds for which a new cluster waits for all of its servers, before a majority bootstraps it.
@@ -34,12 +34,12 @@ T = TypeVar("T")
 
 
 class FrontendNode(NodeCore):
-    """A member of the cluster with a copy of the state.
+    """A cluster member with a replica of the state.
 
     Attributes:
-        copy: Our own copy, which may be behind.
-        on_change: Called once in a turn of the event loop in which our copy may have changed.
-        on_failure: Called when the node has stopped by itself, as after a disk error.
+        copy: The local replica, which may be out of date.
+        on_change: Called once per event-loop iteration in which the replica may have changed.
+        on_failure: Called when the node has stopped unexpectedly, for example after a disk error.
     """
 
     replica = FrontendReplica
@@ -50,7 +50,7 @@ class FrontendNode(NodeCore):
     on_change: Callable[[], None] | None = None
     on_failure: Callable[[NotRunning], None] | None = None
     _will_report = False
-    _store: ReplicatedStore  # kept for those who still ask while the node ends
+    _store: ReplicatedStore  # kept for requests that arrive during shutdown
 
     def _make(self, bound: Address, now: float) -> NodeMachine:
         machine = super()._make(bound, now)
@@ -81,22 +81,22 @@ class FrontendNode(NodeCore):
 
     @property
     def raft(self) -> Raft:
-        """Our Raft: for queries only."""
+        """This server's Raft instance, for queries only."""
         return self._store.raft
 
     @property
     def leads(self) -> bool:
-        """Whether our server leads."""
+        """Whether this server is the leader."""
         return self.raft.role is Role.LEADER
 
     @property
     def timings(self) -> Timings:
-        """How long our disk, our writes and our elections took."""
+        """The latencies of this server's disk syncs, writes and elections."""
         assert self._service is not None
         return self._service.timings
 
     def force_leave(self, name: str) -> None:
-        """Declare that a failed member has left; nothing happens to one that runs."""
+        """Declare that a failed member has left; a live member is not affected."""
         known = [each for each in self.machine.servers.values() if each.name == name]
         if known and not known[0].is_alive:
             self._call(self.machine.force_leave, name)
@@ -132,49 +132,49 @@ class FrontendNode(NodeCore):
         super()._handle(output)
 
     async def transfer(self, raft_id: str) -> None:
-        """As the leader, have another server lead; wait until one does."""
+        """Transfer leadership, and wait until this server is no longer the leader."""
         self._store.transfer(raft_id, asyncio.get_running_loop().time())
         while self.leads:  # noqa: ASYNC110 - it is over within milliseconds
             await asyncio.sleep(TRANSFER_PAUSE)
 
     def begin_change(self, request: bytes, read: Decode[T]) -> Awaitable[T]:
-        """Have a request run once, by all servers.
+        """Start a write, which is replicated and applied exactly once.
 
         Args:
             request: The request.
-            read: Makes the result of the answer, or of an error of `Requests.change`.
+            read: Converts the response, or an error of `StoreClient.write`, to the result.
         """
         return self.local_client.write(request, read)
 
     def begin_read(self, request: bytes, read: Decode[T]) -> Awaitable[T]:
-        """Have a read answered that sees everything that was acknowledged before.
+        """Start a linearizable read.
 
-        The arguments are those of `begin_change`.
+        The arguments are the same as for `begin_change`.
         """
         return self.local_client.read(request, read)
 
     def answer_soon(self, client: Answering) -> None:
-        """Have a client's answers written with those of others, before other servers get any."""
+        """Schedule a client's responses for the next batch, ahead of messages to other servers."""
         if self._service is None or self._service.is_over:
             asyncio.get_running_loop().call_soon(client.write_frames)
         else:
             self._service.answered(client)
 
     async def change(self, request: bytes) -> bytes:
-        """Have a request run once, by all servers; errors are those of `Requests.change`."""
+        """Apply a write exactly once; raises the same errors as `StoreClient.write`."""
         return await self.begin_change(request, plain)
 
     async def ask_servers(self, request: bytes) -> bytes:
-        """Return the answer to a read, which has everything that was acknowledged before."""
+        """Perform a linearizable read and return the response."""
         return await self.begin_read(request, plain)
 
     async def catch_up(self) -> None:
-        """Wait until our own copy has everything that was acknowledged before."""
-        # Another server may answer, if ours knows no leader at the moment.
+        """Wait until the local replica has applied every write acknowledged before the call."""
+        # Another server may respond if this one currently knows no leader.
         index = int.from_bytes(await self.ask_servers(b""), "big")
         await self.until(lambda: self.copy.index >= index)
 
     async def until(self, holds: Callable[[], bool]) -> None:
-        """Wait until something holds for our own copy."""
+        """Wait until a condition on the local replica holds."""
         while not holds():
             await self._moved.wait()

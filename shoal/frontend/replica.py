@@ -1,8 +1,8 @@
-"""One copy of a state that is changed by another product's requests.
+"""A replica whose state is changed by the requests of another product's protocol.
 
-An entry of the log is a request as its client sent it. Each server runs it where the entry is
-applied, so that no other change can come in between. It must use only the state, the request and
-the entry's time: no clock and no randomness.
+Each log entry contains a request as the client sent it. Every server executes the request when it
+applies the entry, so the request is atomic. Execution must be deterministic: it may use only the
+state, the request and the entry's timestamp.
 """
 
 from __future__ import annotations
@@ -19,21 +19,21 @@ from shoal.node.state.replica import Replica
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Refused
 
-#: The first byte of a request, which no command of `kvstore` has, as msgpack never begins with it.
+#: The first byte of a request. No `kvstore` command begins with it, because msgpack never uses it.
 REQUEST: Final = b"\xc1"
 
-#: Bytes of entries after which a snapshot is due if the state has no more.
+#: Total size of entries after which a snapshot is due, unless the state is larger than this.
 LOG_SIZE: Final = 64 << 20
 
 
 class FrontendReplica(Replica):
-    """The state of one server. A subclass runs the requests.
+    """The replica of one server. A subclass executes the requests.
 
     Attributes:
         config: The configuration of the store; a subclass sets its own.
         changed: Called after an entry was applied, or the whole state replaced.
-        size: Bytes of the state: those of its last snapshot, and of all entries since then.
-        size_since: Those of the entries.
+        size: The size of the last snapshot plus all later entries, in bytes.
+        size_since: The size of the entries since the last snapshot, in bytes.
         is_snapshot_wanted: Whether a snapshot is to be written after the next entry.
     """
 
@@ -51,26 +51,26 @@ class FrontendReplica(Replica):
     # --- for subclasses
 
     def run(self, request: bytes, now: int) -> bytes:
-        """Run a request at a time in milliseconds; return the answer, which is never empty.
+        """Execute a request at `now`, in milliseconds; return a non-empty response.
 
-        Refusals are answers as well: an error would stop all servers alike.
+        Errors must be returned as responses, because an exception would stop every server.
         """
         raise NotImplementedError
 
     def read(self, request: bytes) -> bytes:
-        """Answer a request that changes nothing."""
+        """Execute a read-only request."""
         raise NotImplementedError
 
     # --- as of `Replica`
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:
-        """Refuse other nodes what is no request: a command would go past all rights."""
+        """Reject raw store commands from other nodes, because they would bypass access control."""
         payload = data
         if kind == RequestKind.WRITE:
             try:
                 request = decode_request(data)
             except ValueError:
-                return None  # it is answered as malformed
+                return None  # it gets the usual error for a malformed request
             payload = request.payload if isinstance(request, SessionCommand) else b""
         if kind in (RequestKind.WAIT, RequestKind.WATCH) or (
             payload and not payload.startswith(REQUEST)
@@ -88,7 +88,7 @@ class FrontendReplica(Replica):
 
     @property
     def has_grown(self) -> bool:
-        """Whether the log is larger than the state, and large at all."""
+        """Whether a snapshot is requested, or the log exceeds both the state and `LOG_SIZE`."""
         size_before = self.size - self.size_since
         return self.is_snapshot_wanted or self.size_since > max(LOG_SIZE, size_before)
 
@@ -99,7 +99,7 @@ class FrontendReplica(Replica):
         self.changed()
 
     def snapshot_pieces(self) -> Iterator[bytes]:
-        """Return the present state in pieces; entries may be applied meanwhile."""
+        """Return the current state in chunks; entries may be applied during the iteration."""
         return self._measured(super().snapshot_pieces(), self.size_since)
 
     def _measured(self, pieces: Iterator[bytes], before: int) -> Iterator[bytes]:
@@ -112,7 +112,7 @@ class FrontendReplica(Replica):
         self.size = size + self.size_since
 
     def query(self, data: bytes) -> Answer:
-        """Answer a read; empty `data` asks only how far our copy is."""
+        """Execute a read; for empty `data`, return the replica's applied index."""
         if not data:
             return Done(self.index.to_bytes(8, "big"))
         if data.startswith(REQUEST):
@@ -129,4 +129,4 @@ class FrontendReplica(Replica):
 
 
 def _nothing() -> None:
-    """Nobody waits for changes yet."""
+    """The default callback, which does nothing."""

@@ -1,7 +1,7 @@
 """Runs a server, and restarts it after its disk was full.
 
-The whole server is restarted, not only its node. Clients' watches belong to the node's copy of the
-state, and would never fire again if their connections outlived that copy.
+The whole server is restarted, not only its node. Clients' watches belong to the node's replica, and
+would never fire again if their connections outlived that replica.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A server of another product, from its start to its end."""
+"""The lifecycle of a server that implements another product's protocol."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from shoal.net.sockets import tcp_listener
 
 
 class FrontendServer(ABC):
-    """One server, for `async with`. A subclass starts its parts, and has `_stack` end them.
+    """One server, for `async with`. A subclass starts its parts and adds cleanups to `_stack`.
 
     Args:
-        faults: Faults between it and its clients, for tests.
+        faults: Faults between the server and its clients, for tests.
 
     Attributes:
-        node: Its node.
+        node: The server's node.
         over: Set when the server has to stop: it was removed from the cluster, or has failed.
     """
 
@@ -55,10 +55,10 @@ class FrontendServer(ABC):
     @property
     @abstractmethod
     def place(self) -> Address:
-        """Where it serves clients first."""
+        """The first address on which the server accepts clients."""
 
     async def ready(self) -> None:
-        """Wait until the cluster has a leader, and our copy has all that was acknowledged."""
+        """Wait until the cluster has a leader and the local replica has caught up."""
         await self.node.catch_up()
 
     async def serve_forever(self) -> None:
@@ -97,7 +97,7 @@ class FrontendServer(ABC):
 
 @contextmanager
 def listening(place: str) -> Iterator[None]:
-    """Say where we can't listen: the setting, and its value.
+    """Convert an `OSError` to a `CannotStart` that names the listen setting and its value.
 
     Raises:
         CannotStart: The block raised an `OSError`.
@@ -112,7 +112,7 @@ def bind(address: Address, place: str) -> socket.socket:
     """Return a socket that is bound to an address; a wildcard address accepts IPv4 and IPv6.
 
     Raises:
-        CannotStart: It can't be; see `listening`.
+        CannotStart: The address can't be bound; see `listening`.
     """
     with listening(place):
         family, own = find_own(*address)

@@ -1,4 +1,4 @@
-"""Servers for tests: real ones, in the test's process, that fail when they are told to."""
+"""Real servers that run in a test's process, with fault injection."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from shoal.frontend.faults import Faults
 from shoal.frontend.server import FrontendServer
 from shoal.net.addresses import format_address
 
-#: A file system in memory, where there is one: the data of a test needs no disk.
+#: A RAM-backed file system, used if it exists, because test data need not be durable.
 _MEMORY: Final = Path("/dev/shm")  # noqa: S108 - the parent of a private temporary directory
 
 
@@ -25,11 +25,11 @@ Make = Callable[[Path, Address, Faults], FrontendServer]
 
 
 class RunningServer:
-    """A server on the loopback.
+    """A server on the loopback interface.
 
     Attributes:
-        host: Its host.
-        port: Its port, which it keeps when it is started again.
+        host: The server's host.
+        port: The server's port, which stays the same across restarts.
     """
 
     def __init__(self, make: Make, directory: Path, loop: asyncio.AbstractEventLoop) -> None:
@@ -45,7 +45,7 @@ class RunningServer:
 
     @property
     def url(self) -> str:
-        """Its URL, such as `http://127.0.0.1:40123`."""
+        """The server's URL, such as `http://127.0.0.1:40123`."""
         return f"http://{self}"
 
     def stop(self) -> None:
@@ -53,19 +53,19 @@ class RunningServer:
         self._wait_for(self._stop())
 
     def start(self) -> None:
-        """Start it again, with the same data."""
+        """Start the server again, with the same data."""
         self._wait_for(self._start())
 
     def cut(self) -> None:
-        """Let nothing pass between the server and its clients until `heal`."""
+        """Hold back all traffic between the server and its clients until `heal`."""
         self._loop.call_soon_threadsafe(self._faults.cut)
 
     def slow(self, seconds: float) -> None:
-        """Delay every request and every answer by so many seconds until `heal`."""
+        """Delay every request and every response by the given time until `heal`."""
         self._loop.call_soon_threadsafe(self._faults.slow, seconds)
 
     def heal(self) -> None:
-        """End `cut` and `slow`; what was held back arrives now."""
+        """Undo `cut` and `slow`, and deliver the data that was held back."""
         self._loop.call_soon_threadsafe(self._faults.heal)
 
     async def _start(self) -> None:
@@ -85,11 +85,11 @@ class RunningServer:
 
 @contextmanager
 def run_server(make: Make, name: str) -> Iterator[RunningServer]:
-    """Run a server during the block. It is ready when the block begins, and forgets all at its end.
+    """Run a server during the block. It is ready on entry, and its data is deleted on exit.
 
     Args:
         make: See `Make`.
-        name: For its thread and its directory.
+        name: The name of the server's thread and temporary directory.
     """
     memory = _MEMORY if _MEMORY.is_dir() else None
     with (
@@ -106,7 +106,7 @@ def run_server(make: Make, name: str) -> Iterator[RunningServer]:
 
 @contextmanager
 def _looping(name: str) -> Iterator[asyncio.AbstractEventLoop]:
-    """Run an event loop in a thread of its own during the block."""
+    """Run an event loop in a separate thread during the block."""
     started: Future[tuple[asyncio.AbstractEventLoop, asyncio.Event]] = Future()
 
     async def live() -> None:

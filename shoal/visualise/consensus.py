@@ -17,9 +17,9 @@ def election(director: Director) -> None:
 
 
 def split_vote(director: Director) -> None:
-    """Have two candidates at once, each with half of the votes."""
+    """Start two candidates concurrently, each with half of the votes."""
     cluster = director.consensus(servers=director.nodes // 2 * 2, pre_vote=False)
-    cluster.run(0.1)  # until the founding is on disk
+    cluster.run(0.1)  # until the initial configuration is persisted
     names = cluster.names
     first, second = names[::2], names[1::2]
     for one, other in ((first, second), (second, first)):
@@ -108,7 +108,7 @@ def snapshot(director: Director) -> None:
 
 
 def transfer(director: Director) -> None:
-    """Have another server lead."""
+    """Transfer leadership to another server."""
     cluster, leader = _led(director)
     to = next(name for name in cluster.names if name != leader)
     cluster.call(leader, "transfer", to)
@@ -117,7 +117,7 @@ def transfer(director: Director) -> None:
 
 
 def read(director: Director) -> None:
-    """Read at the leader, and at an old leader that is cut off and believes that it still leads."""
+    """Read at the leader, and at a partitioned leader that has not yet stepped down."""
     cluster, leader = _led(director)
     cluster.read(leader)
     cluster.run(1.0)

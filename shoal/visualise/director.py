@@ -1,4 +1,4 @@
-"""Creates and records the clusters of a scenario. Knows nothing of the scenarios."""
+"""Creates and records the simulated clusters of a scenario."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from serfevents.testing import Cluster as Events
 from shoal.visualise.film import Film, Record, Stage
 from shoal.visualise.watching import record_cluster
 
-#: The least and the most seconds that a message takes: long enough to be seen.
+#: Minimum and maximum message latency in seconds; long enough to be visible.
 LATENCY = (0.06, 0.14)
 
 #: With more nodes than this the invariants are not checked, as their cost grows faster.
@@ -24,8 +24,8 @@ class Director:
     """Creates the clusters of a scenario.
 
     Attributes:
-        film: The film that gets the records.
-        nodes: How many nodes take part.
+        film: The replay that receives the records.
+        nodes: The number of nodes.
     """
 
     def __init__(self, film: Film, nodes: int) -> None:

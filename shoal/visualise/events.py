@@ -18,7 +18,7 @@ def event(director: Director) -> None:
 
 
 def query(director: Director) -> None:
-    """Send a query to all members, and let them answer."""
+    """Send a query to all members, and let them respond."""
     cluster = director.events()
 
     def answer(name: str, event: object) -> None:

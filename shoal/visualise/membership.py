@@ -49,7 +49,7 @@ def refutation(director: Director) -> None:
 
 
 def lifeguard(director: Director) -> None:
-    """Have one member that receives everything late, with and without Lifeguard."""
+    """Delay all input to one member, with and without Lifeguard."""
     for title, options in (("with Lifeguard", {}), ("without Lifeguard", WITHOUT_LIFEGUARD)):
         cluster = director.membership(title, **options)
         for _ in range(5):

@@ -1,7 +1,7 @@
-"""Records of real members and nodes, in the format of the simulators.
+"""Records traces of real members and nodes, in the format of the simulators.
 
-It reads the outputs of a node's machines on their way to the driver. Times are those of the
-system's clock, so that the files of several nodes fit together.
+The recorder intercepts the outputs of a node's state machines before the driver handles them.
+Timestamps are wall-clock times, so the files of several nodes can be merged.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _EFFECTS = {
     "Answered",
 }
 
-#: Fields with keys of the gossip: they are left out, as records are made to be shown.
+#: Fields that contain gossip encryption keys. They are omitted, because traces are shared.
 _SECRETS = {"keys", "primary_keys", "rotation", "result"}
 
 #: Fields with ids of servers, which are replaced by their members' names.
@@ -44,7 +44,7 @@ LOGGER = logging.getLogger("shoal.visualise")
 
 @contextmanager
 def recorded(node: Member, path: str | PathLike[str]) -> Iterator[None]:
-    """Record the messages, events and states of a running member or node during the body.
+    """Record the messages, events and states of a running member or node during the block.
 
         async with Node("n1", directory="n1") as node:
             with recorded(node, "n1.jsonl"):
@@ -66,7 +66,7 @@ def recorded(node: Member, path: str | PathLike[str]) -> Iterator[None]:
 
 
 class _Recorder:
-    """Records the outputs of a machine's parts."""
+    """Records the outputs of a state machine's parts."""
 
     def __init__(self, machine: Any, write: Callable[[Record], object]) -> None:
         self._machine = machine
@@ -124,7 +124,7 @@ class _Recorder:
             self._record("state", self._named(changed))
 
     def _named(self, fields: Record) -> Record:
-        """Return fields with the names of members in place of their servers' ids."""
+        """Return the fields with server IDs replaced by member names."""
         for key in _SERVERS & fields.keys():
             for server, member in getattr(self._machine, "servers", {}).items():
                 if isinstance(fields[key], str):

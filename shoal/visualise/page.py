@@ -11,7 +11,7 @@ from typing import Any
 from shoal.visualise.film import Film, Record, Stage
 from shoal.visualise.sentences import explain
 
-#: The fields that the script reads of a message, and of other records.
+#: The fields that the page's script reads from messages, and from other records.
 _OF_MESSAGES = frozenset({"time", "node", "kind", "type", "to", "arrives"})
 _OF_OTHERS = _OF_MESSAGES | {
     *("sides", "rule", "why", "median", "place", "member", "since", "timeout", "health"),
@@ -49,7 +49,7 @@ def _part(name: str) -> str:
 
 
 def _film(film: Film) -> Record:
-    """Return a film as the script reads it: each sentence is stored once."""
+    """Return a replay in the format of the page's script; each sentence is stored once."""
     words: dict[str, int] = {}
     stages = [_stage(stage, words) for stage in film.stages]
     return {

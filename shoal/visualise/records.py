@@ -24,11 +24,11 @@ def write_record(file: IO[str], record: Record) -> None:
 
 
 def read_records(lines: Iterable[str], name: str = "line") -> list[Record]:
-    """Return the records of a file, in order of time; empty lines don't count.
+    """Return the records of a file, sorted by time; blank lines are ignored.
 
     Args:
         lines: The lines of the file.
-        name: The name of the lines in errors; the number follows.
+        name: The prefix of the line number in error messages.
 
     Raises:
         RecordError: A line is not a record.
@@ -48,7 +48,7 @@ def _checked(record: Any) -> Record:
     """Return a record after checking the fields that all records have.
 
     Raises:
-        ValueError: It is not a record.
+        ValueError: The value is not a record.
     """
     if not isinstance(record, dict):
         raise ValueError("a record must be a JSON object")  # noqa: TRY004 - the file's error

@@ -1,7 +1,6 @@
-"""The scenarios by name: each is a simulation that shows one idea; its seed decides the details.
+"""The scenarios by name: each is a seeded simulation that shows one idea.
 
-Owns their table. Each function gets a `Director`, which creates recorded clusters, and then runs
-them.
+Each scenario function receives a `Director`, creates recorded clusters with it, and runs them.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ class Scenario:
         about: The description.
         source: The paper or document that describes the protocol.
         speed: Seconds of the run that are played in one second.
-        nodes: How many nodes take part by default.
+        nodes: The default number of nodes.
     """
 
     play: Callable[[Director], None]
@@ -171,7 +170,7 @@ SCENARIOS: dict[str, Scenario] = {
 
 
 def shoot(name: str, *, seed: int = 1, nodes: int | None = None) -> Film:
-    """Return the film of a scenario.
+    """Run a scenario and return its replay.
 
     Args:
         name: A key of `SCENARIOS`.

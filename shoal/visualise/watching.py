@@ -43,7 +43,7 @@ def record_cluster(cluster: Any, write: Any) -> Any:
 
 @contextmanager
 def filmed(cluster: Any, path: str | PathLike[str], *, last: float = LAST) -> Iterator[None]:
-    """If the body fails, write a page that plays its last seconds.
+    """If the block fails, write a page that replays its last seconds.
 
         with filmed(cluster, "failure.html"):
             play(scenario, cluster)

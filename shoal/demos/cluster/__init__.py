@@ -1,6 +1,7 @@
 """A demonstration: several members over real sockets, with faults in turn.
 
-`shoal cluster` runs it; `play` has the acts, `member` one member, and `timeline` the output.
+`shoal cluster` runs it. `play` injects the faults, `member` runs one member, and `timeline` prints
+the events.
 """
 
 from shoal.demos.cluster.play import Options, run

@@ -1,6 +1,6 @@
 """Freeze a member inside a running process, as SIGSTOP freezes a whole process.
 
-It wraps a machine and has the same contract, so that any driver runs it unchanged.
+The wrapper has the same interface as the state machine, so any driver can run it unchanged.
 """
 
 from __future__ import annotations
@@ -10,14 +10,14 @@ from typing import Any
 
 from memberlist import Address, Memberlist
 
-#: The most inputs that wait while a member is frozen; a kernel's buffers are limited too.
+#: Maximum number of inputs queued while a member is frozen; kernel buffers are limited too.
 WAITING_MAX = 1000
 
 
 class Freezable:
-    """A machine that can be frozen, under the same contract.
+    """A state machine that can be frozen, with the same interface.
 
-    While it is frozen inputs wait, as in the kernel's buffers, and no timer fires.
+    While it is frozen, inputs are queued, as in the kernel's buffers, and no timer fires.
     """
 
     def __init__(self, machine: Memberlist) -> None:
@@ -38,11 +38,11 @@ class Freezable:
         return self.machine.stream_accepted(source, now)
 
     def freeze(self, _: float) -> None:
-        """Stop."""
+        """Freeze the state machine."""
         self.is_frozen = True
 
     def thaw(self, now: float) -> None:
-        """Continue: late timers first, as in the loop of a real process, then waiting inputs."""
+        """Resume: fire the overdue timers first, as a real process would, then the inputs."""
         self.is_frozen = False
         self.machine.handle_timeout(now)
         waiting, self._waiting = self._waiting, []
@@ -50,7 +50,7 @@ class Freezable:
             method(*args, now)
 
     def __getattr__(self, name: str) -> Callable[..., None]:
-        """Return another input, whose last argument is the time."""
+        """Return any other input method; its last argument must be the time."""
         method = getattr(self.machine, name)
 
         def give(*args: Any) -> None:

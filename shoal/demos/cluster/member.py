@@ -24,7 +24,7 @@ from shoal.demos.cluster.serf_protocol import SERF_VERSIONS, SerfGuest
 from shoal.demos.cluster.timeline import Timeline
 from shoal.drivers.asyncio_driver import Driver
 
-#: The fate of a member before its first start.
+#: The state of a member before its first start.
 NEVER = "never started"
 
 
@@ -39,7 +39,7 @@ class Setting(Protocol):
 
 
 class Member:
-    """One member: its machine, its driver while it runs, and its state (`fate`)."""
+    """One member: its state machine, its driver while it runs, and its status (`fate`)."""
 
     def __init__(self, name: str, cluster: Setting) -> None:
         self.name = name
@@ -53,17 +53,17 @@ class Member:
 
     @property
     def machine(self) -> Memberlist:
-        """The machine, for queries; that of a killed member stays as it was."""
+        """The state machine, for queries; a killed member keeps its last state."""
         assert self._driver is not None
         return self._driver.machine.machine
 
     @property
     def is_up(self) -> bool:
-        """Whether it runs, and is not frozen."""
+        """Whether the member is running and not frozen."""
         return self.fate == "running"
 
     def call(self, method: Callable[..., Any], *args: Any) -> Any:
-        """Call a method of the machine with the present time."""
+        """Call a method of the state machine with the current time."""
         assert self._driver is not None
         return self._driver.call(method, *args)
 
@@ -128,13 +128,13 @@ class Member:
         self.call(self._driver.machine.thaw)
 
     async def kill(self) -> None:
-        """End the member without notice to the others."""
+        """Stop the member without notifying the others."""
         assert self._driver is not None
         self.fate = "killed"
         await self._driver.close()
 
     async def leave(self) -> None:
-        """Leave the cluster, with Serf's message too, and end."""
+        """Leave the cluster, also sending Serf's leave intent, and stop."""
         assert self._driver is not None
         if self.cluster.config.app_versions == SERF_VERSIONS:
             self.call(self.machine.broadcast, self.guest.leave_intent())

@@ -1,4 +1,4 @@
-"""The acts of the demonstration: members are frozen, killed, restarted and leave, in turn."""
+"""The steps of the demonstration: members are frozen, killed, restarted and leave, in turn."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from shoal.net.addresses import format_address
 from shoal.process.terminal import table, terminal_width
 from shoal.serf.settings import PROFILES
 
-#: Seconds between two acts, so that a reader can follow.
+#: Seconds between two steps, so that a reader can follow.
 BREATH = 1.0
 
 
@@ -32,10 +32,10 @@ class Options:
         join: Addresses of members of an existing pool.
         pool: What the members of that pool run: `serf`, or plain `memberlist`.
         key: Encrypts everything; None sends plain packets.
-        bind: Our host and the first port; 0 stands for free ports.
+        bind: The local host and the first port; 0 stands for free ports.
         name: Members are called NAME-1, NAME-2, ...
         profile: The timing, a key of `PROFILES`.
-        seed: Chooses the members for the faults; None chooses others each time.
+        seed: The seed for choosing the members that fail; None for a random choice.
         duration: Seconds after which all members leave.
     """
 
@@ -63,7 +63,7 @@ class CantStart(Exception):
 
 
 class Cluster:
-    """All our members, and the acts."""
+    """The demonstration's members, and the faults that it injects."""
 
     def __init__(self, options: Options) -> None:
         self.bind: Address = options.bind
@@ -88,7 +88,7 @@ class Cluster:
         return [member for member in self.members if member.is_up]
 
     async def run(self) -> None:
-        """Start all members, join, and run the acts until cancelled.
+        """Start all members, join, and inject faults until cancelled.
 
         Raises:
             CantStart: An address can't be bound, or no seed answers.
@@ -114,7 +114,7 @@ class Cluster:
         await self._play()
 
     async def until(self, condition: Callable[[], bool], within: float) -> bool:
-        """Wait until a condition holds; return False when it does not in time."""
+        """Wait until a condition holds; return False on a timeout."""
         deadline = self.loop.time() + within
         while not condition():
             if self.loop.time() > deadline:
@@ -123,7 +123,7 @@ class Cluster:
         return True
 
     async def _play(self) -> None:
-        """Run the acts in turn, for ever."""
+        """Inject the faults in turn, indefinitely."""
         await self._agree("everybody knows everybody")
         acts = [self._freeze_shortly, self._kill_and_restart, self._leave_and_return]
         while len(self.members) > 1:
@@ -197,7 +197,7 @@ class Cluster:
         self.timeline.say("done")
 
     async def close(self) -> None:
-        """End all members without notice to others."""
+        """Stop all members without notifying the others."""
         for member in self.members:
             if member.fate != NEVER:
                 await member.kill()
@@ -244,7 +244,7 @@ def numbers(member: Member) -> tuple[object, ...]:
 
 
 async def run(options: Options, program: str = "shoal cluster") -> int:
-    """Run until the time is up or a signal comes, then leave; return the exit code."""
+    """Run until the duration elapses or a signal arrives, then leave; return the exit code."""
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     with suppress(NotImplementedError):  # Windows has no signal handlers in its loop
@@ -264,7 +264,7 @@ async def run(options: Options, program: str = "shoal cluster") -> int:
         return outcome.code
     if isinstance(outcome, Exception):
         raise outcome
-    with suppress(NotImplementedError):  # so that a second signal ends us at once
+    with suppress(NotImplementedError):  # a second signal exits immediately
         for number in (signal.SIGINT, signal.SIGTERM):
             loop.remove_signal_handler(number)
     await cluster.leave()

@@ -1,7 +1,7 @@
 """Combine the events of many members into one timeline.
 
-Each member reports the same change at its own time: the first report prints a line, and the last
-one how long it took until all knew. Knows nothing of sockets.
+Each member reports the same change at a different time. The first report prints a line, and the
+last prints how long the change took to reach all members.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Timeline:
         say(f"{self._clock():7.2f}  {text}")
 
     def act(self, text: str) -> None:
-        """Print an act, marked to stand out from the reports of members."""
+        """Print an injected fault, marked to stand out from the members' reports."""
         self.say(f"--- {text}")
 
     def note(self, observer: str, event: object) -> None:

@@ -1,1 +1,1 @@
-"""Network coordinates at work: an internet in memory, a table, a map."""
+"""A demonstration of network coordinates: a simulated internet, a table and a map."""

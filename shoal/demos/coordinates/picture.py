@@ -1,4 +1,4 @@
-"""Draw the nodes' final places, and how their errors fell. Needs the extra `examples`."""
+"""Draws the nodes' final coordinates and their error curves. Needs the extra `examples`."""
 
 from __future__ import annotations
 
@@ -102,7 +102,7 @@ def draw(
     labels: tuple[str, ...],
     curves: dict[str, Curve],
 ) -> None:
-    """Write the picture: a map for each profile, and how their errors fell."""
+    """Write the figure: a map for each profile, and the error curves."""
     figure = Figure(figsize=(15, 5.8), dpi=120, layout="constrained")
     *maps, errors = figure.subplots(1, len(simulations) + 1)
     for axes, (name, simulation) in zip(maps, simulations.items(), strict=True):
