@@ -86,7 +86,7 @@ def test_our_agent_is_a_node_of_the_catalog(serf: str, consul: Consul, tmp_path:
         us.kill()
 
 
-def test_a_client_of_another_data_centre_is_told_so(
+def test_a_client_of_another_data_centre_is_notified(
     serf: str,
     consul: Consul,
     tmp_path: Path,

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.interop
 KEY = bytes(range(32))
 
 
-def test_a_serf_cluster_is_listed_and_learns_of_nobody(
+def test_listing_a_serf_cluster_does_not_join_it(
     agent: StartAgent, capsys: pytest.CaptureFixture[str]
 ) -> None:
     them = agent("them", "-tag", "role=web", key=KEY)

@@ -1,4 +1,4 @@
-"""Three of theirs and two of ours in one pool: who runs which must not be noticeable.
+"""Three Serf agents and two Shoal agents in one pool must be indistinguishable.
 
 Each test that starts something does so from both sides, plain and encrypted.
 """

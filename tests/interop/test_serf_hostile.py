@@ -1,4 +1,4 @@
-"""Wrong keys, garbage and half sentences: they harm nobody."""
+"""Wrong keys, garbage and truncated messages must not harm any member."""
 
 from __future__ import annotations
 

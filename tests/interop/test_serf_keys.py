@@ -1,4 +1,4 @@
-"""Keys change while the pool runs, and nobody is lost."""
+"""Keys change while the pool runs, without losing a member."""
 
 from __future__ import annotations
 

@@ -49,7 +49,9 @@ def pair(
     return agent("them", "-tag=role=web", **theirs), member("us", meta=tags(a="1"), **ours)
 
 
-def test_a_member_lives_with_an_agent_from_join_to_leave(pair: tuple[Agent, Member]) -> None:
+def test_a_member_interoperates_with_an_agent_from_join_to_leave(
+    pair: tuple[Agent, Member],
+) -> None:
     them, us = pair
 
     us.join(them.address)
@@ -97,7 +99,7 @@ def check_that_user_messages_travel(them: Agent, us: Member) -> None:
 
 
 def check_that_suspicions_are_refuted(them: Agent, us: Member) -> None:
-    """Forge an accusation of each and send it to the accused, through the right encryption."""
+    """Forge a claim against each member and send it to that member, correctly encrypted."""
     before = us.incarnation()
     theirs = us.view("them").incarnation
     forged = packet(3, From="forger", Incarnation=before, Node="us")
@@ -161,7 +163,9 @@ def test_a_leave_without_serfs_own_intent_shows_as_failed_there(
     assert us.of("MemberlistLeft")[0].told
 
 
-def test_who_left_may_come_back_in_the_same_object(agent: StartAgent, member: StartMember) -> None:
+def test_a_member_that_left_can_rejoin_in_the_same_object(
+    agent: StartAgent, member: StartMember
+) -> None:
     them, us = agent("them"), member("us")
     us.join(them.address)
     us.call(lambda machine, now: machine.leave(now))

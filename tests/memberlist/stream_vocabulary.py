@@ -1,4 +1,4 @@
-"""Streams in words, and machines wired by hand: what one puts out is what the others take in.
+"""Helpers for stream messages, and for connecting state machines by hand.
 
 `speech` reads what is written to streams as `vocabulary.drain` reads datagrams. A `Wire` carries
 everything at once and in order; a test says who can't reach whom, and when time passes.

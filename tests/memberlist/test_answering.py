@@ -52,7 +52,7 @@ def test_a_ping_that_names_no_source_is_answered_to_the_packets() -> None:
     assert hears(prober(), Ping(7, "a"), source="b", now=1.0) == [sent("b", ack(7))]
 
 
-def test_a_ping_for_nobody_in_particular_is_answered() -> None:
+def test_a_ping_without_a_target_name_is_answered() -> None:
     assert hears(prober(), ping(7, ""), now=1.0) == [sent("b", ack(7))]
 
 
@@ -77,7 +77,7 @@ def test_an_ack_carries_the_payload_that_was_set() -> None:
     assert hears(a, ping(7), now=1.0) == [sent("b", ack(7, b"coordinates"))]
 
 
-def test_news_ride_on_the_answer() -> None:
+def test_broadcasts_are_piggybacked_on_an_ack() -> None:
     """SWIM 4.1: piggybacking."""
     a = prober()
     hears(a, alive("e", 1), now=1.0)
@@ -181,7 +181,7 @@ def test_a_request_with_a_name_that_fits_no_packet_is_refused() -> None:
 # --- pings by hand ---------------------------------------------------------------------------
 
 
-def test_a_manual_ping_tells_its_round_trip_and_payload() -> None:
+def test_a_manual_ping_reports_its_round_trip_and_payload() -> None:
     a = idle()
     number = a.ping("c", 1.0)
     assert drain(a) == [sent("c", ping(number, "c", by="a"))]
@@ -203,7 +203,7 @@ def test_a_manual_ping_without_an_answer_fails_and_changes_nothing_else() -> Non
     assert hears(a, ack(number), source="c", now=9.0) == []
 
 
-def test_who_is_suspected_can_be_pinged_and_who_is_gone_or_unknown_cannot() -> None:
+def test_a_suspect_can_be_pinged_but_a_departed_or_unknown_member_cannot() -> None:
     a = idle()
     hears(a, suspect("b", by="d"), *killed("c", by="d"), now=1.0)
 

@@ -1,4 +1,4 @@
-"""What a caller may pass, and in which form it is kept."""
+"""Argument validation, and the form in which arguments are stored."""
 
 import math
 from random import Random
@@ -99,7 +99,7 @@ def test_a_known_members_address_is_kept_as_peers_tell_it() -> None:
         Node("b", ("10.0.0.2", 7946), b"", VERSIONS, INCARNATION_MAX + 1),
     ],
 )
-def test_a_known_member_that_no_peer_could_have_told_of_is_refused(known: Node) -> None:
+def test_a_known_member_that_no_peer_could_have_sent_is_rejected(known: Node) -> None:
     with pytest.raises(ValueError, match=r"."):
         check_known(known)
 

@@ -1,4 +1,4 @@
-"""What strangers and hasty callers may try: nothing raises, grows without bound or takes long.
+"""Hostile peers and invalid calls cause no crash, unbounded growth or long delay.
 
 Each test is an attack that once worked.
 """
@@ -100,7 +100,7 @@ def kept_of_one(make: Callable[[int], bytes], *, knows: list[str | Node]) -> flo
     return kept / len(packets)
 
 
-def test_pings_of_strangers_with_huge_names_are_not_remembered() -> None:
+def test_pings_of_unknown_members_with_huge_names_are_not_remembered() -> None:
     kept = kept_of_one(
         lambda number: encode_ping(1, "a", address("b"), f"{number}" + "x" * 60_000), knows=[]
     )
@@ -108,7 +108,7 @@ def test_pings_of_strangers_with_huge_names_are_not_remembered() -> None:
     assert kept < 2_000
 
 
-def test_an_accuser_with_a_huge_name_is_not_heard() -> None:
+def test_a_claim_whose_sender_has_a_huge_name_is_ignored() -> None:
     names = [f"n{number}" for number in range(50)]
     kept = kept_of_one(
         lambda number: encode(suspect(names[number], by=f"{number}" + "x" * 60_000)),
@@ -119,7 +119,7 @@ def test_an_accuser_with_a_huge_name_is_not_heard() -> None:
 
 
 @pytest.mark.parametrize(("size", "heard"), [(512, True), (513, False)])
-def test_accusers_names_are_as_long_as_members(size: int, heard: bool) -> None:
+def test_sender_names_have_the_same_length_limit_as_member_names(size: int, heard: bool) -> None:
     a = machine("a", knows="bc")
 
     hears(a, suspect("c", by="x" * size), now=1.0)
@@ -135,7 +135,7 @@ CLAIM = b"\xdc\x04\x00"  # an array of 1024 elements
     "way", ["alive", "ping", "compressed", "push/pull", "header", "inside a member", "reply"]
 )
 def test_elements_that_are_claimed_and_never_come_cost_nothing(way: str) -> None:
-    """A decoder that believes each header makes room for a million elements here."""
+    """A decoder that trusts each header allocates a million elements here."""
     a = machine("a")
     stream = accepts(a, now=1.0)
     claims = CLAIM * 1000
@@ -163,7 +163,7 @@ def test_elements_that_are_claimed_and_never_come_cost_nothing(way: str) -> None
 # --- time ------------------------------------------------------------------------------------
 
 
-def test_entries_that_describe_nobody_are_tolerated_up_to_a_number() -> None:
+def test_invalid_entries_are_tolerated_up_to_a_limit() -> None:
     a = machine("a")
     few, many = accepts(a, now=1.0), accepts(a, now=1.0)
 
@@ -215,7 +215,7 @@ def test_one_packet_of_pings_is_not_answered_by_a_flood(kind: str) -> None:
     assert hears(a, ping(2), alive("c", 1), now=1.0) == [sent("b", ack(2))]
 
 
-def test_a_member_that_is_corrected_again_and_again_gets_no_news_with_it() -> None:
+def test_repeated_corrections_of_a_member_carry_no_gossip() -> None:
     a = machine("a", knows="b")
     a.broadcast(b"x" * 1000, 1.0)
 
@@ -227,7 +227,7 @@ def test_a_member_that_is_corrected_again_and_again_gets_no_news_with_it() -> No
 # --- one input, one result -------------------------------------------------------------------
 
 
-def test_a_ping_means_the_same_whatever_was_heard_before() -> None:
+def test_decoding_a_ping_does_not_depend_on_earlier_pings() -> None:
     named, nameless = ping(1), encode_ping(1, "a", address("b"), "")
     head = nameless[: nameless.index(b"SeqNo") + 5]
     mixed = head + encode(named)[encode(named).index(b"SeqNo") + 5 :]
@@ -257,7 +257,7 @@ def test_an_entry_is_too_large_however_its_stream_is_cut(piece: int) -> None:
     assert a.members == (a.node,)
 
 
-def test_of_several_versions_that_do_not_fit_the_first_is_told() -> None:
+def test_the_first_of_several_incompatible_versions_is_reported() -> None:
     misfits = [node(f"n{n}", versions=bytes([1, 5, n, 0, 0, 0])) for n in range(200, 9, -1)]
     a = machine("a")
 
@@ -384,7 +384,7 @@ def known(**changes: Any) -> Node:
         (known(incarnation=1.0), TypeError),
     ],
 )
-def test_an_earlier_life_holds_only_members_that_peers_could_have_told_of(
+def test_known_members_must_be_valid_as_records_from_peers(
     bad: Any, error: type[Exception]
 ) -> None:
     with pytest.raises(error):

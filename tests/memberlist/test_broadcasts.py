@@ -1,4 +1,4 @@
-"""The broadcast queue: who is handed out first, how often, and what supersedes what."""
+"""The broadcast queue: send order, transmit limit and supersession."""
 
 import json
 from pathlib import Path
@@ -57,7 +57,7 @@ def test_a_message_is_handed_out_as_often_as_the_limit_says() -> None:
     assert len(waiting) == 0
 
 
-def test_the_last_hand_out_tells_that_it_is_finished() -> None:
+def test_the_last_transmit_reports_the_broadcast_as_finished() -> None:
     waiting = BroadcastQueue()
     waiting.add(b"news", number=7)
 
@@ -266,7 +266,7 @@ def test_an_emptied_queue_keeps_no_room_for_what_it_had() -> None:
 # --- the end ---------------------------------------------------------------------------------
 
 
-def test_clearing_tells_what_still_waited() -> None:
+def test_clear_returns_the_queued_broadcasts() -> None:
     waiting = BroadcastQueue()
     for number, message in enumerate((b"once", b"superseded", b"newer")):
         waiting.add(message, key="k" if number in (1, 2) else None, number=number)
@@ -290,7 +290,7 @@ def test_clearing_leaves_nothing() -> None:
 
 
 class Model:
-    """The rules told slowly: one list, sorted anew for each message.
+    """A simple reference model: one list, sorted again for each message.
 
     Among equally sent messages of a size the newest goes first. Deviation from memberlist:
     newest is who came to this number of transmits last, not who has the highest number.

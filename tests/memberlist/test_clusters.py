@@ -1,4 +1,4 @@
-"""Several members, wired by hand: what one says is what the others come to know."""
+"""Several members connected by hand: updates from one reach the others."""
 
 import random
 from typing import Any
@@ -127,7 +127,7 @@ def test_new_metadata_reach_everybody_once() -> None:
         ]
 
 
-def test_a_broadcast_reaches_everybody_and_its_outcome_is_told() -> None:
+def test_a_broadcast_reaches_everybody_and_its_outcome_is_reported() -> None:
     wire = cluster("a", "b", "c", "d", retransmit_mult=8)
 
     number = wire.call("a", "broadcast", b"hello")
@@ -200,7 +200,7 @@ def test_a_join_may_be_vetoed() -> None:
     assert (join.contacted, join.seeds[0].reason) == (0, "not-accepted")
 
 
-def test_a_member_that_accepts_nobody_stays_alone_whatever_others_believe() -> None:
+def test_a_member_that_rejects_all_others_stays_alone() -> None:
     wire = cluster(*"ab", options={"a": {"accept": lambda node: node.name == "a"}})
 
     assert names_at(wire, "a") == ["a"]

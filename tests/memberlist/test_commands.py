@@ -1,4 +1,4 @@
-"""What an application has a member say: broadcasts, messages, pings."""
+"""The application's commands: broadcasts, messages and pings."""
 
 from typing import Any
 
@@ -129,7 +129,7 @@ def test_a_message_out_of_range_changes_nothing(
     assert drain(a) == []
 
 
-def test_a_ping_by_hand_tells_the_round_trip_and_the_payload() -> None:
+def test_a_ping_by_hand_reports_the_round_trip_and_the_payload() -> None:
     a = machine("a", knows="b", **IDLE)
     number = a.ping("b", 1.0)
     assert drain(a) == [sent("b", Ping(number, "b", address("a"), "a"))]
@@ -175,7 +175,7 @@ def test_an_unanswered_ping_is_tried_on_a_stream_too() -> None:
     assert [opening.to for opening in of(OpenStream, drain(a))] == [address("b")]
 
 
-def test_a_name_from_elsewhere_is_believed_when_its_old_address_is_silent() -> None:
+def test_a_new_address_is_accepted_when_the_old_address_is_silent() -> None:
     a = machine("a", knows="b", **IDLE)
     moved = alive("b", 2, at=address("m"))
 

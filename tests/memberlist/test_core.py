@@ -1,4 +1,4 @@
-"""What all parts share: outputs in order, health that tells of itself, counted refusals."""
+"""The shared core: output order, health events and rejection counters."""
 
 import random
 
@@ -27,7 +27,7 @@ def test_outputs_wait_in_the_order_in_which_things_happened() -> None:
     assert list(made.outputs) == [PingFailed(1, "b"), PingFailed(2, "c")]
 
 
-def test_health_tells_when_it_moves_and_why() -> None:
+def test_health_reports_when_it_moves_and_why() -> None:
     made = core()
     made.adjust_health(+2, "nack-missed")
     made.adjust_health(-1, "probe-answered")
@@ -47,7 +47,7 @@ def test_health_at_a_bound_does_not_move_and_is_silent() -> None:
     assert list(made.outputs) == [HealthChanged(1, 0, "late")]
 
 
-def test_a_refusal_is_told_and_counted_by_its_reason() -> None:
+def test_a_refusal_is_reported_and_counted_by_its_reason() -> None:
     made = core()
     made.reject(("10.0.0.2", 7946), "crc", "the checksum is wrong")
     made.reject(("10.0.0.2", 7946), "crc")
@@ -59,7 +59,7 @@ def test_a_refusal_is_told_and_counted_by_its_reason() -> None:
     assert made.stats.rejected == {"crc": 2}
 
 
-def test_time_goes_on_whatever_kind_of_number_it_is_and_never_back() -> None:
+def test_the_clock_accepts_any_number_type_and_never_goes_back() -> None:
     shared = core()
 
     times = []

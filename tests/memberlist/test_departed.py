@@ -1,4 +1,4 @@
-"""Members that died or left: who says so, who comes back, and when they are forgotten."""
+"""Members that died or left: detection, rejoining and reaping."""
 
 from collections.abc import Sequence
 
@@ -37,7 +37,7 @@ from tests.memberlist.vocabulary import (
 # --- dead ------------------------------------------------------------------------------------
 
 
-def test_a_verdict_about_a_member_that_nobody_suspected_is_a_suspicion_of_the_least_time() -> None:
+def test_a_dead_message_about_an_unsuspected_member_starts_a_minimum_suspicion() -> None:
     """Or it would hear of its own death before it could refute it."""
     a = listener()
     why = evidence("b", since=1.0, timeout=4.0)
@@ -48,7 +48,7 @@ def test_a_verdict_about_a_member_that_nobody_suspected_is_a_suspicion_of_the_le
 
 
 @pytest.mark.parametrize("claim", [dead("c", by="b"), dead("c", by="d"), suspect("c", by="d")])
-def test_a_condemned_member_that_refutes_in_time_lives(claim: Message) -> None:
+def test_a_member_declared_dead_that_refutes_in_time_stays_alive(claim: Message) -> None:
     a = listener(gossip_interval=0.2)
     hears(a, dead("c", by="b"), now=1.0)
     hears(a, claim, now=1.5)
@@ -80,7 +80,7 @@ def test_dead_about_a_suspect_ends_the_suspicion_and_carries_its_evidence() -> N
 
 
 @pytest.mark.parametrize("claim", [dead("c", 4, by="b"), dead("x", 9, by="b")])
-def test_deaths_of_strangers_and_of_the_past_are_ignored(claim: Dead) -> None:
+def test_dead_messages_about_unknown_members_or_old_incarnations_are_ignored(claim: Dead) -> None:
     a = listener(knows=[node("b"), node("c", 5)])
 
     assert hears(a, claim, now=1.0) == []
@@ -144,7 +144,7 @@ def test_a_suspected_member_may_leave() -> None:
     assert peace(a, 31.9) == []
 
 
-def test_who_left_is_neither_suspect_nor_dead() -> None:
+def test_a_member_that_left_cannot_become_suspect_or_dead() -> None:
     a = listener()
     hears(a, left("c"), source="c", now=1.0)
 
@@ -152,7 +152,7 @@ def test_who_left_is_neither_suspect_nor_dead() -> None:
     assert state(a, "c") == (LEFT, 3)
 
 
-def test_who_left_joins_again_with_a_newer_incarnation() -> None:
+def test_a_member_that_left_rejoins_with_a_newer_incarnation() -> None:
     a = listener()
     hears(a, left("c"), source="c", now=1.0)
 
@@ -174,7 +174,7 @@ def test_the_dead_and_the_left_are_forgotten_after_a_while(claims: Sequence[Mess
     assert a.member("c") is None
 
 
-def test_nobody_hears_of_a_forgotten_member_from_us() -> None:
+def test_a_forgotten_member_is_no_longer_gossiped() -> None:
     a = listener()
     hears(a, *killed("c", by="b"), now=1.0)
     assert news(a, 1.0) == (dead("c", by="b"),)
@@ -192,7 +192,7 @@ def test_the_time_to_forget_counts_from_the_death_not_from_later_claims() -> Non
     assert peace(a, 60.0) == [(31.0, MemberForgotten(node("c", 9, DEAD)))]
 
 
-def test_who_came_back_is_not_forgotten_and_dies_for_a_full_time_again() -> None:
+def test_a_member_that_rejoined_is_not_forgotten_and_gets_a_full_dead_time_again() -> None:
     a = listener()
     hears(a, *killed("c", 1, by="b"), now=1.0)
     hears(a, alive("c", 2), now=20.0)

@@ -1,4 +1,4 @@
-"""The failure detector: one probe a period, told second by second; and the helper's side.
+"""The failure detector: the timeline of each probe, and indirect pings as a helper.
 
 Machine `a` probes b, c and d. A probe's ping goes out at `probe.at`; in the LAN preset helpers are
 asked half a second later, and the probe ends after a second.
@@ -103,7 +103,7 @@ def test_numbers_are_new_with_each_probe_and_wrap_at_u32(monkeypatch: pytest.Mon
     assert numbers == [2**32 - 1, 0, 1]
 
 
-def test_alone_nobody_is_probed_until_somebody_comes() -> None:
+def test_a_lone_member_probes_only_after_another_joins() -> None:
     a = prober(knows="")
     assert run(a, 5.0) == []
 
@@ -125,7 +125,7 @@ def test_an_ack_completes_the_probe_with_its_round_trip_and_payload() -> None:
     assert a.stats.probes_failed == 0
 
 
-def test_a_second_ack_and_one_that_nobody_waits_for_say_nothing() -> None:
+def test_duplicate_and_unexpected_acks_are_ignored() -> None:
     a, probe = probing("c")
     ack_from(a, "c", probe.sequence, now=probe.at + 0.1)
     drain(a)
@@ -222,7 +222,7 @@ def test_a_member_that_nobody_reaches_is_suspected_with_the_probe_as_evidence() 
     assert (a.health, a.stats.probes_failed) == (0, 1)
 
 
-def test_who_fails_after_our_probe_carries_it_as_evidence_to_the_end() -> None:
+def test_a_failure_after_our_probe_carries_the_probe_as_evidence() -> None:
     a = prober()
 
     outputs = [output for _, output in peace(a, 40.0, silent="c")]
@@ -245,7 +245,7 @@ def test_our_own_failed_probe_confirms_what_others_suspect() -> None:
     assert of(MemberSuspected, outputs) == []
 
 
-def test_who_refuted_while_we_probed_in_vain_is_not_suspected() -> None:
+def test_a_member_that_refuted_during_a_failed_probe_is_not_suspected() -> None:
     a, probe = probing("c")
     hears(a, alive("c", 2), source="b", now=probe.at + 0.1)
 
@@ -265,7 +265,7 @@ def test_a_failed_probe_takes_the_tick_at_its_end_with_it() -> None:
 # --- the stream ping -------------------------------------------------------------------------
 
 
-def test_a_stream_ping_runs_beside_the_indirect_ones() -> None:
+def test_a_stream_ping_is_sent_in_addition_to_indirect_pings() -> None:
     a, probe = probing("c", stream_pings=True)
 
     (opened,) = of(OpenStream, run(a, probe.at + 0.5))
@@ -290,7 +290,7 @@ def test_a_member_that_only_a_stream_reaches_is_alive() -> None:
 
 
 @pytest.mark.parametrize("number", [1, None])
-def test_a_stream_ping_that_fails_saves_nobody(number: int | None) -> None:
+def test_a_failed_stream_ping_does_not_prevent_suspicion(number: int | None) -> None:
     a, probe = probing("c", stream_pings=True)
     (opened,) = of(OpenStream, run(a, probe.at + 0.5))
     if number is None:
@@ -338,7 +338,7 @@ def suspected_probe(**changes: Any) -> tuple[Memberlist, Probed]:
     raise AssertionError
 
 
-def test_a_suspected_member_hears_so_with_the_ping() -> None:
+def test_a_suspected_member_is_notified_with_the_ping() -> None:
     """Lifeguard, Buddy System."""
     _, probe = suspected_probe()
 
@@ -377,7 +377,7 @@ def test_where_names_leave_no_room_the_ping_is_what_counts() -> None:
 # --- lateness: a process that slept ----------------------------------------------------------
 
 
-def test_who_slept_through_a_probe_blames_himself_not_the_peer() -> None:
+def test_a_pause_during_a_probe_counts_against_local_health_not_the_peer() -> None:
     a, probe = probing("c")
     run(a, probe.at + 0.5)
 

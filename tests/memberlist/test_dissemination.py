@@ -1,4 +1,4 @@
-"""How news leave: gossip rounds, news beside other messages, fair shares, and never too large."""
+"""Dissemination: gossip rounds, piggybacking, fair shares and packet size limits."""
 
 import contextlib
 import random
@@ -64,7 +64,7 @@ def gossip_of(machine: Memberlist, until: float) -> list[Sent]:
 # --- gossip rounds ---------------------------------------------------------------------------
 
 
-def test_news_go_to_a_few_random_members_each_round_until_told_often_enough() -> None:
+def test_updates_go_to_random_members_each_round_until_the_retransmit_limit() -> None:
     a = machine("a", knows="bcdefghi", fresh=True, **TALKING, retransmit_mult=4)
 
     line = timeline(a, 60.0)
@@ -83,7 +83,7 @@ def test_news_go_to_a_few_random_members_each_round_until_told_often_enough() ->
         assert address("a") not in targets
 
 
-def test_all_members_of_a_round_are_told_the_same_which_was_told_least() -> None:
+def test_all_members_of_a_round_get_the_same_least_sent_updates() -> None:
     a = machine("a", knows="bcd", **TALKING, retransmit_mult=1)
     a.broadcast(b"one", 0.0)
     a.broadcast(b"two", 0.0)
@@ -94,7 +94,7 @@ def test_all_members_of_a_round_are_told_the_same_which_was_told_least() -> None
     assert [output.messages for output in told] == [(User(b"one"), User(b"two"))] * 3
 
 
-def test_a_member_with_no_news_is_silent_and_does_not_even_wake() -> None:
+def test_a_member_with_no_updates_is_silent_and_does_not_even_wake() -> None:
     a = machine("a", knows="bcd", **TALKING)
 
     line = timeline(a, 999.0)
@@ -103,7 +103,7 @@ def test_a_member_with_no_news_is_silent_and_does_not_even_wake() -> None:
     assert [at for at, _ in line] == []
 
 
-def test_a_lone_member_keeps_its_news_until_somebody_is_there() -> None:
+def test_a_lone_member_keeps_its_updates_until_another_joins() -> None:
     a = machine("a", fresh=True, **TALKING)
 
     assert gossip_of(a, 999.0) == []
@@ -123,7 +123,7 @@ def test_gossip_can_be_turned_off_by_interval_or_by_number() -> None:
         assert gossip_of(a, 999.0) == []
 
 
-def test_the_dead_are_told_for_a_while_and_those_who_left_never() -> None:
+def test_dead_members_get_gossip_for_a_while_and_left_members_never() -> None:
     a = machine("a", knows="bcd", **TALKING, gossip_to_the_dead_time=30.0)
     hears(a, *killed("c", by="b"), source="b", now=0.0)
     hears(a, left("d"), source="b", now=0.0)
@@ -135,7 +135,7 @@ def test_the_dead_are_told_for_a_while_and_those_who_left_never() -> None:
     assert told == {address("b"), address("c")}
 
 
-def test_the_dead_are_told_no_longer_than_that() -> None:
+def test_dead_members_get_no_gossip_after_gossip_to_the_dead_time() -> None:
     # Its reaping is due at the same moment; a broadcast just before is told to the living only.
     a = machine("a", knows="bc", **TALKING, gossip_to_the_dead_time=30.0)
     hears(a, suspect("c", by="b"), source="b", now=0.0)
@@ -150,8 +150,8 @@ def test_the_dead_are_told_no_longer_than_that() -> None:
 
 
 @pytest.mark.parametrize("accusation", [suspect("b", by="a"), dead("b", by="a")])
-def test_the_accused_are_told_what_is_said_of_them_and_nothing_else(accusation: Any) -> None:
-    """Another cluster's member may have their address by now, and would believe our news."""
+def test_suspect_and_dead_members_get_only_the_claim_about_themselves(accusation: Any) -> None:
+    """Another cluster's member may have their address by now, and would accept our gossip."""
     a = machine("a", knows="bc", **TALKING)
     hears(a, suspect("b", by="a"), source="c", now=0.0)
     gossip_of(a, 5.0)
@@ -164,7 +164,7 @@ def test_the_accused_are_told_what_is_said_of_them_and_nothing_else(accusation: 
     assert any(alive("d") in output.messages for output in told)
 
 
-def test_the_accused_hear_our_farewell_all_the_same() -> None:
+def test_suspect_and_dead_members_still_get_our_leave_message() -> None:
     a = machine("a", knows="b", **TALKING)
     hears(a, suspect("b", by="c"), source="c", now=0.0)
 
@@ -185,7 +185,7 @@ def test_gossip_stops_when_the_last_other_member_is_forgotten() -> None:
     assert timeline(a, 999.0) == []
 
 
-def test_newer_news_of_a_member_replace_older_ones() -> None:
+def test_newer_updates_of_a_member_replace_older_ones() -> None:
     a = machine("a", knows="bc")
 
     hears(a, suspect("c", by="b"), now=1.0)
@@ -208,14 +208,14 @@ def test_what_no_packet_can_carry_is_not_gossiped_but_counted() -> None:
 # --- news beside other messages --------------------------------------------------------------
 
 
-def test_an_answer_carries_news_in_the_same_packet() -> None:
+def test_an_ack_carries_updates_in_the_same_packet() -> None:
     a = machine("a", knows="b")
     a.broadcast(b"hello", 1.0)
 
     assert hears(a, ping(7), now=1.0) == [sent("b", ack(7), User(b"hello"))]
 
 
-def test_relayed_pings_and_probes_carry_news_too() -> None:
+def test_relayed_pings_and_probes_carry_updates_too() -> None:
     a = machine("a", knows="b")
     a.broadcast(b"hello", 1.0)
 
@@ -287,7 +287,7 @@ def test_gossip_fills_a_packet_to_the_last_byte(excess: int, sizes: list[int]) -
 
 
 @pytest.mark.parametrize(("excess", "news_told"), [(0, 1), (1, 0)])
-def test_news_fill_the_packet_of_an_answer_to_the_last_byte(excess: int, news_told: int) -> None:
+def test_updates_fill_the_packet_of_an_ack_to_the_last_byte(excess: int, news_told: int) -> None:
     a = machine("a", knows="b")
     answer = len(encode(ack(7)))
     # Room for a CRC is kept, because some of what is sent this way has one.
@@ -330,7 +330,7 @@ def test_only_who_understands_a_checksum_gets_one() -> None:
 # --- user broadcasts -------------------------------------------------------------------------
 
 
-def test_a_broadcast_that_was_told_often_enough_is_sent() -> None:
+def test_a_broadcast_at_the_retransmit_limit_is_reported_as_sent() -> None:
     a = machine("a", knows="bcd", **TALKING, retransmit_mult=2)
 
     number = a.broadcast(b"hello", 0.0)
@@ -448,7 +448,7 @@ def test_a_broadcast_must_fit_a_packet_with_all_its_headers(
 # --- leaving ---------------------------------------------------------------------------------
 
 
-def test_a_farewell_is_told_as_often_as_other_news() -> None:
+def test_a_leave_message_is_sent_as_often_as_other_updates() -> None:
     a = machine("a", knows="bcd", **TALKING, retransmit_mult=2)
     a.leave(0.0)
 
@@ -458,7 +458,7 @@ def test_a_farewell_is_told_as_often_as_other_news() -> None:
     assert outputs[-1] == MemberlistLeft(told=True)
 
 
-def test_news_of_others_that_are_told_are_no_farewell() -> None:
+def test_finishing_another_members_broadcast_does_not_complete_a_leave() -> None:
     a = machine("a", knows="bc", retransmit_mult=2)
     hears(a, alive("c"), now=0.0)
     assert news(a, 0.0) == (alive("c"),)

@@ -1,4 +1,4 @@
-"""What can be refused: one tree, with the evidence as attributes."""
+"""The exception hierarchy and its attributes."""
 
 from memberlist.errors import (
     DecodeError,

@@ -66,7 +66,7 @@ def test_a_join_opens_a_stream_to_its_seed_and_speaks_only_when_it_is_open() -> 
     assert speech(a) == [Said(2, push_pull(a.node, join=True))]
 
 
-def test_what_a_join_tells_is_as_fresh_as_the_moment_at_which_the_stream_opens() -> None:
+def test_a_join_sends_the_state_as_of_when_its_stream_opens() -> None:
     a, (stream,) = joining("b")
     a.update_meta(b"newer", 0.5)
     drain(a)
@@ -171,7 +171,7 @@ def test_seeds_may_be_ipv6_or_host_names_that_the_driver_resolves() -> None:
     assert drain(a) == [OpenStream(2, seeds[0], TEN), OpenStream(4, seeds[1], TEN)]
 
 
-def test_a_join_tries_few_seeds_at_once_and_goes_on_when_one_is_done() -> None:
+def test_a_join_tries_few_seeds_at_once_and_continues_when_one_is_done() -> None:
     names = "bcdefghijkl"
     a, streams = joining(*names)
 
@@ -192,7 +192,7 @@ def test_a_join_tries_few_seeds_at_once_and_goes_on_when_one_is_done() -> None:
     assert (finished.contacted, len(finished.seeds)) == (0, len(names))
 
 
-def test_joins_are_told_apart_by_their_numbers() -> None:
+def test_joins_are_distinguished_by_their_numbers() -> None:
     a, (first,) = joining("b")
 
     assert a.join([address("c")], 0.0) == 2
@@ -274,7 +274,7 @@ def test_a_push_pull_that_is_no_join_asks_nobodys_leave() -> None:
     assert speech(a) == [Said(1, push_pull(a.node)), CloseStream(1), MemberJoined(node("b"))]
 
 
-def test_a_push_pull_believes_who_left_but_only_suspects_who_is_said_to_be_dead() -> None:
+def test_a_push_pull_accepts_left_members_but_only_suspects_dead_ones() -> None:
     a = machine("a", knows="bcde")
     stream = accepts(a, "b", now=1.0)
 
@@ -306,7 +306,7 @@ def test_members_that_no_common_protocol_unites_are_refused_as_a_whole() -> None
     assert a.stats.push_pulls == 0
 
 
-def test_entries_that_describe_no_member_are_left_out_counted_and_told() -> None:
+def test_entries_that_describe_no_member_are_left_out_counted_and_reported() -> None:
     a = machine("a")
     stream = accepts(a, now=1.0)
     nameless = encode_push_pull(False, [node("b"), node("c")], b"").replace(b"\xa1c", b"\xa0")
@@ -364,7 +364,7 @@ def test_a_push_pull_goes_to_a_random_member_once_a_period() -> None:
 
 
 def test_a_push_pull_goes_to_who_answered_a_probe_just_now() -> None:
-    """Another cluster's member may have the address of one that is believed to be alive."""
+    """Another cluster's member may have the address of one that is considered alive."""
     a = machine("a", knows="bc", push_pull_interval=0.5, suspicion_mult=1000)
 
     assert {to for _, to in openings(a, 60.0, silent="c")} == {address("b")}
@@ -382,7 +382,7 @@ def test_a_push_pull_of_the_period_is_no_join() -> None:
     assert speech(a) == [CloseStream(2), MemberJoined(node("c"))]
 
 
-def test_whom_the_healer_contacts_is_asked_as_by_a_join_that_nobody_waits_for() -> None:
+def test_a_healing_contact_is_a_join_without_a_result_event() -> None:
     a = machine("a", heal_interval=60.0)
     a.join([address("b")], 0.0)
     a.stream_closed(2, 0.1)
@@ -400,7 +400,7 @@ def test_whom_the_healer_contacts_is_asked_as_by_a_join_that_nobody_waits_for() 
 
 @pytest.mark.parametrize("start", range(10))
 def test_some_rounds_of_gossip_after_a_join_somebody_else_is_asked_too(start: int) -> None:
-    """Who joins at the same moment is heard of by gossip only, which misses one now and then."""
+    """A concurrent joiner is learned by gossip only, which occasionally misses one."""
     a = machine("a", seed=start, push_pull_interval=1e6, gossip_interval=0.2)
     a.join([address("b")], 0.0)
     drain(a)
@@ -425,7 +425,7 @@ def test_a_join_does_not_put_off_a_push_pull_that_is_due_earlier() -> None:
     assert first == expected
 
 
-def test_a_join_that_reached_nobody_and_one_without_push_pulls_ask_nobody_else() -> None:
+def test_failed_joins_and_joins_with_push_pulls_disabled_start_no_further_exchange() -> None:
     a = machine("a", knows="c", push_pull_interval=1e6)
     a.join([address("b")], 0.0)
     a.stream_closed(2, 0.1)
@@ -441,7 +441,7 @@ def test_a_join_that_reached_nobody_and_one_without_push_pulls_ask_nobody_else()
 
 
 def test_all_streams_together_hold_no_more_than_the_limit() -> None:
-    """A stranger could open each of them and never say the rest."""
+    """An attacker could open every stream and never finish the message."""
     begun = b"\x0a" + (2000).to_bytes(4, "big") + bytes(895)
     limits: dict[str, Any] = {"streams_buffered_max": 2048, "frame_size_max": 2048}
     keyed = machine("a", fresh=True, options={"keyring": Keyring([KEY])}, **limits)
@@ -483,7 +483,7 @@ def test_push_pulls_become_rarer_as_the_cluster_grows() -> None:
 # --- the end ---------------------------------------------------------------------------------
 
 
-def test_the_end_closes_every_stream_and_tells_whoever_waited() -> None:
+def test_stopping_closes_every_stream_and_reports_pending_operations() -> None:
     a = machine("a")
     a.join([address(name) for name in "bcdefghijkl"], 0.0)
     number = a.message("a", b"x", 0.0, reliable=True)

@@ -119,7 +119,7 @@ def test_rounds_come_at_a_random_part_of_the_interval() -> None:
     assert a.dump()["remembered"] == ["c"]
 
 
-def test_who_answers_to_its_name_exchanges_states_with_us() -> None:
+def test_a_lost_member_that_responds_to_its_name_exchanges_states() -> None:
     a = healer(knows="bc")
     hears(a, *killed("c", by="b"), now=0.0)
 
@@ -140,7 +140,7 @@ def test_who_answers_to_its_name_exchanges_states_with_us() -> None:
     ]
 
 
-def test_nobody_is_asked_where_another_member_lives_by_now() -> None:
+def test_an_address_taken_by_another_member_is_not_contacted() -> None:
     a = healer(knows="bc")
     hears(a, *killed("c", by="b"), now=0.0)
     hears(a, alive("replacement", at=address("c")), now=1.0)
@@ -156,7 +156,7 @@ def test_a_dead_member_in_the_table_is_asked_too() -> None:
     assert a.member("c") == node("c", 1, DEAD)
 
 
-def test_who_left_or_is_only_suspected_is_not_missing() -> None:
+def test_left_and_suspect_members_are_not_lost() -> None:
     a = joined(healer(knows="bcd", gossip_to_the_dead_time=1e6), address("b"))
     hears(a, left("c"), now=0.0)
     hears(a, suspect("d", by="b"), now=0.0)
@@ -165,7 +165,7 @@ def test_who_left_or_is_only_suspected_is_not_missing() -> None:
     assert a.dump()["remembered"] == []
 
 
-def test_who_came_back_is_not_missing_any_more() -> None:
+def test_a_member_that_came_back_is_no_longer_lost() -> None:
     a = healer(knows="bc")
     hears(a, *killed("c", by="b"), now=0.0)
     assert whom(a, 300.0) == {"c"}
@@ -176,7 +176,7 @@ def test_who_came_back_is_not_missing_any_more() -> None:
     assert a.dump()["remembered"] == []
 
 
-def test_nobody_is_missing_in_a_cluster_that_never_lost_anybody() -> None:
+def test_a_cluster_without_failures_has_no_lost_members() -> None:
     a = healer(knows="bc")
 
     assert timeline(a, 9999.0) == []
@@ -249,7 +249,7 @@ def test_a_seed_that_was_never_reached_is_tried_again_until_it_failed_for_too_lo
     assert whom(a, 99_999.0) == set()
 
 
-def test_who_is_alone_never_gives_its_seeds_up() -> None:
+def test_a_lone_member_never_gives_up_on_its_seeds() -> None:
     a = joined(healer(remembered_time=3600.0), address("x"), NAMED)
 
     assert whom(a, 9999.0) == {address("x"), NAMED}
@@ -292,7 +292,7 @@ def test_the_seeds_are_bounded_and_the_latest_are_kept() -> None:
 # --- members of an earlier life --------------------------------------------------------------
 
 
-def test_who_is_joined_by_name_is_asked_before_states_are_exchanged() -> None:
+def test_a_named_seed_is_pinged_before_states_are_exchanged() -> None:
     a = healer()
     number = a.join([address("b"), address("c")], 0.0, names=["b", "c"])
     to_b, to_c = of(Sent, drain(a))
@@ -390,11 +390,11 @@ def test_the_members_at_seeds_are_the_last_that_are_forgotten() -> None:
     assert a.dump()["remembered"] == ["e", "f"]
 
 
-def test_nobody_is_remembered_where_the_memory_has_no_room() -> None:
+def test_no_lost_member_is_remembered_when_the_limit_allows_none() -> None:
     a = healer(knows="bc", remembered_max=0)
     hears(a, *killed("c", by="b"), now=0.0)
 
-    # While it is in the table it is in view; then it is gone for good.
+    # The member is contacted while it is in the table, and never afterwards.
     assert whom(a, 9999.0) == set()
     assert a.dump()["remembered"] == []
 
@@ -409,7 +409,7 @@ def test_the_missing_are_given_up_after_a_time() -> None:
     assert a.dump()["remembered"] == []
 
 
-def test_a_member_lost_again_is_remembered_anew() -> None:
+def test_a_member_lost_again_is_remembered_again() -> None:
     a = healer(knows="bcd", remembered_max=2)
     for at, (name, incarnation) in enumerate([("c", 1), ("d", 1)]):
         hears(a, *killed(name, incarnation, by="b"), now=float(at))
@@ -462,7 +462,7 @@ def test_a_name_is_asked_for_at_an_ip_only() -> None:
 # --- forgetting ------------------------------------------------------------------------------
 
 
-def test_who_is_forgotten_is_neither_known_nor_looked_for() -> None:
+def test_a_forgotten_member_is_neither_known_nor_contacted() -> None:
     for at in (1.0, 100.0):  # in the table, and reaped
         a = joined(healer(knows="b"), address("c"))
         hears(a, alive("c", 1), now=0.0)
@@ -477,7 +477,7 @@ def test_who_is_forgotten_is_neither_known_nor_looked_for() -> None:
         assert not a.forget("c", 9999.0)
 
 
-def test_who_left_can_be_forgotten_and_comes_back_as_new() -> None:
+def test_a_left_member_can_be_forgotten_and_rejoins_as_new() -> None:
     a = healer(knows="bc")
     hears(a, left("c"), now=0.0)
 
@@ -488,7 +488,7 @@ def test_who_left_can_be_forgotten_and_comes_back_as_new() -> None:
     assert of(MemberJoined, drain(a)) == [MemberJoined(node("c", 2))]
 
 
-def test_nobody_alive_is_forgotten_nor_we_ourselves() -> None:
+def test_live_members_and_the_local_member_cannot_be_forgotten() -> None:
     a = healer(knows="bc")
     hears(a, suspect("c", by="b"), now=0.0)
 

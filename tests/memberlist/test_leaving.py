@@ -1,4 +1,4 @@
-"""A member that leaves, comes back, or changes what it says of itself."""
+"""Leaving, rejoining, and updating a member's own record."""
 
 import math
 from typing import Any
@@ -40,7 +40,7 @@ from tests.memberlist.vocabulary import (
 # --- leaving and coming back -----------------------------------------------------------------
 
 
-def test_a_leave_alone_is_over_at_once() -> None:
+def test_a_lone_member_leaves_immediately() -> None:
     a = machine("a")
 
     a.leave(1.0)
@@ -51,7 +51,7 @@ def test_a_leave_alone_is_over_at_once() -> None:
     assert a.node.state is LEFT
 
 
-def test_a_leave_is_told_in_our_own_name_and_ends_when_it_was() -> None:
+def test_a_leave_is_gossiped_in_our_own_name_and_then_completes() -> None:
     a = machine("a", knows="b", retransmit_mult=2, **IDLE)
 
     a.leave(1.0)
@@ -64,7 +64,7 @@ def test_a_leave_is_told_in_our_own_name_and_ends_when_it_was() -> None:
     assert a.is_over
 
 
-def test_a_leave_that_nobody_hears_ends_at_its_timeout() -> None:
+def test_a_leave_that_cannot_be_gossiped_ends_at_its_timeout() -> None:
     a = machine("a", knows="b", **IDLE)
 
     a.leave(1.0, timeout=3.0)
@@ -73,7 +73,7 @@ def test_a_leave_that_nobody_hears_ends_at_its_timeout() -> None:
     assert run(a, 4.0) == [MemberlistLeft(told=False)]
 
 
-def test_a_leave_that_was_told_when_its_timeout_came_was_told() -> None:
+def test_a_leave_that_is_fully_gossiped_at_its_timeout_counts_as_told() -> None:
     a = machine("a", knows="bcd", gossip_interval=0.2, retransmit_mult=1, **IDLE)
     a.leave(1.0, timeout=0.5)
 
@@ -104,7 +104,7 @@ def test_the_timeout_of_a_leave_is_positive_and_finite(timeout: float) -> None:
     assert not a.is_leaving
 
 
-def test_who_leaves_answers_still_and_does_not_refute() -> None:
+def test_a_leaving_member_still_responds_and_does_not_refute() -> None:
     a = machine("a", knows="b", **IDLE)
     a.leave(1.0)
     news(a, 1.0)
@@ -115,7 +115,7 @@ def test_who_leaves_answers_still_and_does_not_refute() -> None:
     assert (a.incarnation, a.health, a.node.state) == (1, 0, LEFT)
 
 
-def test_who_leaves_may_not_join_nor_change_but_may_talk() -> None:
+def test_a_leaving_member_cannot_join_or_update_but_can_send_messages() -> None:
     a = machine("a", knows="b", **IDLE)
     a.leave(1.0)
 
@@ -178,7 +178,7 @@ def test_a_rejoin_comes_back_above_the_farewell_and_asks_somebody_what_happened(
     assert opening.to in (address("b"), address("c"))
 
 
-def test_a_rejoin_forgets_who_was_gone_and_doubts_nobody() -> None:
+def test_a_rejoin_forgets_departed_members_and_clears_suspicions() -> None:
     a = machine("a", knows="bcde", **IDLE)
     hears(a, *killed("b", by="c"), now=0.0)
     hears(a, left("d"), now=0.0)
@@ -220,7 +220,7 @@ def test_a_member_may_leave_and_come_back_again_and_again() -> None:
         a.check_invariants()
 
 
-def test_a_second_farewell_is_told_as_well_as_the_first() -> None:
+def test_a_second_leave_is_gossiped_like_the_first() -> None:
     a = machine("a", knows="b", retransmit_mult=1, **IDLE)
     a.leave(1.0)
     news(a, 1.0)

@@ -1,4 +1,4 @@
-"""One member from outside: what it takes, what it refuses, and how it ends and begins again."""
+"""One member's public interface: inputs, rejections, stopping and restarting."""
 
 import json
 import math
@@ -228,8 +228,8 @@ def test_one_packet_cannot_ask_for_an_answer_to_each_of_its_many_pings() -> None
     assert hears(a, ping(99), ping(100), now=0.0) == [sent("b", ack(99)), sent("b", ack(100))]
 
 
-def test_news_beside_a_ping_for_another_name_are_not_ours() -> None:
-    """Who had our address before may have been a member of another cluster."""
+def test_gossip_attached_to_a_ping_for_another_name_is_ignored() -> None:
+    """The previous owner of our address may have been a member of another cluster."""
     a = machine("a")
 
     assert hears(a, alive("m"), ping(1, to="z"), alive("n"), now=0.0) == [
@@ -238,7 +238,7 @@ def test_news_beside_a_ping_for_another_name_are_not_ours() -> None:
     ]
 
 
-def test_news_beside_the_ack_of_a_ping_that_another_sent_are_not_ours() -> None:
+def test_gossip_attached_to_the_ack_of_another_members_ping_is_ignored() -> None:
     """A member that slept answers who had our address before."""
     a = machine("a", knows="b")
     ours = next_probe(a)
@@ -390,7 +390,7 @@ def test_an_early_timeout_does_nothing() -> None:
     assert (drain(a), a.next_timeout()) == ([], due)
 
 
-def test_a_sleep_of_an_hour_blames_nobody_and_fires_each_timer_once() -> None:
+def test_a_pause_of_an_hour_suspects_no_member_and_fires_each_timer_once() -> None:
     names = "bcdefgh"
     a = machine("a", knows=names, gossip_interval=0.2, push_pull_interval=30.0, heal_interval=60.0)
     members = a.members
@@ -486,7 +486,7 @@ def test_addresses_must_lie_in_the_allowed_networks(
         (alive("b", meta=bytes(513)), "meta-too-large"),
     ],
 )
-def test_strangers_that_cannot_be_members_are_refused(stranger: Node, reason: str) -> None:
+def test_unknown_members_that_cannot_be_members_are_refused(stranger: Node, reason: str) -> None:
     a = machine("a")
 
     (output,) = hears(a, stranger, now=0.0)
@@ -508,7 +508,7 @@ def test_names_too_long_for_a_packet_are_refused() -> None:
     ]
 
 
-def test_a_full_table_lets_nobody_in() -> None:
+def test_a_full_table_rejects_new_members() -> None:
     a = machine("a", knows="b", members_max=2)
 
     assert hears(a, alive("c"), now=0.0) == [NodeRefused(alive("c"), "table-full")]

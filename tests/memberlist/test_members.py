@@ -71,7 +71,7 @@ def test_a_removed_member_is_unknown() -> None:
     assert names(members) == ["c", "a"]
 
 
-def test_company_is_who_is_alive_or_suspect_besides_us() -> None:
+def test_has_company_counts_other_alive_or_suspect_members() -> None:
     members = table("b", "c")
     assert members.has_company
     members.store(node("b", 1, DEAD), 1.0)
@@ -104,7 +104,7 @@ def test_the_time_counts_from_the_change_of_state() -> None:
     assert members.since("b") is None
 
 
-def test_who_is_not_alive_is_listed_in_the_order_of_ceasing_to_be() -> None:
+def test_not_alive_is_ordered_by_the_time_of_the_state_change() -> None:
     members = table("b", "c", "d")
     members.store(node("d", 1, SUSPECT), 1.0)
     members.store(node("b", 1, LEFT), 2.0)
@@ -117,7 +117,7 @@ def test_who_is_not_alive_is_listed_in_the_order_of_ceasing_to_be() -> None:
 # --- the probe rotation (SWIM 4.3) -----------------------------------------------------------
 
 
-def test_nobody_probes_himself() -> None:
+def test_a_member_never_probes_itself() -> None:
     assert probes(table(), 5) == [None] * 5
 
 
@@ -204,7 +204,7 @@ def test_suspects_are_probed_and_the_gone_are_not(state: NodeState, *, probed: b
 
 
 @pytest.mark.parametrize("start", range(20))
-def test_who_can_be_probed_is_found_among_many_dead(start: int) -> None:
+def test_a_probe_target_is_found_among_many_dead_members(start: int) -> None:
     members = table(*"bcdefgh", seed=start)
     for name in "cdefgh":
         members.store(node(name, 1, DEAD), 1.0)
@@ -258,7 +258,7 @@ def test_a_member_that_was_reaped_gives_up_its_place(start: int) -> None:
     assert set(probes(members, 10)) == set("bcdef")
 
 
-def test_reaping_a_large_part_at_once_loses_nobody_of_the_running_round() -> None:
+def test_reaping_many_members_skips_none_in_the_current_round() -> None:
     """The rotation is cleaned when most of it is gone: who was due in this round still is."""
     others = [f"n{number}" for number in range(100, 300)]
     members = table(*others)
@@ -301,7 +301,7 @@ def test_a_sample_is_no_larger_than_asked_for() -> None:
 
 
 @pytest.mark.parametrize("start", range(20))
-def test_in_a_small_table_who_is_wanted_is_found(start: int) -> None:
+def test_sampling_a_small_table_finds_every_eligible_member(start: int) -> None:
     members = table(*"bcdef", seed=start)
     for name in "bcdf":
         members.store(node(name, 1, DEAD), 1.0)

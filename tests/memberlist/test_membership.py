@@ -1,4 +1,4 @@
-"""The rules by which claims about members are believed, told as conversations.
+"""The rules for accepting claims about members, tested as message exchanges.
 
 Machine `a` listens; `b`, `c` and `d` are the others. With `knows="bcd"` there are four members,
 so that a suspicion wants two confirmations (LAN: 4 - 2) and runs from 24 s down to 4 s.
@@ -171,7 +171,7 @@ def test_a_member_without_a_port_is_refused() -> None:
     assert hears(listener(), nowhere, now=1.0) == [NodeRefused(nowhere, "bad-address")]
 
 
-def test_a_full_table_takes_nobody_new_but_still_hears_of_its_members() -> None:
+def test_a_full_table_rejects_new_members_but_updates_known_ones() -> None:
     a = listener(members_max=4)
 
     assert hears(a, alive("e", 1), alive("b", 2, meta=b"x"), now=1.0) == [
@@ -225,7 +225,7 @@ def test_a_running_suspicion_can_be_looked_at() -> None:
     }
 
 
-def test_a_refutation_with_news_is_an_update_too() -> None:
+def test_a_refutation_with_changed_fields_is_also_an_update() -> None:
     a = listener()
     hears(a, suspect("c", by="b"), now=1.0)
     newer = alive("c", 2, meta=b"x")
@@ -265,7 +265,7 @@ def test_the_failure_is_passed_on_in_our_name() -> None:
     assert news(a, 25.0) == (dead("c", by="a"),)
 
 
-def test_suspicions_of_strangers_and_of_the_past_are_ignored() -> None:
+def test_suspicions_of_unknown_members_or_old_incarnations_are_ignored() -> None:
     a = listener(knows=[node("b"), node("c", 5)])
 
     assert hears(a, suspect("x", by="b"), suspect("c", 4, by="b"), now=1.0) == []
@@ -329,7 +329,7 @@ def test_with_all_confirmations_the_minimum_holds() -> None:
         *((n, c, 0.5) for n in (5, 6) for c in (3, 4)),
     ],
 )
-def test_a_member_is_dead_when_its_time_is_over_and_not_before(
+def test_a_member_is_dead_when_its_suspicion_expires_and_not_before(
     n: int, confirmations: int, timeout: float
 ) -> None:
     """HashiCorp's dogpile table: suspicion_mult 5, maximum 2, interval 0.1 s."""
@@ -401,8 +401,8 @@ def test_more_time_for_a_suspect_is_given_once() -> None:
     assert state(a, "c") == (DEAD, 1)
 
 
-def test_a_newer_suspicion_starts_the_time_anew() -> None:
-    """Who is suspected under a newer incarnation refuted the older: SWIM 4.2, Suspect overrides."""
+def test_a_newer_suspicion_restarts_the_timeout() -> None:
+    """A suspicion at a newer incarnation implies a refutation of the older one (SWIM 4.2)."""
     a = listener()
     hears(a, suspect("c", 1, by="b"), suspect("c", 1, by="d"), now=1.0)
     why = evidence("b", since=9.0, timeout=24.0)
@@ -424,7 +424,7 @@ def test_an_alive_between_two_suspicions_clears_nobody() -> None:
 
 
 @pytest.mark.parametrize("incarnation", [1, 2])
-def test_who_is_passed_on_without_versions_keeps_those_that_we_know(incarnation: int) -> None:
+def test_a_record_without_versions_keeps_the_known_versions(incarnation: int) -> None:
     a = listener()
 
     hears(a, alive("c", incarnation, meta=b"new", versions=b""), now=1.0)
@@ -444,7 +444,7 @@ def test_a_member_of_whom_no_versions_are_known_ends_no_exchange() -> None:
     assert of(MemberJoined, drain(a)) == [MemberJoined(node("y"))]
 
 
-def test_what_a_dead_member_could_speak_binds_nobody() -> None:
+def test_the_version_range_of_a_dead_member_does_not_restrict_others() -> None:
     oldest = bytes([1, 3, 3, 0, 0, 0])
     newest = bytes([1, 5, 5, 0, 0, 0])
     a = listener(knows=["b", node("c", versions=oldest)])
@@ -513,7 +513,7 @@ def test_incarnations_never_go_back_and_the_rules_hold(
 
 
 def test_two_members_never_answer_each_other_without_end() -> None:
-    """Whatever incarnations meet, accusations and corrections come to rest."""
+    """For any incarnations, claims and refutations eventually stop."""
     for theirs in (1, 5, TOP):
         for ours in (1, 5, TOP):
             for held in (ALIVE, SUSPECT, DEAD, LEFT):

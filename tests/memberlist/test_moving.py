@@ -88,7 +88,7 @@ def test_a_name_does_not_move_when_its_old_address_answers() -> None:
     assert (to_double.to, question.node) == (ELSEWHERE, "c")
     assert a.member("c") == node("c", 5)
 
-    # Somebody else may live at the other address, and would believe the record.
+    # Another member may be at the other address, and would accept the record.
     deliver(a, ack(question.sequence), source=ELSEWHERE, now=1.3)
     assert drain(a) == [sent(ELSEWHERE, alive("c", 5))]
     assert timeline(a, 10.0) == []
@@ -136,7 +136,7 @@ def test_a_claim_can_be_checked_again_after_a_leave_cut_it_short() -> None:
     assert question.to == address("c")
 
 
-def test_a_conflict_is_told_once_in_a_while_and_is_no_war() -> None:
+def test_a_conflict_is_reported_at_intervals_and_does_not_escalate() -> None:
     """Two live members of one name: nobody refutes, nobody is asked again for 30 seconds."""
     a = settled()
     other = alive("c", 6, at=ELSEWHERE)
@@ -148,7 +148,7 @@ def test_a_conflict_is_told_once_in_a_while_and_is_no_war() -> None:
     asks(a, alive("c", 200, at=ELSEWHERE), now=31.1)
 
 
-def test_a_member_that_restarts_elsewhere_without_its_incarnation_is_told_what_to_outrank() -> None:
+def test_a_member_restarted_elsewhere_is_sent_the_incarnation_to_exceed() -> None:
     a = settled()
     c = Memberlist("c", ELSEWHERE, a.config, rng=random.Random(1), now=0.0)
     asks(a, c.node, now=1.0)
@@ -172,12 +172,12 @@ def test_a_stale_record_of_an_old_address_moves_nobody() -> None:
 
 
 def test_while_a_claim_is_checked_the_member_itself_may_speak() -> None:
-    """Its word is newer than the claim: when the answer is lost, the claim is not believed."""
+    """The member's own record is newer, so the claim is rejected even if the ack is lost."""
     a = settled()
     asks(a, alive("c", 6, at=ELSEWHERE), now=1.0)
     assert hears(a, alive("c", 7), source="c", now=1.1) == []
 
-    # Without our news: a member of another cluster may have the address by now.
+    # The ping carries no gossip: a member of another cluster may have the address by now.
     assert timeline(a, 5.0)[1:] == [(2.0, sent(ELSEWHERE, suspect("c", 7, by="a")))]
     assert a.member("c") == alive("c", 7)
 
@@ -206,7 +206,7 @@ def test_a_suspected_member_may_move_too() -> None:
     ]
 
 
-def test_who_left_may_come_back_from_anywhere_at_once() -> None:
+def test_a_member_that_left_can_rejoin_from_any_address_immediately() -> None:
     a = settled()
     hears(a, left("c", 5), source="c", now=1.0)
     back = alive("c", 6, at=ELSEWHERE)
@@ -363,7 +363,7 @@ def test_another_process_with_our_name_is_noticed_however_new_our_record_is() ->
     assert drain(a) == [NameConflict(alive("a", 8), alive("a", 3, at=ELSEWHERE))]
 
 
-def test_who_leaves_outranks_nobody() -> None:
+def test_a_leaving_member_does_not_raise_its_incarnation() -> None:
     a = settled()
     our_name_elsewhere(a, 3, now=1.0)
     a.leave(1.1)

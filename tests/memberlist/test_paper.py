@@ -402,7 +402,7 @@ def refuter() -> Memberlist:
     return machine("c", knows="ab")
 
 
-def test_a_suspected_member_is_told_at_the_first_opportunity() -> None:
+def test_a_suspected_member_is_notified_at_the_first_opportunity() -> None:
     """Lifeguard, Buddy System: the ping of a suspected member carries the suspicion, always."""
     a = machine("a", knows="c")
     hears(a, suspect("c", 1, by="b"), now=0.0)

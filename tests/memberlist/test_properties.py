@@ -1,4 +1,4 @@
-"""Whatever happens to two or three members, in whatever order: what must hold, holds.
+"""Invariants hold for two or three members under any sequence of steps.
 
 The rules are what an environment does: packets come late, twice or never, streams are cut, time
 passes for one and not for the other, members crash, return, leave and change their metadata.

@@ -61,7 +61,7 @@ def test_the_names_that_it_uses_exist(title: str) -> None:
             assert bare[1] in here or hasattr(Config, bare[1]), name
 
 
-def test_the_defaults_that_it_tells_are_those_of_the_preset() -> None:
+def test_the_documented_defaults_match_the_preset() -> None:
     told = re.findall(r"`(\w+)` \((\d[\d.]*)", section("Configuration"))
     assert len(told) > 8
 

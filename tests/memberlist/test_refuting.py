@@ -1,4 +1,4 @@
-"""What a member does about claims that concern itself, and what a peer's full state changes."""
+"""Refuting claims about the local member, and merging a peer's full state."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -64,7 +64,7 @@ EVENTS = (
 @pytest.mark.parametrize(
     ("claim", "word"), [(suspect("a", 1, by="b"), "suspect"), (dead("a", 1, by="b"), "dead")]
 )
-def test_we_refute_who_accuses_us(claim: Message, word: str) -> None:
+def test_claims_against_the_local_member_are_refuted(claim: Message, word: str) -> None:
     """SWIM 4.2: a newer incarnation, to the accuser at once and to everybody by gossip."""
     a = listener()
 
@@ -78,7 +78,7 @@ def test_we_refute_who_accuses_us(claim: Message, word: str) -> None:
     assert a.stats.refutations == 1
 
 
-def test_we_outrank_an_accusation_from_our_future() -> None:
+def test_a_refutation_exceeds_a_claim_with_a_higher_incarnation() -> None:
     """Such as of an earlier life, that was further on."""
     a = listener()
     hears(a, suspect("a", 40, by="b"), now=1.0)
@@ -87,7 +87,7 @@ def test_we_outrank_an_accusation_from_our_future() -> None:
 
 
 @pytest.mark.parametrize("claim", [suspect("a", 1, by="b"), dead("a", 1, by="b")])
-def test_who_repeats_an_accusation_that_we_refuted_already_is_told_so(claim: Message) -> None:
+def test_a_member_that_repeats_a_refuted_claim_gets_the_refutation_again(claim: Message) -> None:
     """It may have lost every copy of the refutation; memberlist lets it declare us dead."""
     a = listener()
     hears(a, suspect("a", 1, by="c"), now=1.0)
@@ -100,7 +100,7 @@ def test_who_repeats_an_accusation_that_we_refuted_already_is_told_so(claim: Mes
     assert a.incarnation == 2
 
 
-def test_that_we_left_is_refuted_by_who_is_here() -> None:
+def test_a_running_member_refutes_a_claim_that_it_left() -> None:
     a = listener()
 
     assert AccusationRefuted("a", "dead", 2) in hears(a, left("a", 1), now=1.0)
@@ -131,7 +131,7 @@ def test_what_is_said_rightly_or_is_out_of_date_needs_no_answer() -> None:
     assert news(a, 2.0) == ()
 
 
-def test_who_leaves_lets_everybody_say_what_they_like() -> None:
+def test_a_leaving_member_refutes_nothing() -> None:
     a = listener()
     a.leave(1.0)
     drain(a)
@@ -157,7 +157,7 @@ def test_a_new_life_begins_above_the_remembered_incarnation() -> None:
         ([left("c", 5)], alive("c", 1), dead("c", 5, by="a")),
     ],
 )
-def test_a_restarted_member_hears_at_once_what_it_has_to_outrank(
+def test_a_restarted_member_immediately_learns_the_incarnation_to_exceed(
     before: Sequence[Message], record: Node, told: Message
 ) -> None:
     """Memberlist #311: it waits for a push/pull there."""
@@ -182,7 +182,7 @@ def test_a_restart_with_new_metadata_and_the_same_incarnation_is_corrected_too()
     assert hears(a, alive("c", 1, meta=b"new"), source="c", now=1.0) == [sent("c", node("c", 1))]
 
 
-def test_who_only_passes_a_stale_record_on_is_not_corrected() -> None:
+def test_a_member_that_only_forwards_a_stale_record_is_not_corrected() -> None:
     a = listener(knows=[node("b"), node("c", 5)])
 
     assert hears(a, alive("c", 1), source="b", now=1.0) == []
@@ -191,8 +191,8 @@ def test_who_only_passes_a_stale_record_on_is_not_corrected() -> None:
 @pytest.mark.parametrize(
     "claim", [suspect("c", TOP, by="b"), dead("c", TOP, by="b"), left("c", TOP)]
 )
-def test_claims_at_the_top_that_nobody_could_refute_are_not_believed(claim: Message) -> None:
-    """Memberlist #358: one such packet evicts a member for ever there."""
+def test_irrefutable_claims_at_the_maximum_incarnation_are_ignored(claim: Message) -> None:
+    """Memberlist #358: one such packet evicts a member forever there."""
     a = listener()
 
     assert hears(a, claim, now=1.0) == []
@@ -227,7 +227,7 @@ def test_no_higher_incarnation_than_the_top_can_be_remembered() -> None:
 
 
 @pytest.mark.parametrize("gone", [False, True])
-def test_at_the_top_a_members_own_word_is_believed(*, gone: bool) -> None:
+def test_a_members_own_claim_is_accepted_at_the_maximum_incarnation(*, gone: bool) -> None:
     """Nothing is newer there: else our own suspicion would evict it, and corrections never end."""
     a = listener(knows=[node("b"), node("c", TOP), node("d")])
     now = 40.0 if gone else 5.0
@@ -265,8 +265,8 @@ def stream_of(
     return drain(a)
 
 
-def test_nobody_dies_by_a_merge_alone() -> None:
-    """Dead and suspect become a suspicion of our own; left is believed."""
+def test_a_merge_alone_never_marks_a_member_dead() -> None:
+    """Dead and suspect become a suspicion of our own; left is accepted."""
     a = listener()
 
     assert merged(a, node("b", 1, SUSPECT), node("c", 1, DEAD), node("d", 1, LEFT)) == [
@@ -312,7 +312,7 @@ def test_what_a_peer_holds_of_us_rightly_or_out_of_date_is_ignored(record: Node)
     assert merged(a, record) == []
 
 
-def test_who_leaves_does_not_refute_by_merge() -> None:
+def test_a_leaving_member_does_not_refute_by_merge() -> None:
     a = listener()
     a.leave(1.0)
     drain(a)

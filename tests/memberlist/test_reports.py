@@ -1,4 +1,4 @@
-"""What a member finds out about its network, it reports in words that name the cause."""
+"""Events that report network problems and name their cause."""
 
 from typing import Any
 
@@ -44,7 +44,7 @@ class Firewall(Cluster):
             super().send(source, to, method, args)
 
 
-def test_who_is_reached_by_streams_only_is_named_at_each_probe() -> None:
+def test_a_member_reachable_only_by_stream_is_reported_at_each_probe() -> None:
     cluster = Firewall(seed=2)
     names = cluster.start(4)
 
@@ -66,7 +66,7 @@ def announcing_nowhere(birth: Birth) -> Memberlist:
     return make_memberlist(evolve(birth, address=NOWHERE) if birth.name == "n3" else birth)
 
 
-def test_a_member_that_nobody_reaches_at_its_address_is_told_so() -> None:
+def test_a_member_that_nobody_reaches_at_its_address_is_notified() -> None:
     cluster = Cluster(announcing_nowhere, seed=1, check=False)
     for name in ("n1", "n2", "n3", "n4"):
         cluster.add(name)
@@ -83,7 +83,7 @@ def is_unreachable(event: Any) -> bool:
     return type(event) is AddressUnreachable
 
 
-def test_an_accusation_of_a_member_that_is_reached_says_nothing_of_its_address() -> None:
+def test_a_claim_against_a_reachable_member_does_not_report_its_address() -> None:
     cluster = Cluster(seed=1)
     cluster.start(5)
     cluster.pause("n2")
@@ -98,7 +98,7 @@ def test_an_accusation_of_a_member_that_is_reached_says_nothing_of_its_address()
 # --- our own address changed -----------------------------------------------------------------
 
 
-def test_a_laptop_that_woke_up_elsewhere_goes_on_under_its_new_address() -> None:
+def test_a_laptop_that_woke_up_elsewhere_continues_under_its_new_address() -> None:
     cluster = Cluster(seed=3, check=False)
     cluster.start(5)
     cluster.run(5.0)
@@ -138,7 +138,7 @@ def test_others_take_the_new_address_for_an_update_once_the_old_one_is_silent() 
     assert len(cluster.events(MemberUpdated, about="n2")) == 4
 
 
-def test_a_new_address_is_believed_though_the_old_one_still_answers() -> None:
+def test_a_new_address_is_accepted_though_the_old_one_still_answers() -> None:
     """As after a member got a public address beside its private one."""
     cluster = Cluster(seed=3, check=False)
     cluster.start(5)
@@ -152,7 +152,7 @@ def test_a_new_address_is_believed_though_the_old_one_still_answers() -> None:
 
 
 def addresses_of(name: str, cluster: Cluster) -> set[Any]:
-    """Return where all members believe that one lives."""
+    """Return the addresses that all members have for one member."""
     return {machine.member(name).address for machine in cluster.machines.values()}
 
 
@@ -167,7 +167,7 @@ def test_our_record_from_before_a_move_is_ended_and_not_disputed() -> None:
     assert told == [sent("b", Dead(1, "a", "a")), sent("b", a.node)]
 
 
-def test_who_has_left_takes_its_new_address_along_when_it_comes_back() -> None:
+def test_a_member_that_left_rejoins_with_its_new_address() -> None:
     a = machine("a", knows="b", probe_interval=1e6)
     a.leave(1.0, timeout=1.0)
     assert of(MemberlistLeft, run(a, 2.0)) != []

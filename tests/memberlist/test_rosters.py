@@ -1,4 +1,4 @@
-"""What tables of one process share takes no memory of their own, and nobody sees it."""
+"""Tables in one process share records to save memory, with no visible effect."""
 
 import random
 import tracemalloc
@@ -53,7 +53,7 @@ def history(nodes: list[Node]) -> list[object]:
     return seen
 
 
-def test_a_table_behaves_alike_whatever_others_have(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_table_behaves_identically_whatever_others_have(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("memberlist.members._SHARED_FROM", 100)
     nodes = [node(f"n{index}") for index in range(500)]
     shuffled = random.Random(3).sample(nodes, 500)

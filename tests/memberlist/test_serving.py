@@ -1,4 +1,4 @@
-"""What a member makes of the bytes on its streams: refusals, pieces, and the layers around them."""
+"""Inbound streams: rejections, partial input, and the layers around a message."""
 
 from typing import Any
 
@@ -183,7 +183,7 @@ def test_streams_above_the_limit_are_closed_at_once_and_counted() -> None:
     a.check_invariants()
 
 
-def test_who_says_nothing_for_a_second_gives_way_to_others() -> None:
+def test_a_stream_that_is_silent_for_a_second_is_evicted() -> None:
     a = machine("a", streams_max=2)
     assert [accepts(a, name, now=1.0) for name in "bc"] == [1, 3]
     a.stream_received(1, b"\x06", 1.5)  # the beginning of a message

@@ -55,7 +55,7 @@ def test_a_reliable_message_is_written_with_its_end_and_delivered_when_the_peer_
     assert speech(a) == [CloseStream(number), MessageDelivered(number, "b")]
 
 
-def test_a_reliable_message_to_nobody_home_fails() -> None:
+def test_a_reliable_message_to_an_unreachable_member_fails() -> None:
     a = machine("a", knows="b")
     number = a.message("b", b"hello", 1.0, reliable=True)
     drain(a)

@@ -1,4 +1,4 @@
-"""Lifeguard's suspicion: the formulas against HashiCorp's, and who may shorten the time."""
+"""Lifeguard's suspicion: the formulas compared with HashiCorp's, and confirmations."""
 
 import json
 from pathlib import Path
@@ -87,7 +87,7 @@ def test_128_members_as_in_the_paper(alpha: int, timeouts: list[float]) -> None:
 
 
 @pytest.mark.parametrize("expected", [0, -1])
-def test_with_nobody_to_confirm_the_minimum_holds_from_the_start(expected: int) -> None:
+def test_the_minimum_timeout_applies_when_no_member_can_confirm(expected: int) -> None:
     assert suspicion_timeout(0, expected=expected, minimum=2.0, maximum=12.0) == 2.0
 
 
@@ -158,7 +158,7 @@ def test_the_originator_and_who_confirmed_already_say_nothing_new(name: str) -> 
     assert running.timeout == 16.0
 
 
-def test_past_what_is_expected_nobody_is_counted() -> None:
+def test_confirmations_beyond_the_expected_number_are_not_counted() -> None:
     running = suspicion(expected=1)
 
     assert running.confirm("c")
@@ -167,14 +167,14 @@ def test_past_what_is_expected_nobody_is_counted() -> None:
     assert running.timeout == 2.0
 
 
-def test_expecting_nobody_it_runs_for_the_minimum() -> None:
+def test_without_expected_confirmations_the_timeout_is_the_minimum() -> None:
     running = suspicion(expected=0)
 
     assert not running.confirm("c")
     assert running.timeout == 2.0
 
 
-def test_the_evidence_tells_who_how_long_and_why() -> None:
+def test_the_evidence_has_the_members_the_duration_and_the_cause() -> None:
     probe = ProbeRecord("c", 99.0, 100.0, ("d",), 1, 1, "off", 0)
     running = Suspicion("a", 100.0, expected=3, minimum=2.0, maximum=30.0, probe=probe)
     running.confirm("d")

@@ -53,7 +53,7 @@ def test_the_dead_have_no_say_but_must_fit() -> None:
     )
 
 
-def test_application_versions_are_told_apart_from_the_protocol_s() -> None:
+def test_application_versions_are_distinguished_from_the_protocol_s() -> None:
     mine, other = bytes((1, 5, 2, 2, 5, 4)), bytes((1, 5, 2, 0, 3, 0))
 
     assert verify_protocol([mine, other], [mine, other]) == (

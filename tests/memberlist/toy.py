@@ -1,4 +1,4 @@
-"""A machine of the contract without a protocol: it says what a test tells it to say.
+"""A toy state machine that follows the contract and emits whatever a test specifies.
 
 It pings its neighbours once a second, writes down every input, and echoes what comes in streams.
 """

@@ -343,7 +343,7 @@ def of(kind: Any, outputs: Iterable[Any]) -> list[Any]:
 
 
 def tell_all(machine: Memberlist, now: float) -> None:
-    """Let the machine tell all its news to somebody who keeps pinging; drop all outputs."""
+    """Drain the state machine's broadcasts by pinging it repeatedly; drop all outputs."""
     drain(machine)
     while len(news(machine, now)) > 0:
         pass
@@ -458,6 +458,6 @@ def listener(**changes: Any) -> Memberlist:
 
 
 def state(member: Memberlist, name: str) -> tuple[NodeState, int] | None:
-    """Return what a machine believes of a member: state and incarnation."""
+    """Return a state machine's view of a member: state and incarnation."""
     known = member.member(name)
     return None if known is None else (known.state, known.incarnation)

@@ -1,4 +1,4 @@
-"""Being asked: what is told, what is answered, whom answers go through, what is passed on."""
+"""Incoming queries: delivery, responses, relaying and forwarding."""
 
 import pytest
 from hypothesis import given
@@ -35,7 +35,7 @@ def received(to: Query, number: int, now: float = 0.0) -> QueryReceived:
 # --- asked -----------------------------------------------------------------------------------
 
 
-def test_a_query_is_told_and_passed_on_as_it_came() -> None:
+def test_a_query_is_reported_and_forwarded_as_it_came() -> None:
     a = machine("a", knows="b")
     load = query("load", 7, 9, payload=b"?")
 
@@ -48,7 +48,7 @@ def test_a_query_is_told_and_passed_on_as_it_came() -> None:
     assert a.stats.query_names == {"load": 1}
 
 
-def test_queries_of_one_time_differ_by_their_ids_and_each_is_told_once() -> None:
+def test_queries_of_one_time_differ_by_their_ids_and_each_is_reported_once() -> None:
     a = machine("a", knows="b")
 
     hears(a, *(query("load", 7, number) for number in (1, 2, 3, 1, 3)))
@@ -80,7 +80,7 @@ def test_a_query_older_than_the_buffer_is_too_old() -> None:
     assert [out.ltime for out in only(outputs, QueryReceived)] == [6]
 
 
-def test_a_query_from_a_far_time_is_not_believed() -> None:
+def test_a_query_with_a_time_far_ahead_is_rejected() -> None:
     a = machine("a", ltime_jump_max=10)
 
     hears(a, query("load", 100))
@@ -109,7 +109,7 @@ def test_a_query_for_others_is_only_passed_on() -> None:
 
 
 @pytest.mark.parametrize("blob", [b"", b"\x07\x80", b"\x00\xa1n", b"\x01\x82\xa4Expr\xa1("])
-def test_a_filter_that_is_none_concerns_nobody_and_is_passed_on(blob: bytes) -> None:
+def test_a_query_with_an_invalid_filter_matches_no_member_and_is_forwarded(blob: bytes) -> None:
     a = machine("a", knows="b")
     odd = query(filters=(blob,), flags=1)
 
@@ -120,7 +120,7 @@ def test_a_filter_that_is_none_concerns_nobody_and_is_passed_on(blob: bytes) -> 
     assert (rejected.reason, rejected.source) == ("bad-filter", address("b"))
 
 
-def test_an_expression_that_is_none_concerns_nobody() -> None:
+def test_an_invalid_expression_matches_no_member() -> None:
     a = machine("a", knows="b")
 
     hears(a, query(filters=(b"\x01\x82\xa4Expr\xa1(\xa3Tag\xa4role",)))
@@ -216,7 +216,7 @@ def test_queries_whose_time_is_up_make_room() -> None:
     assert a.dump()["queries_pending"] == 2
 
 
-def test_who_is_nowhere_gets_no_answer() -> None:
+def test_a_query_without_a_valid_address_gets_no_response() -> None:
     a = machine("a", knows="b")
     nowhere = query(flags=1)
     nowhere.address = None
@@ -252,7 +252,7 @@ def test_acks_go_through_others_too() -> None:
     assert [out.to for out in only(drain(a), Sent)] == ["b", "c"]
 
 
-def test_the_asker_passes_on_to_itself_only_where_there_is_nobody_else() -> None:
+def test_the_originator_is_a_relay_only_if_there_is_no_other_member() -> None:
     a = machine("a", knows="b")
 
     hears(a, query(flags=1, relay_factor=1))
@@ -260,7 +260,7 @@ def test_the_asker_passes_on_to_itself_only_where_there_is_nobody_else() -> None
     assert [out.to for out in only(drain(a), Sent)] == ["b", "b"]
 
 
-def test_in_a_cluster_too_small_for_the_factor_nobody_passes_on() -> None:
+def test_no_response_is_relayed_in_a_cluster_too_small_for_the_relay_factor() -> None:
     """Source: serf/query.go relayResponse: more members than the factor."""
     a = machine("a", knows="b")
 
@@ -281,7 +281,7 @@ def test_only_living_members_that_are_able_to_pass_on() -> None:
     assert [out.to for out in only(drain(a), Sent)] == ["b", "d"]
 
 
-def test_a_stranger_that_asks_has_nobody_but_others() -> None:
+def test_a_response_to_an_unknown_originator_is_direct_if_no_member_can_relay() -> None:
     a = machine("a")
     joins(a, "e", versions=OLD_VERSIONS)
     drain(a)
@@ -337,7 +337,7 @@ def test_an_answer_for_us_is_taken() -> None:
         (relay("b", answer(query(), "c", bytes(2100))), "too-large"),
     ],
 )
-def test_nothing_else_is_passed_on_and_to_nobody_else(message: Relay, reason: str) -> None:
+def test_only_responses_are_relayed_and_only_to_known_members(message: Relay, reason: str) -> None:
     a = machine("a", knows="b")
 
     a.receive(encode_relay(message), address("c"), 0.0)

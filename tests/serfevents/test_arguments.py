@@ -1,4 +1,4 @@
-"""What the application may pass: in the right form, or refused."""
+"""Argument validation."""
 
 from random import Random
 from typing import Any

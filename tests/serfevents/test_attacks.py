@@ -1,4 +1,4 @@
-"""What a member that means no good can do, and what it must not cost."""
+"""Hostile members must not cause unbounded cost."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def test_a_query_that_waits_for_its_answer_costs_little() -> None:
     assert kept < 1_000_000
 
 
-def test_who_asks_has_no_endless_name() -> None:
+def test_the_originator_name_of_a_query_is_bounded() -> None:
     a = machine("a", knows="b")
     hears(a, query(source="b" * 513, at=("10.0.0.2", 7946)), source="b")
 

@@ -1,4 +1,4 @@
-"""Gathering: what is kept, and when the window closes. Source: serf/coalesce_*_test.go."""
+"""Coalescing: what is kept, and when the window closes. Source: serf/coalesce_*_test.go."""
 
 import random
 
@@ -26,7 +26,7 @@ def test_the_newest_change_of_each_member_is_kept() -> None:
     assert changes.flush() == []
 
 
-def test_what_was_told_last_is_not_told_again_but_updates_are() -> None:
+def test_what_was_reported_last_is_not_reported_again_but_updates_are() -> None:
     changes = MemberChanges()
 
     def flushed(change: Change) -> list[MembersChanged]:
@@ -42,7 +42,7 @@ def test_what_was_told_last_is_not_told_again_but_updates_are() -> None:
     assert flushed(Change.JOIN) != []
 
 
-def test_the_member_is_told_as_it_is_in_the_end() -> None:
+def test_the_member_is_reported_as_it_is_in_the_end() -> None:
     changes = MemberChanges()
 
     changes.add(Change.JOIN, member("a"))

@@ -17,7 +17,7 @@ def test_the_agent_gathers_changes() -> None:
     assert agent.event_buffer == 9
 
 
-def test_a_changed_copy_is_checked_anew() -> None:
+def test_a_changed_copy_is_checked_again() -> None:
     config = Config()
 
     assert config.changed(event_buffer=9).event_buffer == 9

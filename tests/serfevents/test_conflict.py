@@ -58,7 +58,7 @@ def test_a_clash_over_our_name_is_put_to_the_vote() -> None:
     assert (told.message.name, told.message.payload) == ("_serf_conflict", b"a")
 
 
-def test_a_clash_over_the_name_of_others_is_told_only() -> None:
+def test_a_conflict_over_another_name_is_only_reported() -> None:
     a = machine("a", knows="b")
 
     a.name_conflict("b", OTHER, 0.0)
@@ -68,7 +68,7 @@ def test_a_clash_over_the_name_of_others_is_told_only() -> None:
     assert drain(a) == [NameConflictSeen("b", address("b"), OTHER, voting=False)]
 
 
-def test_who_has_the_majority_stays() -> None:
+def test_the_member_with_the_majority_keeps_its_name() -> None:
     a, question = voting()
 
     votes(a, question, ("b", address("a")), ("c", OTHER), ("d", address("a")))
@@ -78,7 +78,7 @@ def test_who_has_the_majority_stays() -> None:
 
 
 @pytest.mark.parametrize("ours", [0, 1])
-def test_who_has_none_is_over(ours: int) -> None:
+def test_the_member_without_a_majority_stops(ours: int) -> None:
     a, question = voting()
     known = [(name, address("a")) for name in "b"[:ours]]
 
@@ -107,7 +107,7 @@ def test_silence_is_no_verdict() -> None:
     assert only(drain(a), UserEventReceived) != []
 
 
-def test_the_vote_is_over_when_everybody_else_has_voted() -> None:
+def test_the_vote_ends_when_all_other_members_have_voted() -> None:
     a, question = voting()
 
     votes(a, question, *((name, address("a")) for name in "bcdef"))
@@ -115,7 +115,7 @@ def test_the_vote_is_over_when_everybody_else_has_voted() -> None:
     assert drain(a) == [NameConflictDecided(True, 5, 5)]
 
 
-def test_who_does_not_know_the_name_has_no_vote() -> None:
+def test_a_member_that_does_not_know_the_name_has_no_vote() -> None:
     a, question = voting()
     unknown = encode_conflict_response(None)
 
@@ -146,7 +146,7 @@ def test_one_vote_is_held_at_a_time() -> None:
 
 
 @pytest.mark.parametrize("changes", [{"name_conflict_vote": False}, {"protocol_version": 3}])
-def test_without_votes_a_clash_is_told_only(changes: dict[str, Any]) -> None:
+def test_without_voting_a_conflict_is_only_reported(changes: dict[str, Any]) -> None:
     a = machine("a", knows="b", **changes)
 
     a.name_conflict("a", OTHER, 0.0)
@@ -154,7 +154,7 @@ def test_without_votes_a_clash_is_told_only(changes: dict[str, Any]) -> None:
     assert drain(a) == [NameConflictSeen("a", address("a"), OTHER, voting=False)]
 
 
-def test_who_is_leaving_does_not_care() -> None:
+def test_a_leaving_member_ignores_a_conflict() -> None:
     a = machine("a", knows="b")
     a.leave(0.0)
     drain(a)
@@ -211,7 +211,7 @@ def test_we_say_where_we_know_a_name() -> None:
     )
 
 
-def test_a_member_without_versions_is_told_of_with_zeros() -> None:
+def test_a_member_without_versions_is_reported_with_zeros() -> None:
     a = machine("a")
     a.member_joined("c", address("c"), b"", b"", 0.0)
     drain(a)
@@ -231,7 +231,7 @@ def test_we_say_that_we_do_not_know_a_name() -> None:
     assert sent.message.payload == b"\x06\xc0"
 
 
-def test_whose_name_it_is_keeps_silent() -> None:
+def test_the_disputed_member_does_not_vote() -> None:
     a = machine("a", knows="b")
 
     hears(a, query("_serf_conflict", payload=b"a"))

@@ -1,4 +1,4 @@
-"""The common ground: numbers, depths of queues, clocks that are believed and remembered."""
+"""The shared core: numbering, queue depths, and witnessing and persisting clocks."""
 
 import random
 
@@ -63,7 +63,7 @@ def test_the_depth_may_grow_with_the_members(least: int, members: int, depth: in
     assert a.depth_max == depth
 
 
-def test_a_far_time_is_not_believed() -> None:
+def test_a_time_far_ahead_is_rejected() -> None:
     a = core(ltime_jump_max=10)
 
     assert a.witness(a.clock, 12, "b") is False

@@ -1,4 +1,4 @@
-"""Refusals: one tree, each with what a caller needs to know."""
+"""The exception hierarchy and its attributes."""
 
 import pytest
 

@@ -36,7 +36,7 @@ def test_an_expression_that_is_none_is_refused_by_who_asks() -> None:
         encode_filters((), {"role": "("})
 
 
-def test_a_filter_that_is_none_is_refused_by_who_is_asked() -> None:
+def test_an_invalid_filter_is_rejected_by_the_receiver() -> None:
     with pytest.raises(DecodeError):
         compile_filters([b"\x07"])
     with pytest.raises(InvalidExpression):

@@ -1,4 +1,4 @@
-"""What members intend, said early, late or by a push/pull, and the pruning of those who left."""
+"""Intents that arrive early, late or by push/pull, and pruning of members that left."""
 
 from typing import Any
 
@@ -85,7 +85,7 @@ def test_a_join_counts_more_than_a_leave_of_one_time(first: Any, known: str) -> 
     assert status(a, "b") is FAILED
 
 
-def test_who_missed_the_join_hears_of_it_with_the_next_exchange() -> None:
+def test_a_missed_join_intent_arrives_with_the_next_exchange() -> None:
     a, b = machine("a", knows="bc"), machine("b", knows="ac")
     hears(a, join("c", 7), leave("c", 7))
     hears(b, leave("c", 7))
@@ -95,7 +95,7 @@ def test_who_missed_the_join_hears_of_it_with_the_next_exchange() -> None:
     assert status(b, "c") is ALIVE
 
 
-def test_a_leave_that_only_its_time_was_heard_of_counts() -> None:
+def test_a_leave_known_only_by_its_lamport_time_counts() -> None:
     """Serf's states give the time of a leave without saying that it was one."""
     a = machine("a", knows="b")
     merges(a, PushPull(status_ltimes={"b": 7}))
@@ -174,7 +174,7 @@ def test_an_intent_from_a_far_time_is_rejected() -> None:
 # --- early intents ---------------------------------------------------------------------------
 
 
-def test_an_intent_about_a_stranger_is_kept_until_it_joins() -> None:
+def test_an_intent_about_an_unknown_member_is_kept_until_it_joins() -> None:
     a = machine()
 
     hears(a, leave("b", 5))
@@ -185,7 +185,7 @@ def test_an_intent_about_a_stranger_is_kept_until_it_joins() -> None:
     assert state(a).status_ltimes["b"] == 5
 
 
-def test_the_newest_intent_about_a_stranger_counts() -> None:
+def test_the_newest_intent_about_an_unknown_member_counts() -> None:
     a = machine()
 
     hears(a, leave("b", 5), join("b", 6))
@@ -195,7 +195,7 @@ def test_the_newest_intent_about_a_stranger_counts() -> None:
     assert state(a).status_ltimes["b"] == 6
 
 
-def test_intents_about_strangers_are_forgotten_after_a_while() -> None:
+def test_intents_about_unknown_members_are_forgotten_after_a_while() -> None:
     a = machine(recent_intent_timeout=20.0)
     hears(a, leave("b", 5), now=1.0)
 
@@ -205,7 +205,7 @@ def test_intents_about_strangers_are_forgotten_after_a_while() -> None:
     assert status(a, "b") is ALIVE
 
 
-def test_only_so_many_intents_about_strangers_are_kept() -> None:
+def test_only_so_many_intents_about_unknown_members_are_kept() -> None:
     a = machine(recent_intents_max=2)
 
     hears(a, leave("b", 5), leave("c", 5), leave("b", 6), leave("d", 5))
@@ -249,7 +249,7 @@ def test_a_living_member_that_is_forced_to_leave_is_leaving_only() -> None:
     assert status(a, "b") is LEAVING
 
 
-def test_a_stranger_may_be_forced_to_leave_too() -> None:
+def test_an_unknown_member_may_be_forced_to_leave_too() -> None:
     a = machine()
 
     a.force_leave("z", 0.0)
@@ -281,7 +281,7 @@ def test_a_member_that_is_gone_is_pruned_at_once(gone: str) -> None:
     assert a.member("b") is None
 
 
-def test_a_living_member_is_pruned_once_the_news_have_spread() -> None:
+def test_a_live_member_is_pruned_after_the_leave_has_propagated() -> None:
     a = machine(knows="b", broadcast_timeout=5.0, leave_propagate_delay=1.0)
     hears(a, leave("b", 5, prune=True), now=1.0)
     drain(a)
@@ -380,7 +380,7 @@ def test_nothing_of_a_state_is_passed_on() -> None:
     assert (status(a, "b"), status(a, "c")) == (ALIVE, LEAVING)
 
 
-def test_our_state_tells_who_left_and_who_means_to() -> None:
+def test_our_state_lists_left_and_leaving_members() -> None:
     a = machine(knows="bcd")
     a.member_left("b", 0.0)
     hears(a, leave("c", 5))
@@ -415,7 +415,7 @@ def test_a_member_that_failed_here_and_left_there_has_left() -> None:
     assert status(a, "b") is LEFT
 
 
-def test_who_means_to_leave_there_does_so_here() -> None:
+def test_a_member_leaving_in_a_merged_state_is_leaving_locally() -> None:
     a = machine(knows="b")
     hears(a, join("b", 5))
 
@@ -442,7 +442,7 @@ def test_an_intent_about_us_that_is_not_ours_is_refuted() -> None:
     assert a.stats.refutations == 1
 
 
-def test_a_state_from_a_far_time_is_not_believed() -> None:
+def test_a_state_with_a_time_far_ahead_is_rejected() -> None:
     a = machine(knows="b", ltime_jump_max=10)
 
     merges(a, PushPull(ltime=100, status_ltimes={"b": 1}))
@@ -452,7 +452,7 @@ def test_a_state_from_a_far_time_is_not_believed() -> None:
     assert state(a).status_ltimes["b"] == 0
 
 
-def test_a_left_member_from_a_far_time_is_not_believed() -> None:
+def test_a_left_member_with_a_time_far_ahead_is_rejected() -> None:
     a = machine(knows="b", ltime_jump_max=10)
     a.member_left("b", 0.0)
     drain(a)

@@ -1,4 +1,4 @@
-"""Keys: answering for our own keyring, and adding up what all members say of theirs."""
+"""Key queries: responding for the local keyring, and aggregating all members' responses."""
 
 from collections.abc import Sequence
 

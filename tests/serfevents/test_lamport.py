@@ -23,7 +23,7 @@ def test_it_moves_ahead_of_what_it_sees_and_never_back() -> None:
     assert clock.witness(42) == 43
 
 
-def test_it_stops_at_its_end_where_serfs_begins_anew() -> None:
+def test_the_clock_stops_at_its_maximum_where_serf_wraps_around() -> None:
     clock = LamportClock()
 
     assert clock.witness(LTIME_MAX) == LTIME_MAX

@@ -1,4 +1,4 @@
-"""Members: memberlist's word, their intents, and what is made of both."""
+"""Member statuses, derived from memberlist's events and from intents."""
 
 import random
 from typing import Any
@@ -40,7 +40,7 @@ def test_a_member_begins_with_itself() -> None:
     assert a.own == a.member("a") == member("a", role="web")
 
 
-def test_a_member_that_joins_is_told_with_its_tags() -> None:
+def test_a_member_that_joins_is_reported_with_its_tags() -> None:
     a = machine()
 
     joins(a, "b", role="db")
@@ -58,7 +58,7 @@ def test_a_member_of_old_describes_its_role_only() -> None:
     assert drain(a) == [changed(Change.JOIN, member("b", versions=OLD_VERSIONS, role="web"))]
 
 
-def test_what_memberlist_repeats_is_told_once() -> None:
+def test_what_memberlist_repeats_is_reported_once() -> None:
     a = machine(knows="b")
 
     joins(a, "b")
@@ -134,7 +134,7 @@ def test_a_member_that_said_it_would_leave_and_is_dead_has_left() -> None:
     assert drain(a) == [changed(Change.LEAVE, member("b", LEFT))]
 
 
-def test_memberlists_word_about_ourselves_or_strangers_is_nothing() -> None:
+def test_memberlist_events_about_the_local_or_unknown_members_are_ignored() -> None:
     a = machine()
 
     a.member_failed("a", 1.0)
@@ -219,7 +219,7 @@ def test_failed_members_are_tried_now_and_then_and_more_often_the_more_they_are(
     assert tries(4, 1) == 400
 
 
-def test_a_reconnect_names_who_is_tried_and_where() -> None:
+def test_a_reconnect_has_the_name_and_address_of_the_member() -> None:
     a = machine(knows="b", reconnect_interval=1.0)
     a.member_failed("b", 0.0)
     drain(a)
@@ -237,7 +237,7 @@ def test_no_reconnect_is_tried_where_it_is_turned_off_or_while_leaving() -> None
     assert only(wait(off, 90.0) + wait(leaving, 90.0), Reconnect) == []
 
 
-def test_a_full_table_forgets_who_is_gone_first() -> None:
+def test_a_full_table_forgets_departed_members_first() -> None:
     a = machine(knows="bc", members_max=3)
     a.member_failed("b", 0.0)
     drain(a)
@@ -275,7 +275,7 @@ def test_changes_are_gathered_by_their_kind() -> None:
     ]
 
 
-def test_a_change_that_was_undone_is_not_told() -> None:
+def test_a_change_that_was_undone_is_not_reported() -> None:
     a = machine(**GATHERING)
     joins(a, "b")
     wait(a, 5.0)
@@ -286,7 +286,7 @@ def test_a_change_that_was_undone_is_not_told() -> None:
     assert wait(a, 10.0) == []
 
 
-def test_updates_are_told_again_and_again() -> None:
+def test_updates_are_reported_again_and_again() -> None:
     a = machine(knows="b", **GATHERING)
     wait(a, 5.0)
 
@@ -298,7 +298,7 @@ def test_updates_are_told_again_and_again() -> None:
     assert [out.change for out in told] == [Change.UPDATE] * 2
 
 
-def test_the_reaped_are_gathered_and_may_join_anew() -> None:
+def test_the_reaped_are_coalesced_and_may_join_again() -> None:
     a = machine(knows="bc", **GATHERING, reap_interval=1.0, tombstone_timeout=0.5)
     wait(a, 5.0)
     a.member_left("b", 10.0)
@@ -316,7 +316,7 @@ def test_the_reaped_are_gathered_and_may_join_anew() -> None:
     ]
 
 
-def test_too_many_gathered_changes_are_told_early() -> None:
+def test_too_many_coalesced_changes_are_reported_early() -> None:
     a = machine(**GATHERING, coalesced_max=3)
 
     joins(a, "b")
@@ -328,7 +328,7 @@ def test_too_many_gathered_changes_are_told_early() -> None:
 # --- whole clusters --------------------------------------------------------------------------
 
 
-def test_a_leave_is_not_passed_on_for_ever() -> None:
+def test_a_leave_is_not_forwarded_forever() -> None:
     """Source: serf/serf_test.go, TestSerf_AvoidInfiniteLeaveRebroadcast."""
     cluster = {name: machine(name, knows=set("abcd") - {name}) for name in "abcd"}
     news = [leave("b", 5), leave("b", 9), leave("b", 7)]

@@ -1,4 +1,4 @@
-"""What is put out: words, priorities, and that nothing of it can be changed."""
+"""Outputs: names, priorities and immutability."""
 
 from typing import get_args
 

@@ -1,4 +1,4 @@
-"""What holds whatever comes, in whatever order, to however many members."""
+"""Invariants hold for any inputs, in any order, with any number of members."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_clocks_never_go_back_and_stay_ahead_of_all_that_was_seen(heard: list[Me
 
 
 @given(st.lists(intents, max_size=12), st.randoms(use_true_random=False))
-def test_members_that_heard_the_same_intents_believe_the_same(
+def test_members_that_received_the_same_intents_converge(
     heard: list[Message], chance: random.Random
 ) -> None:
     """Whatever the order and the repeats."""
@@ -95,7 +95,7 @@ def test_two_members_agree_after_one_exchange_each_way(
 
 
 @given(st.lists(user_events, max_size=40), st.randoms(use_true_random=False))
-def test_each_event_is_told_once_whatever_comes_twice(
+def test_each_event_is_delivered_once_despite_duplicates(
     heard: list[Message], chance: random.Random
 ) -> None:
     a = machine("a")
@@ -164,7 +164,7 @@ views = st.dictionaries(st.sampled_from("abcd"), st.tuples(STATUSES, st.integers
 
 
 def in_view(name: str, view: dict[str, tuple[Status, int]]) -> SerfEvents:
-    """Return a member that believes these things of the others."""
+    """Return a member with the given view of the others."""
     made = machine(name, knows=[other for other in "abcd" if other != name])
     for other, (status, ltime) in sorted(view.items()):
         if other == name:
@@ -182,7 +182,7 @@ def in_view(name: str, view: dict[str, tuple[Status, int]]) -> SerfEvents:
 def test_intents_converge_from_any_state_to_what_everybody_is(
     given_views: list[dict[str, tuple[Status, int]]], pairs: list[tuple[str, str]]
 ) -> None:
-    """All are alive: whatever anybody believed, all come to believe it."""
+    """All members are alive, and every initial view converges to that."""
     cluster = {name: in_view(name, view) for name, view in zip("abcd", given_views, strict=True)}
 
     # Twice everybody with everybody: once to hear of all intents, once of what was refuted.
@@ -197,7 +197,7 @@ def test_intents_converge_from_any_state_to_what_everybody_is(
     assert len(times) == 1
 
 
-def test_an_intent_is_news_once_to_each() -> None:
+def test_an_intent_is_new_once_at_each_member() -> None:
     a = machine("a", knows="b")
 
     payload = encode(leave("b", 5))

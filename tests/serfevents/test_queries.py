@@ -1,4 +1,4 @@
-"""Asking the cluster: who is expected, what counts, when it is over."""
+"""Outgoing queries: expected members, counted responses and completion."""
 
 import pytest
 
@@ -76,7 +76,7 @@ def test_an_ack_of_ours_comes_at_once() -> None:
     assert only(drain(a), *HEARD) == [QueryAcknowledged(number, "a")]
 
 
-def test_filters_and_factor_are_told() -> None:
+def test_filters_and_relay_factor_are_sent() -> None:
     a = machine("a", knows="bc")
 
     a.query("load", b"", 0.0, nodes=["b", "c"], tags={"role": "^web"}, relay_factor=3, ack=True)
@@ -176,7 +176,7 @@ def test_an_expression_that_is_none_is_refused() -> None:
         a.query("load", b"", 0.0, tags={"role": "(?=web)"})
 
 
-def test_nothing_is_asked_once_it_is_over() -> None:
+def test_a_stopped_member_sends_no_query() -> None:
     a = machine("a")
     a.shutdown(0.0)
 
@@ -187,7 +187,7 @@ def test_nothing_is_asked_once_it_is_over() -> None:
 # --- answered --------------------------------------------------------------------------------
 
 
-def test_a_query_is_over_as_soon_as_everybody_has_answered() -> None:
+def test_a_query_finishes_as_soon_as_all_members_have_responded() -> None:
     a = machine("a", knows="bc")
     number = a.query("load", b"", 0.0, ack=True)
     outputs = drain(a)
@@ -222,7 +222,7 @@ def test_only_those_that_match_are_expected() -> None:
     assert drain(a) == [QueryAnswered(number, "b", b""), QueryFinished(number, 1, 0, 1, True)]
 
 
-def test_without_all_answers_it_is_over_when_its_time_is_up() -> None:
+def test_a_query_with_missing_responses_finishes_at_its_timeout() -> None:
     a = machine("a", knows="bc")
     number = a.query("load", b"", 0.0, nodes=["b", "c"], timeout=2.0)
     ours = asked(a)
@@ -233,7 +233,7 @@ def test_without_all_answers_it_is_over_when_its_time_is_up() -> None:
     assert wait(a, 2.0) == [QueryFinished(number, 2, 0, 1, False)]
 
 
-def test_a_query_that_concerns_nobody_known_stays_open_for_others() -> None:
+def test_a_query_that_matches_no_known_member_stays_open_for_others() -> None:
     a = machine("a")
     number = a.query("load", b"", 0.0, nodes=["z"], timeout=2.0)
     ours = asked(a)
@@ -245,7 +245,7 @@ def test_a_query_that_concerns_nobody_known_stays_open_for_others() -> None:
 
 
 @pytest.mark.parametrize("goes", ["member_failed", "member_left"])
-def test_nobody_waits_for_a_member_that_is_gone(goes: str) -> None:
+def test_a_query_does_not_wait_for_a_departed_member(goes: str) -> None:
     a = machine("a", knows="bc")
     number = a.query("load", b"", 0.0, nodes=["b", "c"], ack=True)
     ours = asked(a)
@@ -257,7 +257,7 @@ def test_nobody_waits_for_a_member_that_is_gone(goes: str) -> None:
     assert only(drain(a), QueryFinished) == [QueryFinished(number, 1, 2, 1, True)]
 
 
-def test_who_answers_is_counted_once() -> None:
+def test_each_responder_is_counted_once() -> None:
     a = machine("a", knows="bc")
     a.query("load", b"", 0.0, ack=True)
     ours = asked(a)
@@ -336,7 +336,7 @@ def test_members_that_are_not_expected_may_answer_but_not_without_end() -> None:
     assert only(drain(a), QueryFinished) == [QueryFinished(number, 1, 65, 65, True)]
 
 
-def test_a_ping_is_over_when_everybody_has_acknowledged_it() -> None:
+def test_a_ping_finishes_when_all_members_have_acknowledged_it() -> None:
     a = machine("a", knows="b")
     number = a.query("_serf_ping", b"", 0.0, ack=True)
     outputs = drain(a)
@@ -348,7 +348,7 @@ def test_a_ping_is_over_when_everybody_has_acknowledged_it() -> None:
     assert drain(a) == [QueryAcknowledged(number, "b"), QueryFinished(number, 2, 2, 0, True)]
 
 
-def test_open_queries_are_finished_when_it_is_over() -> None:
+def test_open_queries_finish_when_the_member_stops() -> None:
     a = machine("a", knows="b")
     number = a.query("load", b"", 0.0)
     drain(a)
@@ -379,7 +379,7 @@ def test_an_old_member_is_expected_too() -> None:
 
 
 @pytest.mark.parametrize("names", [("uptime", "uptime"), ("uptime", "disk")])
-def test_queries_of_members_with_equal_seeds_are_told_apart(names: tuple[str, str]) -> None:
+def test_queries_of_members_with_equal_seeds_are_distinguished(names: tuple[str, str]) -> None:
     """A program with one seed in it is copied to several hosts."""
     c = machine("c", knows="ab")
     for member, name in zip("ab", names, strict=True):

@@ -1,4 +1,4 @@
-"""A staged rotation: nobody is ever locked out, and it can be resumed where it stopped."""
+"""A staged key rotation never locks a member out, and can be resumed."""
 
 import random
 from collections.abc import Callable
@@ -254,7 +254,7 @@ def test_a_key_that_is_none_stops_it() -> None:
     assert stopped.reason == "a member reports a key that is not valid"
 
 
-def test_a_rotation_with_nothing_to_remove_goes_on() -> None:
+def test_a_rotation_with_nothing_to_remove_continues() -> None:
     cluster = Cluster(keys=(NEW,))
 
     cluster.members["a"].rotate_keys(Rotation(NEW, Stage.REMOVE), 0.0)

@@ -64,7 +64,7 @@ def number_of(made: SerfEvents) -> int:
 # --- what it is ------------------------------------------------------------------------------
 
 
-def test_it_tells_who_it_is() -> None:
+def test_it_exposes_its_own_identity() -> None:
     a = machine("a", tags={"role": "web"}, event_buffer=4)
 
     assert (a.name, a.own.address, a.config.event_buffer) == ("a", address("a"), 4)
@@ -256,7 +256,7 @@ def test_time_must_be_a_number_of_seconds() -> None:
 # --- tags ------------------------------------------------------------------------------------
 
 
-def test_new_tags_are_announced_and_told() -> None:
+def test_new_tags_are_announced_and_reported() -> None:
     a = machine("a", tags={"role": "web"})
 
     a.set_tags({"role": "db"}, 0.0)
@@ -286,14 +286,14 @@ def test_queries_match_the_new_tags() -> None:
     assert len(only(drain(a), QueryReceived)) == 1
 
 
-def test_before_version_3_only_the_role_is_told() -> None:
+def test_before_version_3_only_the_role_is_sent() -> None:
     a = machine("a", tags={"role": "web", "dc": "east"}, protocol_version=2)
 
     assert a.meta == b"web"
     assert a.own.tags == {"role": "web"}
 
 
-def test_who_is_leaving_does_not_change_its_tags() -> None:
+def test_a_leaving_member_cannot_change_its_tags() -> None:
     a = machine("a", knows="b")
     a.leave(0.0)
 
@@ -304,7 +304,7 @@ def test_who_is_leaving_does_not_change_its_tags() -> None:
 # --- leaving ---------------------------------------------------------------------------------
 
 
-def test_a_leave_is_told_before_the_membership_is_left_and_then_rests() -> None:
+def test_a_leave_sends_its_intent_then_leaves_membership_then_waits() -> None:
     a = machine("a", knows="b", leave_propagate_delay=1.0)
 
     a.leave(1.0)
@@ -324,7 +324,7 @@ def test_a_leave_is_told_before_the_membership_is_left_and_then_rests() -> None:
     assert a.next_timeout() is None
 
 
-def test_a_leave_that_is_not_sent_in_time_goes_on() -> None:
+def test_a_leave_that_is_not_sent_in_time_continues() -> None:
     a = machine("a", knows="b", broadcast_timeout=5.0)
 
     a.leave(0.0)
@@ -334,7 +334,7 @@ def test_a_leave_that_is_not_sent_in_time_goes_on() -> None:
     assert status(a, "a") is Status.LEAVING
 
 
-def test_where_nobody_is_left_to_be_told_the_membership_is_left_at_once() -> None:
+def test_a_lone_member_leaves_the_membership_layer_immediately() -> None:
     a = machine("a", knows="b", leave_propagate_delay=0.0)
     a.member_failed("b", 0.0)
     drain(a)
@@ -369,7 +369,7 @@ def test_events_and_queries_go_on_while_it_leaves() -> None:
     assert len(only(drain(a), UserEventReceived, QueryReceived)) == 2
 
 
-def test_a_report_that_nobody_waits_for_is_nothing() -> None:
+def test_an_unexpected_report_is_ignored() -> None:
     a = machine("a", knows="b")
 
     a.membership_left(0.0)
@@ -437,7 +437,7 @@ def test_a_member_that_left_can_come_back() -> None:
     assert drain(a) == [Told(join("a", 10))]
 
 
-def test_broadcasts_that_are_reported_after_a_leave_do_not_count_as_waiting_for_ever() -> None:
+def test_broadcasts_that_are_reported_after_a_leave_do_not_count_as_waiting_forever() -> None:
     a = machine("a", broadcast_timeout=1.0, leave_propagate_delay=0.0, knows="b")
     a.leave(0.0)
     number = number_of(a)
@@ -464,14 +464,14 @@ def test_a_leave_can_be_called_off() -> None:
     assert only(wait(a, 10.0), LeaveMembership) == []
 
 
-def test_who_has_not_left_can_not_come_back() -> None:
+def test_rejoin_without_a_leave_is_rejected() -> None:
     a = machine("a")
 
     with pytest.raises(ValueError, match="has not left"):
         a.rejoin(0.0)
 
 
-def test_who_was_shut_down_can_not_come_back() -> None:
+def test_rejoin_after_shutdown_is_rejected() -> None:
     a = machine("a")
     a.shutdown(0.0)
 
@@ -484,7 +484,7 @@ def test_who_was_shut_down_can_not_come_back() -> None:
 # --- what is remembered ----------------------------------------------------------------------
 
 
-def test_who_is_alive_and_who_is_not_is_remembered() -> None:
+def test_alive_and_not_alive_members_are_persisted() -> None:
     a = machine("a", fresh=True, snapshot=True)
     joins(a, "b")
     a.member_updated("b", address("b"), meta(x="y"), VERSIONS, 0.0)
@@ -542,7 +542,7 @@ def test_without_a_snapshot_nothing_is_remembered() -> None:
     assert records(drain(a) + wait(a, 30.0)) == []
 
 
-def test_who_comes_back_remembers_who_is_there() -> None:
+def test_a_rejoin_persists_the_live_members() -> None:
     a = gone(snapshot=True)
 
     a.rejoin(1.0)
@@ -550,7 +550,7 @@ def test_who_comes_back_remembers_who_is_there() -> None:
     assert records(drain(a)) == [Alive("b", address("b")), Alive("a", address("a"))]
 
 
-def test_a_new_life_goes_on_where_the_old_one_ended() -> None:
+def test_a_restart_continues_from_the_recovered_state() -> None:
     past = Recovered(
         (Alive("b", address("b")), Alive("a", address("a")), Alive("c", address("c"))), 42, 50, 100
     )
@@ -580,7 +580,7 @@ def test_the_order_of_rejoining_is_one_of_chance() -> None:
     assert len(orders) == 5
 
 
-def test_a_past_of_nobody_but_us_asks_for_nothing() -> None:
+def test_a_snapshot_with_only_the_local_member_requests_no_rejoin() -> None:
     past = Recovered((Alive("a", address("a")),), 3)
 
     a = machine("a", fresh=True, options={"recovered": past})
@@ -603,7 +603,7 @@ def test_a_state_carries_everything_from_one_member_to_another() -> None:
     assert b.statistics()["query_time"] == a.statistics()["query_time"] == "8"
 
 
-def test_clocks_of_a_state_from_a_far_time_are_not_believed() -> None:
+def test_clocks_far_ahead_in_a_state_are_rejected() -> None:
     a = machine("a", ltime_jump_max=10)
 
     merges(a, PushPull(event_ltime=100, query_ltime=100))

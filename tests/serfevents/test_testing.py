@@ -1,4 +1,4 @@
-"""The simulated medium does what it says, and what it forgets to do is noticed."""
+"""The simulated transport behaves as documented, and the simulator detects omissions."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ def test_an_event_reaches_everybody_who_gossips() -> None:
     assert made.machine("n1").statistics()["event_queue"] == "0"
 
 
-def test_gossip_ends_and_time_goes_on() -> None:
+def test_gossip_ends_and_time_continues() -> None:
     made = cluster(5, push_pull_interval=0.0)
     made.fire("n1", "deploy", b"v1")
     made.run(5.0)
@@ -120,7 +120,7 @@ def test_gossip_ends_and_time_goes_on() -> None:
     assert made.messages == sent > 0
 
 
-def test_who_hears_nothing_by_gossip_hears_it_in_a_push_pull() -> None:
+def test_a_member_that_misses_gossip_catches_up_by_push_pull() -> None:
     made = cluster(3, push_pull_interval=10.0)
     made.drop("n3", MessageType.USER_EVENT)
     made.fire("n1", "deploy", b"v1")
@@ -130,7 +130,7 @@ def test_who_hears_nothing_by_gossip_hears_it_in_a_push_pull() -> None:
     assert made.run_until(made.delivered, within=30.0)
 
 
-def test_a_member_stays_deaf_when_it_starts_again_until_it_is_told_otherwise() -> None:
+def test_drop_rules_survive_a_restart_until_they_are_changed() -> None:
     made = cluster(3, push_pull_interval=0.0)
     made.drop("n3", MessageType.USER_EVENT, MessageType.PUSH_PULL)
     made.restart("n3")
@@ -173,7 +173,7 @@ def test_an_answer_to_nobody_is_lost() -> None:
     assert "n1" not in made.machines
 
 
-def test_what_was_paused_gossips_when_it_goes_on() -> None:
+def test_a_paused_member_gossips_when_it_resumes() -> None:
     made = cluster(3, push_pull_interval=0.0)
     made.fire("n1", "deploy", b"v1")
     made.pause("n1")
@@ -244,7 +244,7 @@ def test_a_state_that_is_dropped_is_not_merged_and_neither_is_a_report_about_one
 # --- membership
 
 
-def test_membership_says_what_it_is_told_to() -> None:
+def test_membership_reports_what_notify_specifies() -> None:
     made = Cluster(seed=1)
     made.start(3, warm=False)
     assert made.beliefs("n1") == {"n1": "alive"}
@@ -273,7 +273,7 @@ def test_a_newer_report_is_not_undone_by_an_older_one_that_comes_late(seed: int)
     assert made.beliefs("n1")["n2"] == "alive"
 
 
-def test_a_report_is_nothing_to_a_life_that_is_over() -> None:
+def test_a_report_for_an_ended_run_is_dropped() -> None:
     made = cluster(3, news=(1.0, 1.0))
     made.notify(Report.FAILED, "n3", ["n1"])
     made.restart("n1", remembered=False)
@@ -292,7 +292,7 @@ def test_tags_reach_everybody_through_membership() -> None:
     assert made.machine("n2").member("n1").tags == {"role": "web"}
 
 
-def test_newcomers_are_told_of_everybody_and_of_what_happened_if_they_want() -> None:
+def test_new_members_learn_all_members_and_optionally_earlier_events() -> None:
     made = cluster(3)
     made.fire("n1", "deploy", b"v1")
     made.run(5.0)
@@ -310,7 +310,7 @@ def test_newcomers_are_told_of_everybody_and_of_what_happened_if_they_want() -> 
     made.check_delivery()
 
 
-def test_who_reaches_nobody_has_not_joined() -> None:
+def test_a_join_that_reaches_no_seed_fails() -> None:
     made = cluster(2)
     made.add("n3")
     made.partition(["n3"])
@@ -355,7 +355,7 @@ def test_a_member_that_moved_is_not_found_where_it_was() -> None:
     assert made.machine("n1").member("n2").address == made.address("n2") == ("10.9.9.9", 7946)
 
 
-def test_a_leave_is_told_to_everybody_and_a_rejoin_too() -> None:
+def test_a_leave_is_reported_to_everybody_and_a_rejoin_too() -> None:
     made = cluster(3)
     made.call("n3", "leave")
     made.run(10.0)
@@ -377,7 +377,7 @@ def test_a_leave_is_told_to_everybody_and_a_rejoin_too() -> None:
     assert changes == [Change.JOIN, Change.LEAVE, Change.JOIN]
 
 
-def test_who_left_is_told_of_as_having_left_when_membership_settles() -> None:
+def test_settle_reports_a_left_member_as_left() -> None:
     made = cluster(3, news=(5.0, 5.0))
     made.call("n3", "leave")
     made.run(7.0)
@@ -430,7 +430,7 @@ def test_a_torn_snapshot_is_recovered_up_to_its_last_line(seed: int) -> None:
     assert made.files["n3"].endswith(b"\n")
 
 
-def test_who_finds_nobody_where_they_were_stays_alone() -> None:
+def test_a_member_whose_known_peers_are_gone_stays_alone() -> None:
     made = cluster(2)
     made.run(1.0)
     made.crash("n1")
@@ -441,7 +441,7 @@ def test_who_finds_nobody_where_they_were_stays_alone() -> None:
     assert made.beliefs("n2") == {"n2": "alive"}
 
 
-def test_who_is_gone_at_once_rejoins_nobody() -> None:
+def test_a_member_that_crashes_right_after_a_restart_does_not_rejoin() -> None:
     made = cluster(2)
     made.run(1.0)
     made.restart("n2")
@@ -533,7 +533,7 @@ def test_an_unknown_name_is_refused_with_the_nearest(use: Any) -> None:
         use(cluster())
 
 
-def test_who_is_down_and_an_unknown_input_are_refused() -> None:
+def test_calls_to_a_crashed_member_or_an_unknown_input_are_rejected() -> None:
     made = cluster()
     made.crash("n2")
 

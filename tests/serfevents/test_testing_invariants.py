@@ -65,7 +65,7 @@ ASKED = QueryReceived(9, 3, 77, "load", b"", "b", 5.0)
 # --- events
 
 
-def test_an_event_is_told_once() -> None:
+def test_an_event_is_reported_once() -> None:
     breaks(watching(DEPLOY), DEPLOY, "exactly-once")
 
 
@@ -78,11 +78,11 @@ def test_events_that_differ_in_time_name_or_payload_are_different_events() -> No
     assert not checks.delivered("a", (7, "deploy", b"v1"))
 
 
-def test_what_the_snapshot_had_is_not_told_again() -> None:
+def test_what_the_snapshot_had_is_not_reported_again() -> None:
     breaks(watching(recovered=Recovered(event_clock=5)), DEPLOY, "exactly-once")
 
 
-def test_a_new_life_may_be_told_again_of_what_its_snapshot_had_not() -> None:
+def test_events_missing_from_the_snapshot_may_be_delivered_again_after_a_restart() -> None:
     checks = watching(DEPLOY)
     checks.born("a", Recovered(event_clock=4))
 
@@ -118,7 +118,7 @@ def test_clocks_never_go_back_behind_the_snapshot() -> None:
         checks.stepped("a", Fake((3, 3, 2)), 0.0)
 
 
-def test_the_clock_is_ahead_of_all_that_was_told() -> None:
+def test_the_clock_is_ahead_of_all_that_was_reported() -> None:
     checks = watching(DEPLOY)
     checks.stepped("a", Fake((1, 6, 1)), 0.0)
 
@@ -176,7 +176,7 @@ def test_a_member_counts_once_in_each_way() -> None:
     breaks(checks, QueryAnswered(1, "b", b""), "query")
 
 
-def test_a_query_ends_once_and_nobody_counts_after_that() -> None:
+def test_a_query_finishes_once_and_later_responses_do_not_count() -> None:
     checks = watching(QueryAcknowledged(1, "b"), QueryAnswered(1, "b", b""), FINISHED)
 
     breaks(checks, FINISHED, "query")
@@ -212,7 +212,7 @@ def test_a_query_that_ended_has_no_deadline() -> None:
 # --- members and intents
 
 
-def test_what_is_told_of_a_member_follows_from_what_was() -> None:
+def test_each_member_change_follows_from_the_previous_status() -> None:
     checks = watching(
         *(changed(change, member("b")) for change in (
             Change.JOIN, Change.UPDATE, Change.FAILED, Change.LEAVE, Change.JOIN, Change.REAP,

@@ -50,7 +50,7 @@ def test_loss_is_as_frequent_as_asked() -> None:
     assert told(made, "n1") == 400
 
 
-def test_a_packet_that_comes_twice_or_late_is_told_of_once() -> None:
+def test_a_packet_that_comes_twice_or_late_is_reported_once() -> None:
     made = cluster(5)
     made.conditions(duplication=0.5, reordering=0.5, latency=(0.01, 0.1))
 

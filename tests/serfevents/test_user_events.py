@@ -1,4 +1,4 @@
-"""User events: fired, told once, too old, too large, gathered, replayed to newcomers."""
+"""User events: firing, duplicates, age and size limits, coalescing and replay."""
 
 from typing import Any
 
@@ -42,7 +42,7 @@ def rejected(reason: str, detail: str) -> PayloadRejected:
 # --- fired -----------------------------------------------------------------------------------
 
 
-def test_an_event_is_told_here_and_broadcast_with_the_time_of_the_clock() -> None:
+def test_an_event_is_reported_here_and_broadcast_with_the_time_of_the_clock() -> None:
     a = machine()
 
     first, second = a.fire("deploy", b"v1", 0.0), a.fire("deploy", b"v1", 0.0, coalesce=False)
@@ -83,7 +83,7 @@ def test_events_of_our_own_are_refused_while_too_many_wait() -> None:
     assert a.fire("y", b"", 0.0) == 2
 
 
-def test_nothing_is_fired_once_it_is_over() -> None:
+def test_a_stopped_member_fires_no_event() -> None:
     a = machine()
     a.shutdown(0.0)
 
@@ -94,7 +94,7 @@ def test_nothing_is_fired_once_it_is_over() -> None:
 # --- received --------------------------------------------------------------------------------
 
 
-def test_a_new_event_is_told_and_passed_on_as_it_came() -> None:
+def test_a_new_event_is_reported_and_forwarded_as_it_came() -> None:
     a = machine()
     # Fields in another order than ours, and one that we don't know.
     payload = b"\x03\x85\xa5LTime\x09\xa4Name\xa1x\xa3New\x01\xa7Payload\xa1p\xa2CC\xc3"
@@ -108,7 +108,7 @@ def test_a_new_event_is_told_and_passed_on_as_it_came() -> None:
     assert a.fire("y", b"", 0.0) == 10
 
 
-def test_the_same_event_is_told_once_however_it_is_written() -> None:
+def test_the_same_event_is_reported_once_however_it_is_written() -> None:
     a = machine()
 
     hears(a, event("x", 9), event("x", 9), event("x", 9, coalesce=True))
@@ -151,7 +151,7 @@ def test_an_event_older_than_the_buffer_is_too_old() -> None:
     assert a.stats.rejected == {"event-too-old": 1}
 
 
-def test_events_are_not_passed_on_where_too_many_wait_but_told() -> None:
+def test_events_are_delivered_but_not_forwarded_when_the_queue_is_full() -> None:
     a = machine(queue_depth_max=1)
 
     hears(a, event("x", 1), event("y", 1))
@@ -160,7 +160,7 @@ def test_events_are_not_passed_on_where_too_many_wait_but_told() -> None:
     assert a.stats.rejected == {"queue-full": 1}
 
 
-def test_an_event_above_all_limits_is_not_believed() -> None:
+def test_an_event_above_all_limits_is_not_accepted() -> None:
     a = machine()
 
     hears(a, event("x", 1, bytes(9216)))
@@ -168,7 +168,7 @@ def test_an_event_above_all_limits_is_not_believed() -> None:
     assert drain(a) == [rejected("too-large", "a user event of 9217 bytes")]
 
 
-def test_a_time_far_ahead_is_not_believed() -> None:
+def test_a_time_far_ahead_is_not_accepted() -> None:
     a = machine(ltime_jump_max=1000)
 
     hears(a, event("x", 1002), event("x", 1001))
@@ -194,7 +194,7 @@ def test_only_so_many_names_have_a_counter() -> None:
 GATHERING: dict[str, Any] = {"user_coalesce_period": 3.0, "user_quiescent_period": 1.0}
 
 
-def test_the_newest_events_of_each_name_are_told_once_it_is_quiet() -> None:
+def test_the_newest_events_of_each_name_are_reported_once_it_is_quiet() -> None:
     a = machine(**GATHERING)
 
     hears(a, event("x", 5, b"1", coalesce=True), now=0.0)
@@ -210,7 +210,7 @@ def test_the_newest_events_of_each_name_are_told_once_it_is_quiet() -> None:
     ]
 
 
-def test_they_are_told_at_the_end_of_the_period_however_busy_it_is() -> None:
+def test_coalesced_events_are_delivered_at_the_end_of_the_period_under_load() -> None:
     a = machine(**GATHERING)
     told = []
 
@@ -222,7 +222,7 @@ def test_they_are_told_at_the_end_of_the_period_however_busy_it_is() -> None:
     assert told == [(3.0, 31)]
 
 
-def test_an_event_that_must_not_be_gathered_is_told_at_once() -> None:
+def test_an_event_that_must_not_be_coalesced_is_reported_at_once() -> None:
     a = machine(**GATHERING)
 
     hears(a, event("x", 1), event("x", 2, coalesce=True))
@@ -230,7 +230,7 @@ def test_an_event_that_must_not_be_gathered_is_told_at_once() -> None:
     assert only(drain(a), UserEventReceived) == [received("x", 1)]
 
 
-def test_too_many_gathered_events_are_told_early() -> None:
+def test_too_many_coalesced_events_are_reported_early() -> None:
     a = machine(**GATHERING, coalesced_max=2)
 
     hears(a, event("x", 1, coalesce=True), event("y", 1, coalesce=True))
@@ -239,7 +239,7 @@ def test_too_many_gathered_events_are_told_early() -> None:
     assert only(wait(a, 9.0), UserEventReceived) == []
 
 
-def test_what_was_gathered_is_told_at_the_end() -> None:
+def test_what_was_coalesced_is_reported_at_the_end() -> None:
     a = machine(**GATHERING)
     hears(a, event("x", 1, coalesce=True))
     drain(a)
@@ -252,7 +252,7 @@ def test_what_was_gathered_is_told_at_the_end() -> None:
 # --- replayed --------------------------------------------------------------------------------
 
 
-def test_a_newcomer_is_told_of_old_events_in_order_with_their_flag() -> None:
+def test_a_new_member_gets_old_events_in_order_with_their_flag() -> None:
     a = machine()
     events = (event("z", 7), event("x", 3, b"p", coalesce=True), event("y", 5), event("x", 3))
 
@@ -278,7 +278,7 @@ def test_what_is_known_is_not_replayed() -> None:
     assert a.stats.rejected == {"event-too-old": 1}
 
 
-def test_a_state_tells_of_all_events_in_the_buffer() -> None:
+def test_a_state_contains_all_events_in_the_buffer() -> None:
     a = machine(event_buffer=4)
     hears(a, event("x", 1), event("y", 7, b"p", coalesce=True), event("z", 6), event("w", 5))
 
@@ -288,7 +288,7 @@ def test_a_state_tells_of_all_events_in_the_buffer() -> None:
     assert told.events == (event("w", 5), event("z", 6), event("y", 7, b"p", coalesce=True))
 
 
-def test_a_join_that_ignores_old_events_tells_none_of_them() -> None:
+def test_a_join_that_ignores_old_events_reports_none_of_them() -> None:
     a = machine()
     old = PushPull(event_ltime=8, events=(event("x", 3), event("y", 7)))
 
@@ -314,7 +314,7 @@ def test_only_states_of_the_join_are_ignored() -> None:
     assert drain(a) == [received("x", 3)]
 
 
-def test_a_hostile_replay_ends_at_what_is_not_believed() -> None:
+def test_a_hostile_replay_stops_at_the_first_rejected_event() -> None:
     a = machine(ltime_jump_max=1000)
 
     merges(a, PushPull(events=(event("x", 1), event("y", 5000), event("z", 6000))))

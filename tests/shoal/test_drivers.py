@@ -136,7 +136,7 @@ def test_a_timeout_that_moves_forward_is_obeyed(start: Start) -> None:
     assert one.wait_for("timeout").args[0] < PATIENCE
 
 
-def test_who_only_moved_a_timeout_need_not_pump() -> None:
+def test_an_input_that_only_moves_a_timeout_needs_no_pump() -> None:
     async def wait() -> Told:
         told: asyncio.Queue[Told] = asyncio.Queue()
         driver = await asyncio_driver.Driver.start(Toy, told.put_nowait)
@@ -221,7 +221,7 @@ def test_a_machine_may_refuse_a_stream_at_once(start: Start) -> None:
         assert read_all(connection) == b""
 
 
-def test_a_machine_that_is_over_gets_no_streams(start: Start) -> None:
+def test_a_stopped_state_machine_gets_no_streams(start: Start) -> None:
     one = start()
     one.ask(lambda machine: setattr(machine, "is_over", True))
 

@@ -56,7 +56,7 @@ async def eventually(condition: Callable[[], bool]) -> None:
 # --- membership -------------------------------------------------------------------------------
 
 
-def test_who_enters_knows_the_others_and_who_leaves_is_known_to_have_left() -> None:
+def test_entering_joins_the_cluster_and_exiting_leaves_it() -> None:
     async def story() -> None:
         async with member("a", tags={"role": "web"}) as a:
             events = a.events()
@@ -140,7 +140,7 @@ def test_an_explicit_join_that_reaches_nobody_says_why_and_what_to_do() -> None:
     play(story)
 
 
-def test_members_with_different_keys_do_not_meet_and_one_warning_tells(
+def test_members_with_different_keys_do_not_meet_and_log_one_warning(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def story() -> None:
@@ -186,7 +186,7 @@ def test_a_member_with_a_directory_finds_its_cluster_again(tmp_path: Path) -> No
     play(story)
 
 
-def test_a_member_whose_host_moves_goes_on_under_its_new_address(
+def test_a_member_whose_host_moves_continues_under_its_new_address(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It listens at all addresses; the second time the application says where it is reached."""
@@ -300,7 +300,7 @@ def test_an_event_reaches_every_member_once_and_a_query_gathers_the_answers() ->
     play(story)
 
 
-def test_a_slow_reader_loses_the_oldest_events_and_is_told_how_many() -> None:
+def test_a_slow_reader_loses_the_oldest_events_and_is_reported_how_many() -> None:
     async def story() -> None:
         async with member("a") as a:
             slow, quick = a.events(limit=2), a.events()
@@ -449,7 +449,7 @@ def test_what_the_machine_refuses_at_the_start_leaves_the_port_free() -> None:
 def test_a_start_that_is_cancelled_leaves_nothing_behind(
     monkeypatch: pytest.MonkeyPatch, *, asks: bool
 ) -> None:
-    """In the middle of a look-up that takes for ever, or of a join that nobody answers."""
+    """During a look-up that never returns, or a join that gets no response."""
     given_up = threading.Event()
     monkeypatch.setattr(seeds, "getaddrinfo", lambda *_, **__: given_up.wait() and [])
 
@@ -511,8 +511,8 @@ def test_a_cancelled_call_is_forgotten() -> None:
     play(story)
 
 
-def test_who_comes_back_is_not_warned_of_its_address(caplog: pytest.LogCaptureFixture) -> None:
-    """The others say once that it is gone, which is no news; who hears it again is cut off."""
+def test_a_member_that_comes_back_gets_no_address_warning(caplog: pytest.LogCaptureFixture) -> None:
+    """One dead claim after a restart is expected; a repeated one means the member is cut off."""
 
     async def story() -> None:
         async with member("a") as a:

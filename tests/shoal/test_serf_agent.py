@@ -219,7 +219,7 @@ def test_a_query_is_answered_by_whom_it_concerns(seed: int) -> None:
     assert finished.complete
 
 
-def test_tags_are_told_to_everybody(seed: int) -> None:
+def test_tags_reach_all_members(seed: int) -> None:
     cluster = run(seed)
 
     cluster.call("n2", "set_tags", {"a": "1"})
@@ -256,7 +256,7 @@ def test_a_leave_is_known_as_one(seed: int) -> None:
     assert cluster.machine("n2").is_over
 
 
-def test_who_left_can_come_back_in_the_same_object(seed: int) -> None:
+def test_a_member_that_left_can_rejoin_in_the_same_object(seed: int) -> None:
     cluster = run(seed)
     cluster.call("n2", "leave")
     cluster.run(10.0)
@@ -307,11 +307,11 @@ def test_a_new_address_may_be_given_between_a_leave_and_a_return(seed: int) -> N
 
 
 def places(cluster: Cluster, of: str) -> set[Any]:
-    """Return where the agents believe that a member lives."""
+    """Return the addresses that the agents have for a member."""
     return {machine.events.member(of).address for machine in cluster.machines.values()}
 
 
-def test_who_has_not_left_can_not_come_back(seed: int) -> None:
+def test_rejoin_without_a_leave_is_rejected(seed: int) -> None:
     cluster = run(seed, count=2)
 
     with pytest.raises(ValueError, match="has not left"):
@@ -325,7 +325,7 @@ def test_what_is_no_time_is_refused(seed: int) -> None:
         machine.fire("x", b"", float("inf"))
 
 
-def test_who_is_pruned_is_not_looked_for_any_more() -> None:
+def test_a_pruned_member_is_no_longer_contacted() -> None:
     cluster = run(1)
     cluster.crash("n2")
     cluster.run(60.0)
@@ -382,7 +382,7 @@ def test_an_agent_rejoins_its_earlier_cluster_by_itself(seed: int) -> None:
     assert {name for name, _ in told(cluster, JoinFinished)} >= {"n2"}
 
 
-def test_an_agent_rejoins_nobody_who_has_the_address_of_an_earlier_neighbour() -> None:
+def test_an_agent_does_not_rejoin_another_member_at_a_former_peers_address() -> None:
     cluster = run(1, count=3)
     neighbour = Alive("db", ("10.7.7.7", 7946))
     cluster.add("stranger", address=neighbour.address)
@@ -482,7 +482,7 @@ def test_keys_are_stored_before_they_are_reported(seed: int) -> None:
     assert dict(answer.messages) == {"n3": refused}
 
 
-def test_who_loses_the_vote_over_a_name_is_over(seed: int) -> None:
+def test_the_loser_of_a_name_conflict_vote_stops(seed: int) -> None:
     cluster = run(seed)
 
     cluster.add("twin", called="n1")
@@ -547,7 +547,7 @@ def test_what_membership_can_not_send_is_reported(seed: int) -> None:
     assert machine.statistics()["event_queue"] == "0"
 
 
-def test_without_coordinates_none_is_told(seed: int) -> None:
+def test_no_coordinate_is_sent_when_coordinates_are_disabled(seed: int) -> None:
     machine = SerfAgent("a", ("10.0.0.1", 7946), MEMBERSHIP, EVENTS, rng=Random(seed), now=0.0)
 
     assert machine.coordinate("a") is None

@@ -42,7 +42,7 @@ def test_a_request_of_many_values_is_bounded_by_its_bytes() -> None:
 
 
 @pytest.mark.parametrize("begin", [b"", HANDSHAKE], ids=["no handshake", "no key"])
-def test_a_stranger_gets_less_room(begin: bytes) -> None:
+def test_an_unauthenticated_client_has_a_lower_size_limit(begin: bytes) -> None:
     session = Session("secret")
     session.receive(begin + ARRAY)
     session.next_request()
@@ -64,7 +64,7 @@ def test_many_requests_one_after_the_other_are_no_large_request() -> None:
     assert not session.over
 
 
-def test_who_never_says_who_it_is_loses_its_place(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_client_that_sends_no_handshake_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     async def execute(_: Client, __: Asked) -> None:
         """Nothing is ever asked here."""
 

@@ -232,7 +232,7 @@ def test_a_nul_in_a_name_keeps_no_script_from_running() -> None:
     assert host.responses == [(79, b"load\n")]
 
 
-def test_a_slow_script_is_told_of() -> None:
+def test_a_slow_script_is_reported() -> None:
     host = Host("user=sleep 60")
 
     host.run(DEPLOY, until=lambda host: host.said("slow"))
@@ -272,7 +272,7 @@ def test_a_line_has_serfs_form() -> None:
     assert line[19:] == " [INFO] agent: hello"
 
 
-def test_listeners_hear_their_level_and_what_was_before() -> None:
+def test_listeners_get_their_level_and_the_earlier_lines() -> None:
     journal = Journal(clock=lambda: 0.0)
     early: list[str] = []
     late: list[str] = []

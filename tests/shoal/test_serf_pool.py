@@ -24,7 +24,9 @@ def test_a_client_is_refused_by_servers_of_another_data_centre() -> None:
 
 
 @pytest.mark.parametrize("ours", [{}, {"dc": "dc2"}, {"role": "web", "dc": "dc2"}])
-def test_who_is_no_client_of_consul_is_judged_by_nobody(ours: dict[str, str]) -> None:
+def test_datacenter_check_is_skipped_for_members_that_are_not_consul_clients(
+    ours: dict[str, str],
+) -> None:
     assert refusal(ours, [member("srv", SERVER)]) is None
 
 

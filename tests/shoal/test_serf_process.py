@@ -119,7 +119,7 @@ def test_agents_find_each_other(start: Any) -> None:
     until(lambda: members(one.rpc) == alive)
 
 
-def test_a_join_that_reaches_nobody_is_the_end(start: Any) -> None:
+def test_the_agent_exits_if_its_join_reaches_no_member(start: Any) -> None:
     agent = start(f"-join={free_place()}", "-join=host:x", ready=False)
 
     assert agent.end() == 1
@@ -136,7 +136,7 @@ def test_an_empty_address_is_ignored_with_a_warning(start: Any) -> None:
     assert "Join completed. Synced with 1 initial agents" in beside.said
 
 
-def test_a_retried_join_gives_up_if_it_is_told_to(start: Any) -> None:
+def test_a_retried_join_gives_up_after_the_maximum_attempts(start: Any) -> None:
     agent = start(f"-retry-join={free_place()}", "-retry-interval=1s", "-retry-max=1", ready=False)
 
     assert agent.end() == 1
@@ -144,7 +144,7 @@ def test_a_retried_join_gives_up_if_it_is_told_to(start: Any) -> None:
     assert "maximum retry join attempts made, exiting" in agent.said
 
 
-def test_what_makes_no_sense_is_told_in_a_line(start: Any, tmp_path: Path) -> None:
+def test_invalid_options_are_reported_in_one_line(start: Any, tmp_path: Path) -> None:
     bad_flag = start("-bogus", ready=False)
     bad_file = start(f"-keyring-file={tmp_path / 'none'}", ready=False)
     bad_tags = tmp_path / "tags"
@@ -159,7 +159,7 @@ def test_what_makes_no_sense_is_told_in_a_line(start: Any, tmp_path: Path) -> No
     assert f"==> the tags file {bad_tags}, line 1, column 2: " in unread.said
 
 
-def test_an_address_that_is_taken_is_told_in_a_line(start: Any) -> None:
+def test_an_address_that_is_taken_is_reported_in_a_line(start: Any) -> None:
     one = start()
     other = start(f"-bind={one.address}", ready=False)
     third = start(f"-rpc-addr={one.rpc}", ready=False)

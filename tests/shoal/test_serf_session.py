@@ -355,7 +355,7 @@ def test_members_are_answered_as_serf_does() -> None:
     assert answered((3, "", records.members([]))) == ANSWERS["no members"]
 
 
-def test_events_are_told_as_serf_does() -> None:
+def test_events_are_reported_as_serf_does() -> None:
     plain = UserEventReceived(3, "deploy", b"v2", coalesce=False)
     merged = UserEventReceived(4, "deploy", b"v3", coalesce=True)
     query = QueryReceived(17, 3, 99, "load", b"hi", "a", 10.0)
@@ -369,7 +369,7 @@ def test_events_are_told_as_serf_does() -> None:
     assert answered((3, "", records.happening(failed))) == ANSWERS["member failed"]
 
 
-def test_queries_are_told_as_serf_does() -> None:
+def test_queries_are_reported_as_serf_does() -> None:
     response = records.query("response", "a", b"mine")
     acknowledged = records.query("ack", "b")
     done = records.query("done")
@@ -410,7 +410,7 @@ def test_joins_and_coordinates_are_answered_as_serf_does() -> None:
     assert answered((12, "", records.coordinate(None))) == ANSWERS["no coordinate"]
 
 
-def test_a_log_line_is_told_in_one_field() -> None:
+def test_a_log_line_is_reported_in_one_field() -> None:
     assert answered((2, "", records.log("hello"))) == pack({"Error": "", "Seq": 2}) + pack(
         {"Log": "hello"}
     )

@@ -178,8 +178,8 @@ def heavy_tails(config: Config, seed: int) -> tuple[float, float]:
 def among_liars(config: Config, seed: int, *, fixed: bool = False, rounds: int = 700) -> float:
     """Return the median error among the honest when a tenth of PlanetLab's nodes lies.
 
-    A liar claims a random position, each component uniform within 150 ms of the origin,
-    with an error of 0.01; a new one for each sample, or one for ever if `fixed`.
+    A liar claims a random position, each component uniform within 150 ms of the origin, with an
+    error of 0.01; a new one for each sample, or one permanently if `fixed`.
     """
     model = planetlab()
     rng = Random(f"liars {seed}")

@@ -127,7 +127,7 @@ def test_every_accepted_configuration_keeps_its_invariants(config: Config) -> No
 def test_a_damaged_memory_is_refused_by_both_profiles(
     config: Config, damaged: Coordinate, reason: Rejection
 ) -> None:
-    # In Serf's profile 1e100 seconds would stay for ever: gravity is capped far below that.
+    # In Serf's profile 1e100 seconds would stay forever: gravity is capped far below that.
     node = client(config, at=at(0.01))
 
     with pytest.raises(InvalidCoordinate) as caught:

@@ -47,7 +47,7 @@ def test_a_new_peer_takes_the_place_of_the_one_known_longest() -> None:
     assert [peer for peer, _ in filters.export()] == ["bob", "carol"]
 
 
-def test_forgetting_a_stranger_is_nothing() -> None:
+def test_forgetting_an_unknown_peer_does_nothing() -> None:
     filters = LatencyFilters(3, 0.5, 2)
 
     filters.forget("alice")

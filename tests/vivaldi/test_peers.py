@@ -23,7 +23,7 @@ def names(pairs: list[tuple[str, float]]) -> list[str]:
     return [name for name, _ in pairs]
 
 
-def test_peers_are_ranked_by_distance_and_strangers_come_last() -> None:
+def test_peers_are_ranked_by_distance_and_unknown_peers_come_last() -> None:
     peers = table(lost=None, far=at(0.3, height=0.0), near=at(0.1, height=0.0), gone=None)
 
     assert peers.rank(HERE) == [("near", 0.1), ("far", 0.3), ("lost", inf), ("gone", inf)]

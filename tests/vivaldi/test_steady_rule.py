@@ -340,7 +340,7 @@ def test_the_step_and_the_centring_share_one_bound() -> None:
     assert working > 0.95 * CC * estimate
 
 
-def test_who_is_not_trusted_does_not_centre_either() -> None:
+def test_an_untrusted_peer_does_not_affect_centring() -> None:
     centred, free = client(at=VICTIM), client(Config(centring=0.0), at=VICTIM)
 
     for node in (centred, free):

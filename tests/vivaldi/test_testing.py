@@ -65,7 +65,7 @@ def test_the_layouts_have_the_distances_of_their_names() -> None:
     assert circle.truth(2, 2) == 0.0
 
 
-def test_the_drifting_square_starts_beside_the_origin_with_two_nodes_on_one_spot() -> None:
+def test_the_drifting_square_starts_near_the_origin_with_two_nodes_at_one_position() -> None:
     square, places = drift(0.5)
 
     assert [square.truth(0, i) for i in range(4)] == pytest.approx([0.0, 0.5, 0.5 * 2**0.5, 0.5])
@@ -112,7 +112,7 @@ def test_jitter_over_a_lossy_model_keeps_its_losses() -> None:
     assert Jittered(lossy, loss=0.0).sample(0, 1, 0, Random(1)) is None
 
 
-def test_a_stream_goes_on_from_slice_to_slice_and_knows_its_medians() -> None:
+def test_a_stream_continues_from_slice_to_slice_and_knows_its_medians() -> None:
     slices = [[[0.0, 0.1], [0.3, 0.0]], [[0.0, 0.2], [9.0, 0.0]]]
     stream = Stream(slices, rounds=2)
 
@@ -301,7 +301,7 @@ def test_a_matrix_that_is_none_or_ambiguous_is_refused_with_the_reason(
         parse_matrix(text)
 
 
-def test_a_unit_that_is_given_is_believed() -> None:
+def test_a_unit_that_is_given_is_accepted() -> None:
     assert parse_matrix("0 0.5\n0.5 0", unit=1.0).truth(0, 1) == 0.5
     assert parse_matrix("0 0.5\n0.5 0", check_unit=False).truth(0, 1) == 0.0005
     assert parse_matrix("0 nan\nnan 0").size == 2

@@ -22,7 +22,7 @@ from memberlist.testing.strategies import Crash, play
 from tests.memberlist.toy import Toy, record, toys
 
 
-def test_a_crashed_member_hears_nothing_and_its_deadline_dies_with_it() -> None:
+def test_a_crashed_member_receives_nothing_and_its_deadline_is_dropped() -> None:
     cluster = toys(3)
     cluster.run(2.0)
     toy = cluster.machine("n3")
@@ -144,7 +144,7 @@ def test_members_disagree_while_one_holds_another_for_what_it_is_not() -> None:
         cluster.check_convergence()
 
 
-def test_who_has_left_needs_to_agree_with_nobody() -> None:
+def test_a_member_that_left_is_excluded_from_convergence() -> None:
     cluster = toys(2)
     cluster.machine("n2").node = record("n2", 1, DEAD)
     cluster.machine("n1").others.clear()
@@ -152,7 +152,7 @@ def test_who_has_left_needs_to_agree_with_nobody() -> None:
     cluster.check_convergence()
 
 
-def test_a_crash_is_measured_from_the_first_suspicion_to_the_last_to_hear() -> None:
+def test_a_crash_is_measured_from_the_first_suspicion_to_the_last_report() -> None:
     cluster = toys(3)
     cluster.run(1.0)
     cluster.crash("n3")
@@ -212,7 +212,7 @@ def test_suspicions_of_those_who_run_are_no_detections() -> None:
     assert cluster.detections["n2"].suspected is None
 
 
-def test_who_leaves_is_disturbed() -> None:
+def test_a_leaving_member_counts_as_disturbed() -> None:
     cluster = toys(2)
 
     cluster.call("n2", "say", MemberlistLeft(True))
@@ -370,7 +370,7 @@ def test_an_unknown_name_is_refused_with_the_nearest(use: Any) -> None:
         use(cluster)
 
 
-def test_who_is_down_and_an_unknown_input_are_refused() -> None:
+def test_calls_to_a_crashed_member_or_an_unknown_input_are_rejected() -> None:
     cluster = Cluster(seed=1)
     cluster.start(3)
     cluster.crash("n2")

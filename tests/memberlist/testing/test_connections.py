@@ -93,7 +93,7 @@ def test_nothing_is_read_from_a_closed_stream() -> None:
     assert streamed(cluster, "n2") == [("accepted", 3, "10.0.0.1"), ("closed", 3)]
 
 
-def test_a_stream_that_is_closed_while_it_opens_is_not_heard_of_again() -> None:
+def test_a_stream_closed_while_opening_produces_no_further_input() -> None:
     cluster = two()
     stream = connect(cluster, wait=0.05)
 
@@ -102,7 +102,7 @@ def test_a_stream_that_is_closed_while_it_opens_is_not_heard_of_again() -> None:
     assert streamed(cluster, "n1") == []
 
 
-def test_nobody_hears_what_is_written_before_the_stream_is_open() -> None:
+def test_data_written_before_a_stream_is_open_is_not_delivered() -> None:
     cluster = two()
     stream = connect(cluster, wait=0.05)
 
@@ -142,7 +142,7 @@ def test_a_cut_peer_is_given_up_after_the_timeout(way: tuple[str, str]) -> None:
     assert streamed(cluster, "n2") == []
 
 
-def test_a_cut_stalls_a_stream_for_good() -> None:
+def test_a_cut_stalls_a_stream_permanently() -> None:
     cluster = two()
     stream = connect(cluster)
     cluster.cut("n2", "n1")
@@ -179,7 +179,7 @@ def test_a_crash_on_the_way_resets_it_too() -> None:
     assert streamed(cluster, "n2") == [("accepted", 3, "10.0.0.1"), ("closed", 3)]
 
 
-def test_a_paused_process_is_connected_by_its_kernel_and_hears_all_of_it_later() -> None:
+def test_a_paused_process_accepts_connections_and_receives_the_data_later() -> None:
     cluster = two(buffer=1)
     cluster.pause("n2")
 
@@ -201,7 +201,7 @@ def test_a_paused_process_is_connected_by_its_kernel_and_hears_all_of_it_later()
     ]
 
 
-def test_a_process_that_dies_in_its_pause_hears_nothing_of_it() -> None:
+def test_a_process_that_dies_while_paused_receives_nothing() -> None:
     cluster = two()
     cluster.pause("n2")
     connect(cluster)

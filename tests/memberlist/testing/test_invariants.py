@@ -56,7 +56,7 @@ def test_an_incarnation_that_goes_back_is_seen_at_the_member_itself() -> None:
         cluster.call("n1", "become", 4)
 
 
-def test_a_restarted_member_begins_anew_and_so_does_what_it_knows() -> None:
+def test_a_restart_resets_the_tracked_state_of_a_member() -> None:
     cluster = toys(2, idle=True)
     cluster.call("n1", "become", 5)
     cluster.call("n1", "say", MemberJoined(record("x", 5)))
@@ -129,7 +129,7 @@ def test_a_shared_record_that_is_changed_is_seen() -> None:
         invariants(cluster).finish()
 
 
-def test_an_output_that_is_changed_is_seen_as_the_run_goes_on() -> None:
+def test_a_mutated_output_is_detected_during_the_run() -> None:
     cluster = toys(2, idle=True)
     sent = SendDatagram(A, b"x")
     cluster.call("n1", "say", sent)

@@ -19,7 +19,7 @@ def test_a_datagram_arrives_within_the_latency_and_is_answered() -> None:
     assert (cluster.messages, cluster.bytes) == (2, 7)
 
 
-def test_a_deadline_is_met_on_the_dot_and_armed_anew() -> None:
+def test_a_deadline_fires_exactly_on_time_and_is_armed_again() -> None:
     cluster = toys(2)
 
     cluster.run(10.0)
@@ -149,7 +149,7 @@ def test_a_blocked_process_keeps_its_timers_while_packets_wait_both_ways() -> No
     assert len(cluster.machine("n1").times(b"ping")) == 2
 
 
-def test_resuming_who_is_not_paused_does_nothing() -> None:
+def test_resuming_a_node_that_is_not_paused_does_nothing() -> None:
     cluster = toys(1)
 
     cluster.resume("n1")

@@ -87,7 +87,7 @@ def test_answers_find_their_calls_unless_a_new_life_began() -> None:
     assert tuple(second) == ("n1", second.call, second.called)
 
 
-def test_who_left_is_not_waited_for_and_faults_may_stay() -> None:
+def test_convergence_skips_left_members_and_faults_may_remain() -> None:
     cluster = Cluster(seed=1, config=LOCAL)
 
     assert play([Call("n1", "leave")], cluster) == [Asked(Call("n1", "leave"), 0.0)]

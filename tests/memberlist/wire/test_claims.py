@@ -1,4 +1,4 @@
-"""What headers claim: refused where it can't be true, and never where it is."""
+"""Impossible lengths in msgpack headers are rejected, and valid ones never are."""
 
 import tracemalloc
 
@@ -38,7 +38,7 @@ def peak(data: bytes) -> int:
 @pytest.mark.parametrize("size", [60, 192, 195, 500, 3000, 60_000, 131_070])
 @pytest.mark.parametrize("header", [b"\xdc", b"\xdd\x00\x00", b"\x81\xa1k\xdc"])
 def test_claims_cost_no_more_than_what_could_be_there(size: int, header: bytes) -> None:
-    """At each level, as many elements as msgpack would believe: the size of the whole."""
+    """At each level, as many elements as msgpack would accept: the size of the whole."""
     claim = header + min(size - 10, 65535).to_bytes(2, "big")
     data = (claim * size)[:size]
 

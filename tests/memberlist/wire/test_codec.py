@@ -111,7 +111,7 @@ def test_a_ping_comes_back(
 
 
 @given(st.lists(U32, min_size=2, max_size=5))
-def test_pings_that_differ_in_their_sequence_number_only_are_told_apart(
+def test_pings_that_differ_in_their_sequence_number_only_are_distinguished(
     sequences: list[int],
 ) -> None:
     source = ("10.0.0.2", 7946)
@@ -192,7 +192,7 @@ def test_an_error_comes_back(text: str) -> None:
 
 
 @given(U32, NAMES, NAMES | st.just(""))
-def test_an_accusation_comes_back(incarnation: int, name: str, sender: str) -> None:
+def test_suspect_and_dead_messages_round_trip(incarnation: int, name: str, sender: str) -> None:
     assert decode_gossip(encode_suspect(incarnation, name, sender)) == Suspect(
         incarnation, name, sender
     )
@@ -284,7 +284,7 @@ def test_equal_bytes_are_decoded_once() -> None:
         assert decode_gossip(data) is decode_gossip(bytes(bytearray(data)))
 
 
-def test_what_was_heard_a_generation_ago_is_still_remembered() -> None:
+def test_a_message_from_the_previous_generation_is_still_cached() -> None:
     data = alive(name=b"old")
     member = decode_gossip(data)
     for number in range(MEMO_SIZE):
@@ -320,7 +320,7 @@ def test_a_member_s_own_entry_is_the_one_that_others_decode() -> None:
     assert decode_node_state(bytes(bytearray(entry))) is mine
 
 
-def test_an_entry_stands_for_the_record_that_gossip_told_of() -> None:
+def test_a_push_pull_entry_shares_the_record_from_gossip() -> None:
     told = decode_gossip(encode_alive(node("told")))
     entry = state(Name=b"\xa4told", Addr=b"\xa4\x0a\0\0\1", Meta=b"\xa4role")
 
@@ -554,7 +554,7 @@ def test_every_type_of_uint_is_read_in_a_remembered_ping() -> None:
         assert encode_uint(sequence) in data
 
 
-def test_what_is_told_on_is_what_was_received_where_that_is_as_we_write_it() -> None:
+def test_a_forwarded_message_reuses_the_received_bytes_if_they_are_canonical() -> None:
     """Kept once, not twice: a member costs its message's bytes in memory."""
     data = encode_alive(Node("shared", ("10.9.9.9", 7946), b"meta", VERSIONS, 77))
     received = bytes(bytearray(data.replace(b"shared", b"passed")))

@@ -207,7 +207,7 @@ def test_a_claim_within_the_limit_is_waited_for() -> None:
         assert Extent(100).find(bytearray(claim)) == 0
 
 
-def test_an_extent_can_begin_anew() -> None:
+def test_an_extent_can_be_reset() -> None:
     extent = Extent(3)
     assert extent.find(bytearray(b"\xa2ab")) == 3
 

@@ -250,7 +250,7 @@ def test_a_frame_is_bound_to_its_length_and_the_label() -> None:
     assert refusal(frame, label=b"dc1", keyring=Keyring([OTHER]), reply=True) == "decrypt"
 
 
-def test_what_has_no_key_and_what_lacks_one_is_told_apart() -> None:
+def test_a_missing_key_and_missing_encryption_are_distinguished() -> None:
     frame = sealed(encode_ack(1, b""), keyring=Keyring([KEY]))
 
     assert refusal(frame) == "encrypted"
@@ -379,7 +379,7 @@ def test_a_push_pull_with_fewer_entries_than_it_claims_waits() -> None:
 
 
 @pytest.mark.parametrize("step", [1, 100, 1000, 10**6])
-def test_entries_are_decoded_alike_whether_remembered_or_not(step: int) -> None:
+def test_entries_are_decoded_identically_whether_remembered_or_not(step: int) -> None:
     data = encode_push_pull(True, MEMBERS, b"state")
 
     forgotten(MEMBERS)

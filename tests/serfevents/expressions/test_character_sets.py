@@ -90,7 +90,7 @@ def test_an_unassigned_code_point_is_in_no_category() -> None:
     assert not CharacterSet(classes=[other]).accepts(0x378)
 
 
-def test_the_classes_of_posix_and_perl_are_those_of_ascii() -> None:
+def test_the_classes_of_posix_and_perl_match_ascii() -> None:
     ascii_text = "".join(map(chr, range(256)))
     by_name = {
         name: accepted(CharacterSet(ranges), ascii_text) for name, ranges in POSIX_CLASSES.items()

@@ -1,4 +1,4 @@
-"""Programs put together: where they go, and what they may grow to."""
+"""Assembling programs: jump targets and size limits."""
 
 from __future__ import annotations
 

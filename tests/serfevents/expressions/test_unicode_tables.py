@@ -53,7 +53,7 @@ def test_an_orbit_holds_what_differs_only_in_case(each: str) -> None:
     assert {tuple(sorted(orbit(code))) for code in expected} == {tuple(sorted(expected))}
 
 
-def test_categories_are_those_of_python_wherever_both_know_the_character() -> None:
+def test_categories_match_python_wherever_both_know_the_character() -> None:
     different = [
         code
         for code in range(CODE_POINTS)
@@ -65,7 +65,7 @@ def test_categories_are_those_of_python_wherever_both_know_the_character() -> No
 
 
 @pytest.mark.slow
-def test_categories_are_those_of_re2_at_every_code_point() -> None:
+def test_categories_match_re2_at_every_code_point() -> None:
     re2 = pytest.importorskip("re2", reason="google-re2 is not installed")
 
     expected = [("", *CATEGORIES)[owner] for owner in owners(CATEGORIES, re2)]
@@ -74,7 +74,7 @@ def test_categories_are_those_of_re2_at_every_code_point() -> None:
 
 
 @pytest.mark.slow
-def test_scripts_are_those_of_re2_at_every_code_point() -> None:
+def test_scripts_match_re2_at_every_code_point() -> None:
     re2 = pytest.importorskip("re2", reason="google-re2 is not installed")
 
     expected = [("", *SCRIPTS)[owner] for owner in owners(SCRIPTS, re2)]
@@ -83,7 +83,7 @@ def test_scripts_are_those_of_re2_at_every_code_point() -> None:
 
 
 @pytest.mark.slow
-def test_orbits_are_those_of_re2() -> None:
+def test_orbits_match_re2() -> None:
     re2 = pytest.importorskip("re2", reason="google-re2 is not installed")
 
     expected = {code: tuple(group) for group in orbits(re2) for code in group}

@@ -101,7 +101,7 @@ def test_a_leave_is_overlooked_by_who_rejoins() -> None:
     assert restored.left
 
 
-def test_who_is_seen_alive_after_a_leave_ends_it() -> None:
+def test_an_alive_record_after_a_leave_cancels_the_leave() -> None:
     restored = read(SECOND_AGENT + b"alive: one 127.0.0.1:28101\n")
 
     assert restored.recovered == Recovered((ONE,), 2, 0, 0)
@@ -147,7 +147,7 @@ def test_a_tail_of_zeros_as_file_systems_leave_it_is_torn() -> None:
     assert restored.damages == (Damage(8, 117, "torn", bytes(EXCERPT_MAX)),)
 
 
-def test_damaged_lines_are_skipped_and_told() -> None:
+def test_damaged_lines_are_skipped_and_reported() -> None:
     restored = read(
         b"alive: one 127.0.0.1:28101\n"
         b"clock: 5x\n"
@@ -171,7 +171,7 @@ def test_damaged_lines_are_skipped_and_told() -> None:
     assert (restored.lines, restored.end, restored.size) == (8, 94, 97)
 
 
-def test_only_the_first_damages_are_told_but_all_are_counted() -> None:
+def test_only_the_first_damages_are_reported_but_all_are_counted() -> None:
     restored = read(b"x\n" * 1000 + b"torn")
 
     assert [each.line for each in restored.damages] == list(range(1, DAMAGES_MAX + 1))

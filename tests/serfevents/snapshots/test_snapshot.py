@@ -1,4 +1,4 @@
-"""A snapshot file written: what is worth a line, and when the file is compacted."""
+"""Writing a snapshot file: which records add a line, and when the file is compacted."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ def test_a_leave_voids_the_members_in_a_compacted_file_too_but_no_clock() -> Non
     assert read(file).left
 
 
-def test_who_rejoins_after_a_leave_keeps_the_members() -> None:
+def test_rejoin_after_leave_keeps_the_members() -> None:
     snapshot = Snapshot(rejoin_after_leave=True)
     written(snapshot, N1, Clock(3), Leave())
 
@@ -127,7 +127,7 @@ def test_who_rejoins_after_a_leave_keeps_the_members() -> None:
     assert read(file).recovered == Recovered((), 3)
 
 
-def test_a_restart_goes_on_where_the_file_ended() -> None:
+def test_a_restart_continues_where_the_file_ended() -> None:
     before = Snapshot()
     file = written(before, N1, N2, Clock(3), EventClock(4), QueryClock(5))
     restored = read(file + b"clock: 9")
@@ -222,7 +222,7 @@ def test_a_lamport_time_beyond_64_bits_is_the_caller_s_mistake(record: Record) -
     assert snapshot.append(Clock(1)) == b"clock: 1\n"
 
 
-def test_intervals_are_those_of_serf() -> None:
+def test_intervals_match_serf() -> None:
     assert (FLUSH_INTERVAL, RETRY_INTERVAL) == (0.5, 30.0)
 
 

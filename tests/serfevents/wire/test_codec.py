@@ -98,7 +98,7 @@ def test_equal_payloads_are_decoded_once_unless_they_are_large() -> None:
 @pytest.mark.parametrize(
     ("packed", "port"), [(b"", 1), (bytes(4), 1), (bytes(5), 1), (b"\x7f\x00\x00\x01", 0)]
 )
-def test_where_nobody_can_be_there_is_no_address(packed: bytes, port: int) -> None:
+def test_an_invalid_address_is_decoded_as_none(packed: bytes, port: int) -> None:
     wire = b"\x04\x82\xa4Addr" + bytes([0xA0 + len(packed)]) + packed + b"\xa4Port" + bytes([port])
 
     assert decode_query(wire).address is None

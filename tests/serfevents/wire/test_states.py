@@ -65,7 +65,7 @@ def test_a_state_that_is_cut_off_is_refused(state: PushPull, data: st.DataObject
     assert refused(whole[:cut]) == "malformed"
 
 
-def test_a_coalesce_flag_and_who_is_leaving_are_written_only_where_there_are_some() -> None:
+def test_coalesce_flags_and_leaving_members_are_encoded_only_if_present() -> None:
     plain = encode_state(PushPull(events=(event("x", 1),)))
     more = encode_state(PushPull(leaving=("b",), events=(event("x", 1, coalesce=True),)))
 
