@@ -29,10 +29,12 @@ class RemoteStore(Store):
 
     Attributes:
         engine: Runs the recipes; None unless the client is running.
+        runs_inline: Whether `read` and `write` support `shoal.remote.inline`.
         stopped: Why calls fail; "" while the client is running.
     """
 
     engine: Engine | None = None
+    runs_inline = False
     stopped = "the client was not started: use it in `async with`, or call `start`"
 
     @abstractmethod

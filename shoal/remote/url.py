@@ -26,7 +26,8 @@ class Url(NamedTuple):
     def __str__(self) -> str:
         return f"{self.scheme}://{','.join(map(format_address, self.addresses))}"
 
-    __repr__ = __str__
+    def __repr__(self) -> str:
+        return str(self)
 
 
 def parse_url(text: str) -> Url:

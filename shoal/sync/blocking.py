@@ -44,6 +44,11 @@ def timeout(seconds: float | None) -> Iterator[None]:
         _deadline.reset(token)
 
 
+def has_deadline() -> bool:
+    """Return whether the caller is inside a `timeout` block."""
+    return _deadline.get() is not None
+
+
 class BlockingWrapper(PublicObject, Generic[_Original]):
     """Runs an object with the coroutines `start` and `stop`. Any thread may use it.
 

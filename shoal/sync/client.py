@@ -2,18 +2,33 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
+from collections.abc import Coroutine
+from typing import Any, TypeVar
 
 from shoal.remote import client
 from shoal.remote.base import Tls
+from shoal.remote.inline import run_inline
+from shoal.sync.blocking import has_deadline
 from shoal.sync.objects import Replicated
 from shoal.sync.store import StoreMethods
 
 _T = TypeVar("_T")
 
+#: The methods that wait for nothing but `read` or `write` of the backend.
+_REQUESTS = frozenset(
+    getattr(client.Client, name).__code__ for name in ("get", "put", "delete", "transact")
+)
+
 
 class Client(StoreMethods[client.Client]):
     """A client with the keys, watches, locks and recipes of `shoal.sync.Node`: see `connect`."""
+
+    def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
+        store = self._original._backend
+        is_request = getattr(work, "cr_code", None) in _REQUESTS
+        if is_request and store.runs_inline and not store.stopped and not has_deadline():
+            return run_inline(work, super()._run)
+        return super()._run(work)
 
     @property
     def name(self) -> str:

@@ -29,13 +29,13 @@ Work: TypeAlias = Callable[[Client, argparse.Namespace], Coroutine[Any, Any, int
 REQUEST_TIMEOUT = 15.0
 
 
-def work(name: str, options: argparse.Namespace) -> int:
-    """Run a command; return its exit code."""
+def prepare(name: str, options: argparse.Namespace) -> Callable[[], int]:
+    """Return a function that runs a command and returns its exit code."""
     try:
         client = connect(options.at, timeout=REQUEST_TIMEOUT, **options.credentials)
     except (ValueError, TypeError) as error:
         raise argparse.ArgumentTypeError(str(error)) from None
-    return run(_use(client, WORK[name], options))
+    return lambda: run(_use(client, WORK[name], options))
 
 
 async def _use(client: Client, work: Work, options: argparse.Namespace) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import gc
 import os
 import sys
 from collections.abc import Callable, Sequence
@@ -37,14 +38,22 @@ def main(arguments: Sequence[str], program: str) -> int:
         try:
             options.credentials = read_credentials(options)
             command.read(options)
-            # Imported here so that `--help` and usage errors do not wait for asyncio.
-            from shoal.command.kv.actions import work  # noqa: PLC0415
-
-            return work(name, options)
+            return _load(name, options)()
         except argparse.ArgumentTypeError as error:
             parser.error(str(error))
 
     return choose(arguments, program, about, stories, call)
+
+
+def _load(name: str, options: argparse.Namespace) -> Callable[[], int]:
+    """Load the client, for which `--help` and usage errors should not wait."""
+    gc.disable()  # loading creates many objects and no garbage
+    try:
+        from shoal.command.kv.actions import prepare  # noqa: PLC0415
+
+        return prepare(name, options)
+    finally:
+        gc.enable()
 
 
 # --- the store -------------------------------------------------------------------------------

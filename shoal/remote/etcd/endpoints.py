@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+import time
 from contextlib import suppress
 from random import SystemRandom
 from typing import Any, Final, NamedTuple
@@ -22,6 +22,7 @@ from shoal.etcd_api import pb
 from shoal.net.addresses import format_address
 from shoal.remote.base import RemoteStore
 from shoal.remote.etcd.transport import Channel, Dialer, Metadata, RpcError
+from shoal.remote.inline import is_inline, move_to_loop
 
 LOGGER = logging.getLogger("shoal.remote")
 
@@ -138,7 +139,6 @@ class Endpoints:
         self._next = SystemRandom().randrange(len(addresses))
         self._search: asyncio.Task[Refused | None] | None = None
         self._probe_time = ATTEMPT_TIME
-        self._now: Callable[[], float] = lambda: asyncio.get_running_loop().time()
 
     def describe_errors(self) -> str:
         """Return the last error of each endpoint."""
@@ -155,12 +155,13 @@ class Endpoints:
             NoAnswer: The request was not applied.
             OutcomeUnknown: The request is not repeatable, and may have been applied.
         """
-        now = asyncio.get_running_loop().time
+        now = time.monotonic if is_inline() else asyncio.get_running_loop().time
         until, is_sent = now() + self.timeout, False
         limit = ATTEMPT_TIME if is_repeatable else WRITE_TIME
         while (left := until - now()) > 0:
             self._store.check_running()
             if (link := self.link) is None:
+                await move_to_loop()
                 await self._store.run(self.connect(left))
                 continue
             try:
@@ -179,6 +180,7 @@ class Endpoints:
                 if error.code == "DEADLINE_EXCEEDED":
                     limit *= 2
                 else:
+                    await move_to_loop()
                     await asyncio.sleep(RETRY_PAUSE / 10)
             else:
                 self.responses += 1
@@ -200,8 +202,9 @@ class Endpoints:
         Raises:
             Refused: etcd has rejected the user or the password.
         """
-        until = self._now() + timeout
-        while self.link is None and (left := until - self._now()) > 0:
+        now = asyncio.get_running_loop().time
+        until = now() + timeout
+        while self.link is None and (left := until - now()) > 0:
             self._store.check_running()
             if self._search is None or self._search.done():
                 self._search = self._store.spawn(self._try_all())

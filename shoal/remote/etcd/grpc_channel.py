@@ -1,7 +1,7 @@
 """A `Channel` on `grpcio`.
 
-It uses the threaded API, because `grpc.aio` does not support several event loops in one process,
-and the application has its own loop in addition to Shoal's.
+`grpc.aio` is the fastest API for an event loop, but does not support several loops in one process.
+So only the loop of the main thread uses it. Other loops, including Shoal's, use the threaded API.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from memberlist.node import Address
 from shoal.engine.mailbox import resolve
 from shoal.net.addresses import format_address
 from shoal.remote.etcd.transport import Metadata, RpcError, Stream
+from shoal.remote.inline import is_inline
 
 #: Bytes of a response. Listings are paged, but a watch response has up to 1,000 revisions.
 RESPONSE_MAX: Final = 2**31 - 1
@@ -34,6 +35,7 @@ _OPTIONS: Final = (
     ("grpc.service_config_disable_resolution", 1),
     ("grpc.enable_http_proxy", 0),
     ("grpc.enable_retries", 0),
+    ("grpc.enable_channelz", 0),
     ("grpc.keepalive_time_ms", 10_000),  # etcd tolerates a ping every 5 seconds
     ("grpc.keepalive_timeout_ms", 10_000),
 )
@@ -58,13 +60,17 @@ class GrpcChannel:
     """
 
     def __init__(self, address: Address, pem: tuple[bytes | None, ...] | None) -> None:
-        target = f"dns:///{format_address(address)}"
-        if pem is None:
-            self._channel = grpc.insecure_channel(target, _OPTIONS)
-        else:
-            credentials = grpc.ssl_channel_credentials(pem[0], pem[2], pem[1])
-            self._channel = grpc.secure_channel(target, credentials, _OPTIONS)
+        self._target = f"dns:///{format_address(address)}"
+        self._credentials = pem and grpc.ssl_channel_credentials(pem[0], pem[2], pem[1])
+        self._channel = self._open(grpc)
         self._methods: dict[str, Any] = {}
+        self._main: _MainChannel | None = None
+        self._is_closed = False
+
+    def _open(self, api: Any) -> Any:
+        if self._credentials is None:
+            return api.insecure_channel(self._target, _OPTIONS)
+        return api.secure_channel(self._target, self._credentials, _OPTIONS)
 
     def _method(self, path: str) -> Any:
         if (method := self._methods.get(path)) is None:
@@ -73,7 +79,14 @@ class GrpcChannel:
 
     async def call(self, path: str, request: bytes, metadata: Metadata, timeout: float) -> bytes:
         """Call a method; see `Channel.call`."""
+        if is_inline():
+            return self._call_blocking(path, request, metadata, timeout)
         loop = asyncio.get_running_loop()
+        is_new = self._main is None and not self._is_closed
+        if is_new and threading.current_thread() is threading.main_thread():
+            self._main = _MainChannel(self._open(grpc.aio))
+        if (main := self._main) is not None and main.loop is loop:
+            return await main.call(path, request, metadata, timeout)
         done: asyncio.Future[None] = loop.create_future()
 
         def wake(_: object) -> None:
@@ -98,6 +111,17 @@ class GrpcChannel:
             raise RpcError("CANCELLED", "the channel is closed") from None
         return response
 
+    def _call_blocking(
+        self, path: str, request: bytes, metadata: Metadata, timeout: float
+    ) -> bytes:
+        try:
+            response: bytes = self._method(path)(request, timeout, metadata)
+        except grpc.RpcError as error:
+            raise _error(error) from None
+        except ValueError as error:
+            raise RpcError("CANCELLED", "the channel is closed") from error
+        return response
+
     def stream(
         self, path: str, metadata: Metadata, receive: Callable[[bytes | RpcError], None]
     ) -> Stream:
@@ -106,7 +130,39 @@ class GrpcChannel:
 
     def close(self) -> None:
         """Close the connection."""
+        self._is_closed = True
         self._channel.close()
+        if (main := self._main) is not None:
+            self._main = None
+            with suppress(RuntimeError):  # the loop is closed
+                main.loop.call_soon_threadsafe(main.close)
+
+
+class _MainChannel:
+    """A channel of `grpc.aio`, on the running event loop."""
+
+    def __init__(self, channel: Any) -> None:
+        self.loop = asyncio.get_running_loop()
+        self._channel = channel
+        self._methods: dict[str, Any] = {}
+        self._closing: asyncio.Task[None] | None = None
+
+    async def call(self, path: str, request: bytes, metadata: Metadata, timeout: float) -> bytes:
+        if (method := self._methods.get(path)) is None:
+            method = self._methods[path] = self._channel.unary_unary(path)
+        try:
+            response: bytes = await method(request, timeout=timeout, metadata=metadata)
+        except grpc.RpcError as error:
+            raise _error(error) from None
+        except asyncio.CancelledError:
+            task = asyncio.current_task()
+            if self._closing is None or task is None or task.cancelling():
+                raise
+            raise RpcError("CANCELLED", "the channel is closed") from None
+        return response
+
+    def close(self) -> None:
+        self._closing = self.loop.create_task(self._channel.close())
 
 
 class _Stream:

@@ -102,7 +102,7 @@ def range_request(read: Get | Range | Count, *, stale: bool = False) -> Any:
 
 def put_request(put: Put, leases: Mapping[int, int]) -> Any:
     """Return the request for a write; `leases` has a lease for each TTL in milliseconds."""
-    if put.flags not in {0, Keep.KEEP}:
+    if put.flags and put.flags is not Keep.KEEP:
         raise unsupported("flags on a key")
     lease = 0
     if isinstance(put.owner, str):

@@ -13,7 +13,7 @@ from kvstore.change import Event
 from kvstore.commands import Check, Command, Count, Get, Keys, Operation, Put, Range, Txn
 from kvstore.entry import Entry
 from kvstore.refusals import Compacted, Future, Malformed, TxnFailed
-from kvstore.results import GetOk, KeysOk, RangeOk, Result
+from kvstore.results import GetOk, KeysOk, RangeOk, Result, TxnOk
 from shoal.coordination.errors import NoAnswer, StoreRefused, WatchLost
 from shoal.coordination.store import Position, expect
 from shoal.errors import Unreachable
@@ -37,6 +37,12 @@ FIRST_PAGE, PAGE_BYTES = 256, 4 << 20
 #: Attempts of a request that starts again after a concurrent change or a compaction.
 ATTEMPTS: Final = 10
 
+_HANDSHAKE: Final = {
+    "etcd": "if the server uses TLS, write etcds://",
+    "etcds": "the TLS handshake may have failed: check that the server uses TLS, and whether it"
+    " requires a client certificate",
+}
+
 _REPLACED: Final = "the store was replaced by another one, with another history"
 
 #: A transaction that needs no permission and changes nothing, but passes through the log.
@@ -53,18 +59,17 @@ class EtcdStore(RemoteStore):
     ) -> None:
         super().__init__(name)
         self._url = url
-        self._is_direct = dialer.is_thread_safe
+        self.runs_inline = dialer.is_thread_safe
         self._endpoints = Endpoints(self, url.addresses, dialer, timeout, login)
         self._stream: WatchStream | None = None
 
     async def open(self) -> None:
         """Wait for an endpoint that has a quorum."""
         if await self._endpoints.connect(min(self._endpoints.timeout, CONNECT_TIME)) is None:
-            advice = "does it use TLS (etcds://)?"
             errors = self._endpoints.describe_errors()
-            is_plain = self._url.scheme == "etcd" and ("closed" in errors or "reset" in errors)
-            raise Unreachable(f"cannot reach etcd: {errors}{f'; {advice}' if is_plain else ''}")
-        self._current_stream()
+            if any(sign in errors for sign in ("closed", "reset", "Broken pipe", "TSI_")):
+                errors += f"; {_HANDSHAKE[self._url.scheme]}"
+            raise Unreachable(f"cannot reach etcd: {errors}")
         self.spawn(self._monitor())
 
     async def disconnect(self) -> None:
@@ -80,7 +85,9 @@ class EtcdStore(RemoteStore):
             await asyncio.sleep(CHECK_INTERVAL)
             if self._endpoints.responses == responses:
                 await self._endpoints.check()
-            if (stream := self._current_stream()) is not None:
+            if (stream := self._stream) is not None:
+                if self._endpoints.link not in {None, stream.link}:
+                    stream.close(RpcError("CANCELLED", "the endpoint has changed"))
                 stream.maintain()
 
     async def _call(self, method: Method, request: Any, *, is_repeatable: bool = True) -> Any:
@@ -93,28 +100,35 @@ class EtcdStore(RemoteStore):
         self, command: Operation, *, stale: bool = False, actor: str | None = None
     ) -> Result:
         """Execute a read; see `Store.read`."""
-        if not isinstance(command, Get) and not _only_reads(command):
+        if type(command) is Get and actor is None and self.runs_inline:  # the most frequent read
+            request = requests.range_request(command, stale=stale).SerializeToString()
+            try:
+                found = await self._endpoints.call(endpoints.RANGE, request, is_repeatable=True)
+            except RpcError as error:
+                return results.refusal(command, error)
+            return results.read_result(command, found, found.header.revision)
+        if not _only_reads(command):
             return Malformed("command", f"{type(command).__name__} is not a read")
         work = self._execute(command, stale, actor)
-        return await (work if self._is_direct else self.run(work))
+        return await (work if self.runs_inline else self.run(work))
 
     async def write(self, command: Command, *, actor: str | None = None) -> Result:
         """Apply a command at most once; see `Store.write`."""
         work = self._execute(command, False, actor)
-        return await (work if self._is_direct else self.run(work))
+        return await (work if self.runs_inline else self.run(work))
 
     async def _execute(self, command: Any, stale: bool, actor: str | None) -> Result:
         if actor is not None:
             raise requests.unsupported("actor=: pass user= and password= to `connect`")
         try:
+            if isinstance(command, Put) and _is_plain(command):
+                request = requests.put_request(command, {}).SerializeToString()
+                response = await self._endpoints.call(endpoints.PUT, request, is_repeatable=False)
+                return results.put_result(command, 0, response, response.header.revision)
             if isinstance(command, Get | Range | Count):
                 request = requests.range_request(command, stale=stale)
                 response = await self._call(endpoints.RANGE, request)
                 return results.read_result(command, response, response.header.revision)
-            if isinstance(command, Put) and _is_plain(command):
-                request = requests.put_request(command, {})
-                response = await self._call(endpoints.PUT, request, is_repeatable=False)
-                return results.put_result(command, 0, response, response.header.revision)
             if isinstance(command, Keys):
                 return await self._keys(command, stale)
             if isinstance(command, Txn):
@@ -124,7 +138,7 @@ class EtcdStore(RemoteStore):
         except RpcError as error:
             return results.refusal(command, error)
 
-    async def _transact(self, txn: Txn) -> Any:
+    async def _transact(self, txn: Txn) -> TxnOk | TxnFailed:
         builder = requests.TxnBuilder()
         puts = [each for each in requests.walk(txn) if isinstance(each, Put)]
         builder.leases = {put.ttl: 0 for put in puts if isinstance(put.ttl, int)}

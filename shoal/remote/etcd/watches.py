@@ -92,6 +92,7 @@ class WatchStream:
         self._idle: dict[tuple[tuple[bytes, bytes], int], list[tuple[Subscription, float]]] = {}
         self._loop = asyncio.get_running_loop()
         self._progress_at = 0.0
+        self._was_used = False
         self._stream = link.channel.stream(WATCH, link.metadata, self._receive)
 
     def subscribe(self, selection: tuple[bytes, bytes], after: int | None) -> Subscription:
@@ -102,6 +103,7 @@ class WatchStream:
             key=selection[0], range_end=selection[1], start_revision=start
         )
         self._creating.append(subscription)
+        self._was_used = True
         self._stream.send(pb.WatchRequest(create_request=create).SerializeToString())
         return subscription
 
@@ -136,6 +138,9 @@ class WatchStream:
                 del self._idle[key]
         if self._active:
             self._stream.send(_PROGRESS)
+        elif not self._creating and not self._was_used:  # its threads slow down other calls
+            self.close(RpcError("CANCELLED", "the stream is unused"))
+        self._was_used = False
 
     def close(self, reason: RpcError) -> None:
         """End the stream and all subscriptions."""

@@ -1,0 +1,51 @@
+"""Starts a request on the thread of a blocking caller, which saves four switches between threads.
+
+The coroutine makes blocking calls while `is_inline()` is true. Before it needs an event loop, as
+after a failure, it awaits `move_to_loop()`, and the caller lets the background thread finish it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Generator
+from contextlib import closing
+from contextvars import ContextVar
+from types import coroutine
+from typing import Any, TypeVar
+
+_T = TypeVar("_T")
+
+_inline = ContextVar("inline", default=False)
+
+is_inline = _inline.get
+
+
+@coroutine
+def move_to_loop() -> Generator[None, None, None]:
+    """Continue on an event loop."""
+    if is_inline():
+        yield
+
+
+def run_inline(
+    work: Coroutine[Any, Any, _T], finish: Callable[[Coroutine[Any, Any, _T]], _T]
+) -> _T:
+    """Run a coroutine on this thread; `finish` runs the rest of it on an event loop."""
+    token = _inline.set(True)
+    try:
+        work.send(None)
+    except StopIteration as done:
+        result: _T = done.value
+        return result
+    finally:
+        _inline.reset(token)
+    return finish(_resume(work))
+
+
+async def _resume(work: Coroutine[Any, Any, _T]) -> _T:
+    with closing(work):
+        return await _delegate(work)
+
+
+@coroutine
+def _delegate(work: Coroutine[Any, Any, _T]) -> Generator[Any, None, _T]:
+    return (yield from work.__await__())  # `await` rejects a coroutine that has started

@@ -1,0 +1,139 @@
+"""The arguments and the life cycle of `shoal.connect`."""
+
+import asyncio
+import ssl
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import shoal
+from shoal.net.addresses import format_address
+from shoal.remote.url import parse_url
+from tests.shoal.ports import free_place
+
+
+@pytest.mark.parametrize(
+    ("text", "normal"),
+    [
+        ("shoal://a,b:1", "shoal://a:7946,b:1"),
+        (" ETCD://a/ ", "etcd://a:2379"),
+        ("etcds://a:1, etcds://b:2", "etcds://a:1,b:2"),
+        ("etcd://user:p@ss@[::1]", "etcd://[::1]:2379"),
+    ],
+)
+def test_urls(text, normal):
+    assert str(parse_url(text)) == normal
+
+
+@pytest.mark.parametrize(
+    ("url", "options", "message"),
+    [
+        ("http://db:2379", {}, "'http://db:2379' has an unknown scheme: for etcd, write etcd://"),
+        ("redis://u:secret@db", {}, "'redis://db' has an unknown scheme"),
+        ("db:2379", {}, "has no scheme"),
+        ("etcd://", {}, "expected HOST"),
+        ("etcd://u:secret@db/v3", {}, "expected HOST"),
+        ("etcd://db:99999", {}, "invalid URL"),
+        ("etcd://db", {"tls": "ca.pem"}, "needs the scheme etcds://"),
+        ("etcds://db", {"tls": "absent.pem"}, "cannot read absent.pem"),
+        ("etcds://db", {"tls": __file__}, "must be in PEM"),
+        ("etcds://db", {"tls": ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)}, "cannot use an ssl"),
+        ("etcd://db", {"key": bytes(32)}, "key= applies to shoal://"),
+        ("etcd://db", {"user": "u"}, "needs a password"),
+        ("etcd://u:secret@db", {"user": "v"}, "not both"),
+        ("shoal://u:secret@db", {}, "apply to etcd"),
+        ("shoal://db", {"timeout": float("inf")}, "finite"),
+    ],
+)
+def test_invalid_arguments_are_named_without_the_password(url, options, message):
+    with pytest.raises((ValueError, TypeError), match=message) as error:
+        shoal.connect(url, **options)
+
+    assert "secret" not in str(error.value)
+
+
+@pytest.mark.parametrize("join", [["http://etcd:2379"], "etcd://etcd:2379"])
+def test_a_url_in_join_points_to_connect(join):
+    with pytest.raises(ValueError, match=r"shoal\.connect"):
+        shoal.Node("n1", join=join)
+
+
+def test_a_missing_extra_is_named(monkeypatch):
+    monkeypatch.setitem(sys.modules, "grpc", None)
+    monkeypatch.delitem(sys.modules, "shoal.remote.etcd.grpc_channel", raising=False)
+
+    with pytest.raises(ImportError, match=r"shoal\[etcd-client\]"):
+        shoal.connect("etcd://db")
+
+
+@pytest.mark.parametrize("url", ["shoal://db", "etcd://db"])
+def test_a_client_must_be_started(url):
+    with pytest.raises(shoal.NotRunning, match="was not started"):
+        asyncio.run(shoal.connect(url).get("a"))
+
+
+@pytest.mark.slow
+def test_every_unreachable_address_is_named():
+    one, two = free_place(), free_place()
+
+    with pytest.raises(shoal.Unreachable) as error:
+        shoal.sync.connect(f"shoal://{one},{two}", timeout=0.2).start()
+
+    assert one in str(error.value)
+    assert two in str(error.value)
+
+
+@pytest.fixture
+def node(tmp_path):
+    with shoal.sync.Node("n1", directory=tmp_path, bind="127.0.0.1:0", key=bytes(32)) as node:
+        yield node
+
+
+@pytest.mark.slow
+def test_a_client_does_not_join_and_ends_its_waits_when_it_stops(node):
+    async def main():
+        url = f"shoal://{free_place()},{format_address(node.address)}"
+        async with shoal.connect(url, key=bytes(32)) as store:
+            await store.put("a", b"1")
+            lock = store.lock("lock", ttl=60)
+            await lock.acquire()
+            waits = [anext(store.watch("absent")), store.lock("lock", ttl=60).acquire()]
+            waits = asyncio.gather(*waits, return_exceptions=True)
+            await store.get("a")
+            assert len(node.members) == 1
+        assert not lock.is_held
+        return await asyncio.wait_for(waits, 10)
+
+    assert [type(each) for each in asyncio.run(main())] == [shoal.NotRunning] * 2
+    assert node.get("a").value == b"1"
+
+
+@pytest.mark.slow
+def test_the_command_line_loads_no_state_machine_and_keeps_a_locks_key(tmp_path):
+    heavy = "memberlist.memberlist", "serfevents.core", "raft.raft", "kvstore.store", "grpc"
+    with shoal.sync.Node("n1", directory=tmp_path, bind="127.0.0.1:0") as node:
+        command = [sys.executable, "-X", "importtime", "-m", "shoal", "kv", "lock", "job"]
+        command += ["--at", format_address(node.address), "--", "true"]
+        loaded = subprocess.run(command, capture_output=True, text=True, check=True).stderr.split()
+        assert node.keys() == ["job"]
+
+    assert "shoal.remote.shoal" in loaded
+    assert not set(heavy) & set(loaded)
+
+
+@pytest.mark.slow
+def test_the_examples_of_the_manual_run(tmp_path, monkeypatch):
+    import shoal.etcd  # noqa: PLC0415 - slow to load
+
+    page = (Path(__file__).parents[3] / "docs" / "how-to" / "connect.md").read_text()
+    examples = [each.partition("```")[0] for each in page.split("```python\n")[1:]]
+    monkeypatch.chdir(tmp_path)
+    with shoal.etcd.server() as etcd:
+        monkeypatch.setenv("STORE_URL", f"etcd://{etcd}")
+        for example in examples:
+            Path("example.py").write_text(example)
+            runner = ["-m", "pytest", "-q"] if "def test_" in example else []
+            subprocess.run([sys.executable, *runner, "example.py"], check=True, timeout=200)
+    assert len(examples) == 3
