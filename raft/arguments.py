@@ -122,7 +122,7 @@ def check_snapshot(
 ) -> SnapshotData:
     """Return the `data` of a snapshot; reject an index or contents that cannot be stored."""
     if isinstance(index, bool) or not isinstance(index, int):
-        raise TypeError(f"index must be a whole number, not {type(index).__name__}")
+        raise TypeError(f"index must be an integer, not {type(index).__name__}")
     if isinstance(contents, SnapshotFile):
         if not streaming:
             raise ValueError(

@@ -161,9 +161,13 @@ class Config:
         if self.gated_messages_max < self.persists_max:
             raise ValueError("gated_messages_max must not be less than persists_max")
         if self.lease_reads and not self.check_quorum:
-            raise ValueError("lease_reads needs check_quorum: without it two servers could lead")
+            raise ValueError(
+                "lease_reads needs check_quorum: without it there could be two leaders"
+            )
         if self.lease_reads and not self.pre_vote:
-            raise ValueError("lease_reads needs pre_vote: candidates would end leases")
+            raise ValueError(
+                "lease_reads needs pre_vote: without it a candidate could invalidate a lease"
+            )
 
     def check_reload(self, later: Config) -> None:
         """Refuse a configuration to which a running server can't change from this one.
@@ -177,7 +181,7 @@ class Config:
             if getattr(self, name) != getattr(later, name):
                 raise ValueError(f"{name} can't change while the server runs")
         if self.lease_reads and self.election_timeout != later.election_timeout:
-            raise ValueError("election_timeout can't change while there may be leases")
+            raise ValueError("election_timeout can't change while lease reads may be in use")
 
     @property
     def election_timeout_limit(self) -> float:

@@ -139,7 +139,7 @@ class Entries(Sequence[Entry]):
         marks: list[Mark] = []
         for number, entry in enumerate(listed):
             if entry.index != listed[0].index + number:
-                raise ValueError(f"entry {entry.index} is not the next one")
+                raise ValueError(f"entry {entry.index} does not follow the previous entry")
             if not runs or entry.term != runs[-1][1]:
                 if runs and entry.term < runs[-1][1]:
                     raise ValueError(f"the term falls to {entry.term} at index {entry.index}")

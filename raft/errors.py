@@ -79,7 +79,7 @@ class ConfigurationMismatch(RaftError):
     """
 
     def __init__(self, expected: int, actual: int) -> None:
-        super().__init__(f"the configuration is that of index {actual}, not {expected}")
+        super().__init__(f"the current configuration has index {actual}, not {expected}")
         self.expected = expected
         self.actual = actual
 

@@ -81,7 +81,7 @@ def unpack_strings(lengths: bytes, blob: bytes) -> tuple[bytes, ...]:
     count = len(lengths) // 4
     sizes = struct.unpack(f"<{count}I", lengths)
     if sum(sizes) != len(blob):
-        raise ValueError("lengths that are not those of the blob")
+        raise ValueError("the lengths do not match the blob")
     # A third less time than slicing; not `struct.unpack`, which would keep each format in a cache.
     return struct.Struct("%ds" * count % sizes).unpack(blob)
 
@@ -159,7 +159,7 @@ def unpack_entries(columns: Sequence[Any]) -> Entries:
             terms that fall, marks out of place.
     """
     if len(columns) != ENTRIES_COLUMNS:
-        raise ValueError("another number of columns")
+        raise ValueError("wrong number of columns")
     first, packed_runs, lengths, blob = columns[:4]
     marked = tuple(columns[4:])
     payloads = unpack_strings(lengths, blob)
@@ -172,7 +172,7 @@ def unpack_entries(columns: Sequence[Any]) -> Entries:
         runs = tuple(zip(numbers, numbers, strict=True))
     if not payloads:
         if runs or marked != _NO_MARKS:
-            raise ValueError("terms or marks of no entries")
+            raise ValueError("terms or marks without entries")
         return NO_ENTRIES if first == 1 else Entries(first, (), ())
     _check_runs(runs, first, len(payloads))
     if marked == _NO_MARKS:
@@ -185,7 +185,7 @@ def unpack_entries(columns: Sequence[Any]) -> Entries:
 def _check_runs(runs: Sequence[TermRun], first: int, count: int) -> None:
     """Raise ValueError unless runs of terms cover entries, each run with a higher term."""
     if not runs or runs[0][0] != first or runs[-1][0] >= first + count:
-        raise ValueError("terms that are not those of the entries")
+        raise ValueError("the terms do not match the entries")
     if not 0 < runs[0][1] <= runs[-1][1] <= TERM_MAX:
         raise ValueError("a term out of range")
     if len(runs) > 1 and any(
@@ -200,7 +200,7 @@ def _unpack_marks(empty: bytes, configured: bytes, lengths: bytes, blob: bytes) 
     indexes = unpack_numbers(configured)
     encoded = unpack_strings(lengths, blob)
     if len(indexes) != len(encoded):
-        raise ValueError("configurations without places")
+        raise ValueError("configurations without positions")
     marks: list[Mark] = [(index, None) for index in unpack_numbers(empty)]
     marks += zip(indexes, map(Configuration.decode, encoded), strict=True)
     return tuple(sorted(marks, key=lambda mark: mark[0]))
@@ -209,7 +209,7 @@ def _unpack_marks(empty: bytes, configured: bytes, lengths: bytes, blob: bytes) 
 def _check_marks(marks: Sequence[Mark], first: int, payloads: Sequence[bytes]) -> None:
     """Raise ValueError unless marks stand at entries of their own, the empty without payload."""
     if not marks or marks[0][0] < first or marks[-1][0] >= first + len(payloads):
-        raise ValueError("a mark beside the entries")
+        raise ValueError("a mark outside the range of entries")
     if any(index == next_index for (index, _), (next_index, _) in pairwise(marks)):
         raise ValueError("two marks of one entry")
     if any(payloads[index - first] for index, configuration in marks if configuration is None):

@@ -411,7 +411,7 @@ class Raft:
         data = check_snapshot(index, data, streaming=core.streaming)
         if index > self.applied_index:
             raise CompactionRefused(
-                f"index {index} was not handed out yet: compact at `applied_index` or below"
+                f"index {index} is not yet applied: compact at `applied_index` or below"
             )
         if index <= (core.snapshot.index if core.snapshot is not None else 0):
             raise CompactionRefused(f"there is a snapshot of index {index} or later already")
@@ -598,10 +598,10 @@ class Raft:
         core = self._core
         check_configuration(configuration)
         if not configuration.is_electable(core.id):
-            raise ValueError(f"{core.id} must be a voter that may lead")
+            raise ValueError(f"{core.id} must be a voter that is eligible to be leader")
         configuration = self._forced(configuration)
         if core.term + 2 > TERM_MAX:  # one term for the configuration, one to be elected in
-            raise CampaignRefused("the last term is reached: there is no later one to lead in")
+            raise CampaignRefused("the term has reached its maximum: no new term can begin")
         self._core.clock(now)
         self._server.wake_if_quiescent()
         core.regressed = False

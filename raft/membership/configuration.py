@@ -165,9 +165,9 @@ class Configuration:
         if not voters and (outgoing or self.learners):
             raise ValueError("a configuration with members needs voters")
         if not outgoing.issuperset(self.learners_next):
-            raise ValueError("learners_next may only have outgoing voters")
+            raise ValueError("learners_next may only contain outgoing voters")
         if not voters.isdisjoint(self.learners_next):
-            raise ValueError("learners_next may not have new voters")
+            raise ValueError("learners_next may not contain new voters")
         if not (voters | outgoing).isdisjoint(self.learners):
             raise ValueError("a learner cannot be a voter")
         if not (voters | outgoing).issuperset(self.witnesses):
@@ -348,9 +348,9 @@ class Configuration:
             details = dict(zip(_DETAILS, elements[_VOTE_FIELDS:], strict=False))
             configuration = cls(*elements[:_VOTE_FIELDS], **details)
         except (ValueError, TypeError):
-            raise ValueError("not an encoded configuration: no such members") from None
+            raise ValueError("not an encoded configuration: invalid members") from None
         if configuration.encode() != data:
-            raise ValueError("not an encoded configuration: it has a shorter form")
+            raise ValueError("not an encoded configuration: not in canonical form")
         return configuration
 
 

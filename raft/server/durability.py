@@ -223,7 +223,7 @@ class Durability:
         """
         if type(seq) is not int or not 0 < seq <= self._seq:
             raise UnknownSequence(
-                f"seq must be that of a Persist which `poll` returned: {self._seq} at most, not"
+                f"seq must belong to a Persist that `poll` returned: {self._seq} at most, not"
                 f" {seq!r}"
             )
         if now != self._core.now:

@@ -216,11 +216,11 @@ class Elections:
         """Return why we may not campaign at `now` on our own account, or "" if we may."""
         core = self._core
         if core.role is LEADER:
-            return "it leads already"
+            return "this server is already the leader"
         if not self.may_take_over():
-            return "it is not a voter that may lead, or its configuration is not yet in force"
+            return "this server is not a voter that can be leader, or a change is not yet in force"
         if core.config.lease_reads and (self._hears_leader(now) or now < self._patient_until):
-            return "it hears from a leader, who may have a lease"
+            return "this server is in contact with a leader that may hold a lease"
         return ""
 
     def may_take_over(self) -> bool:

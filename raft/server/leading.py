@@ -285,9 +285,9 @@ class Leader:
         """
         core = self._core
         if to == core.id:
-            raise TransferRefused("it leads already")
+            raise TransferRefused("the target is already the leader")
         if not core.configuration.is_electable(to):
-            raise TransferRefused(f"{to} is not a voter that may lead")
+            raise TransferRefused(f"{to} is not a voter that is eligible to be leader")
         core.clock(now)
         if to == self._transfer.to:
             return

@@ -71,10 +71,10 @@ class Reads:
         core, leader = self._core, self.leader
         if lease and not core.config.lease_reads:
             raise ReadRefused(
-                "leases are switched off: they need Config(lease_reads=True)", core.leader
+                "lease reads are disabled: they need Config(lease_reads=True)", core.leader
             )
         if len(self.pending) >= core.config.reads_max:
-            raise ReadRefused("too many reads wait: see Config.reads_max", core.leader)
+            raise ReadRefused("too many reads are pending: see Config.reads_max", core.leader)
         core.clock(now)
         number = core.next_number()
         self.pending.add(number)

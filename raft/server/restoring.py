@@ -74,7 +74,7 @@ def _check_terms(entries: Entries) -> None:
     if not entries.payloads:
         return
     if not runs or runs[0][0] != entries.first_index or runs[-1][0] > entries.last_index:
-        raise StoredInvalid("the runs of terms are not those of the entries")
+        raise StoredInvalid("the term runs do not match the entries")
     if runs[0][1] < 1:
         raise StoredInvalid(f"an entry of term {runs[0][1]}: the first term is 1")
     for (index, term), (next_index, next_term) in pairwise(runs):

@@ -20,7 +20,7 @@ class SessionFull(RaftError):
     """
 
     def __init__(self, oldest: int) -> None:
-        super().__init__(f"command {oldest} is still under way")
+        super().__init__(f"command {oldest} is still in flight")
         self.oldest = oldest
 
 
@@ -83,11 +83,11 @@ class Session:
         """Return the payload to propose again for a command whose outcome is unknown.
 
         Raises:
-            ValueError: The command is not under way.
+            ValueError: The command is not in flight.
         """
         payload = self._outstanding.get(serial)
         if payload is None:
-            raise ValueError(f"command {serial} is not under way")
+            raise ValueError(f"command {serial} is not in flight")
         return encode_request(Command(self.id, serial, self._acknowledged, payload))
 
     def answered(self, serial: int) -> None:

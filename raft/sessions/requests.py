@@ -55,7 +55,7 @@ class _Request:
         return f"{self.__class__.__name__}({shown})"
 
     def __setattr__(self, name: str, value: object) -> NoReturn:
-        raise AttributeError(f"a request never changes: {name!r} can't be set")
+        raise AttributeError(f"a request is immutable: {name!r} can't be set")
 
     def __reduce__(self) -> tuple[Any, ...]:
         return self.__class__, self._values()

@@ -135,7 +135,7 @@ class Sessions:
         """
         self._check_idle()
         if index < 1 or index in self._records:
-            raise ValueError(f"entry {index} was applied before")
+            raise ValueError(f"entry {index} was already applied")
         try:
             request = decode_request(data)
         except ValueError as error:
@@ -218,7 +218,7 @@ class Sessions:
         except (ValueError, TypeError) as error:
             raise ValueError(f"not a table of sessions: {error}") from None
         if not is_canonical:
-            raise ValueError("not a table of sessions: `export` writes it in another form")
+            raise ValueError("not a table of sessions: not in the form that `export` writes")
         return table
 
     # --- internals
@@ -232,7 +232,7 @@ class Sessions:
         if any(
             type(limit) is not int for limit in (sessions_max, outstanding_max, retained_bytes_max)
         ):
-            raise ValueError("its limits must be whole numbers")
+            raise ValueError("its limits must be integers")
         table = cls(
             sessions_max=sessions_max,
             outstanding_max=outstanding_max,
@@ -248,7 +248,7 @@ class Sessions:
             unpack_numbers(ids), unpack_numbers(bounds), unpack_numbers(counts), strict=True
         ):
             if count > self._outstanding_max:
-                raise ValueError(f"{count} answers of session {session}")
+                raise ValueError(f"{count} responses in session {session}")
             responses = dict(islice(remaining, count))
             window = range(acknowledged, acknowledged + self._outstanding_max)
             if not all(serial in window for serial in responses):
@@ -256,7 +256,7 @@ class Sessions:
             self._records[session] = _Record(acknowledged, responses)
             self._retained_bytes += sum(map(len, responses.values()))
         if self._expire():
-            raise ValueError("more than its limits")
+            raise ValueError("its contents exceed its limits")
 
     def _check_idle(self) -> None:
         """Refuse to go on before the last command is executed."""

@@ -363,7 +363,7 @@ class Cluster(Network):
             self.run_until(leads, patience, every=self.config.heartbeat_interval / 10)
         leader = self.leader
         if leader is None or not leads():
-            raise InvariantBroken("liveness", f"nobody leads after {within} seconds")
+            raise InvariantBroken("liveness", f"no leader after {within} seconds")
         return leader
 
     def _prefer(self, name: str) -> None:

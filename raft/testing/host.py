@@ -89,7 +89,7 @@ class Journal:
         """
         if self.digest is None:
             raise ValueError(
-                "the machine under test keeps the state: have it make its snapshots by itself"
+                "the state machine under test holds the state, so it must take its own snapshots"
             )
         head = self.count.to_bytes(8, "big") + self.digest.to_bytes(4, "big")
         return head + bytes(min(self.count, 500))

@@ -198,7 +198,9 @@ class Invariants:
         if (state.term, state.voted_for) != (message.term, message.source):
             raise InvariantBroken("outbox", f"{name}'s own vote is not durable: {message}")
         if not disk.covers(message.last_index, message.last_term):
-            raise InvariantBroken("outbox", f"{name} lacks on disk what it claims: {message}")
+            raise InvariantBroken(
+                "outbox", f"{name} acknowledges entries that are not durable: {message}"
+            )
 
     def _check_acknowledgement(self, name: str, disk: Disk, machine: Any, message: Any) -> None:
         if disk.last_index < message.index:
@@ -207,7 +209,7 @@ class Invariants:
             )
         term = machine.term_at(message.index)
         if machine.term == message.term and term and not disk.covers(message.index, term):
-            raise InvariantBroken("outbox", f"{name} has another entry on disk: {message}")
+            raise InvariantBroken("outbox", f"{name} has a different entry on disk: {message}")
 
     def wrote(self, name: str, machine: Any, persist: Persist) -> None:
         """Check a `Persist` when it is written.
@@ -243,11 +245,11 @@ class Invariants:
         if index not in log:
             return
         if life.role is Role.LEADER:
-            raise InvariantBroken("leader-append-only", f"{name} replaces what is at {index}")
+            raise InvariantBroken("leader-append-only", f"{name} replaces the entry at {index}")
         while index in log:
             kept = index <= entries.last_index and entries.term_at(index) == log[index]
             if not kept and self.committed.get(index) == log[index]:
-                raise InvariantBroken("state-machine-safety", f"{name} removes {index}")
+                raise InvariantBroken("state-machine-safety", f"{name} removes entry {index}")
             del log[index]
             index += 1
 
@@ -287,7 +289,7 @@ class Invariants:
         file = snapshot.file
         data = bytes(snapshot.data) if file is None else b"%d %d" % (file.size, file.checksum)
         if self._snapshots.setdefault(snapshot.index, data) != data:
-            raise InvariantBroken("state-machine-safety", f"{name} has another {snapshot}")
+            raise InvariantBroken("state-machine-safety", f"{name} has a different {snapshot}")
 
     def _check_changes(self, name: str, machine: Any, life: _Life, entries: Entries) -> None:
         """Check that configurations in a log follow each other safely."""
@@ -417,7 +419,9 @@ class Invariants:
         if index is None:
             return
         if index < floor:
-            raise InvariantBroken("reads", f"{name} reads at {index}, {floor} was known")
+            raise InvariantBroken(
+                "reads", f"{name} reads at {index}, but {floor} was already committed"
+            )
         if life.applied < index:
             raise InvariantBroken("reads", f"{name} has applied {life.applied}, reads at {index}")
         self._known = max(self._known, index)
@@ -495,7 +499,7 @@ class Invariants:
             for index in range(self.commit + 1, commit + 1):
                 at = self.committed[index] = machine.term_at(index)
                 if (index, at) in self._lost:
-                    raise InvariantBroken("outcomes", f"{at}/{index} was said to be lost")
+                    raise InvariantBroken("outcomes", f"{at}/{index} was reported as lost")
             self.commit = self._commits[machine.term] = commit
             self._check_durable(name, life, machine, led=led)
         elif term is not None and term != self.committed[commit]:
@@ -524,7 +528,7 @@ class Invariants:
                 raise InvariantBroken("progress", f"{name}: {peer}")
             most = config.inflight_size_max + config.append_size_max + self._largest
             if peer.inflight > config.inflight_messages_max or peer.inflight_size > most:
-                raise InvariantBroken("progress", f"{name} has too much under way: {peer}")
+                raise InvariantBroken("progress", f"{name} has too much in flight: {peer}")
             if peer.state is PROBE and peer.inflight:
                 raise InvariantBroken("progress", f"{name} probes more than once: {peer}")
             life = self._lives.get(peer.id)

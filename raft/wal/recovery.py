@@ -173,7 +173,7 @@ class Recovery:
         if watermark is None:
             return
         if self._log_id not in (None, watermark.log_id):
-            raise WalForeign(self._segment, "of another log than the file named watermark")
+            raise WalForeign(self._segment, "it and the watermark file belong to different logs")
         if self._number >= watermark.number:
             return
         reason = f"record {watermark.number} was durable, but the log ends at {self._number}"
@@ -221,7 +221,7 @@ class Recovery:
             if version != FORMAT_VERSION:
                 raise WalForeign(self._segment, f"of version {version}, not {FORMAT_VERSION}")
             if segment != self._segment:
-                raise WalForeign(self._segment, f"called {segment} by its preamble")
+                raise WalForeign(self._segment, f"its preamble says segment {segment}")
             if self._log_id not in (None, log_id):
                 raise WalForeign(self._segment, "of another log")
             self._log_id = log_id

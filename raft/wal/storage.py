@@ -103,7 +103,9 @@ class WalStorage:
         if self._is_closed:
             raise ValueError("the log is closed")
         if self._has_failed:
-            raise WalFailed("an earlier write failed: open the log anew, and start from that")
+            raise WalFailed(
+                "an earlier write failed: reopen the log and restart the server from it"
+            )
         self._has_failed = True
         disk, writer = self._disk, self._writer
         if writer.is_full:

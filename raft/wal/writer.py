@@ -165,7 +165,7 @@ class WalWriter:
             ValueError: There is no such record yet.
         """
         if number > self.last_number:
-            raise ValueError(f"record {number} is still to come")
+            raise ValueError(f"record {number} has not been written yet")
         self.durable = max(self.durable, number)
         while self._snapshots_pending and self._snapshots_pending[0][0] <= number:
             self._durable_snapshot_index = self._snapshots_pending.pop(0)[1]

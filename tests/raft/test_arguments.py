@@ -157,7 +157,7 @@ MISTAKES: dict[str, tuple[Callable[[], object], str]] = {
     ),
     "text for an index": (
         lambda: fresh().compact(wrong("5"), b"", 0.0),
-        "index must be a whole number",
+        "index must be an integer",
     ),
     "text for a snapshot": (
         lambda: fresh().compact(5, wrong(""), 0.0),

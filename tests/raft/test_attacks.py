@@ -131,7 +131,7 @@ def test_there_is_no_recovery_out_of_the_last_term() -> None:
     server.receive(Heartbeat("a", "b", TERM_MAX - 1), 0.0)
     before = server.status()
 
-    with pytest.raises(CampaignRefused, match="last term"):
+    with pytest.raises(CampaignRefused, match="reached its maximum"):
         server.unsafe_force_configuration(voters("a"), 0.0)
     assert server.status() == before
 

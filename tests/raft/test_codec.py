@@ -198,7 +198,7 @@ def test_an_unknown_kind_is_refused(kind: object) -> None:
 def test_unknown_elements_of_entries_are_refused() -> None:
     elements = [*msgpack.unpackb(encode_entries(SAMPLE)), 0]
 
-    with pytest.raises(DecodeError, match="another number of columns"):
+    with pytest.raises(DecodeError, match="wrong number of columns"):
         decode_entries(msgpack.packb(elements))
 
 

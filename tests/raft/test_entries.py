@@ -77,7 +77,7 @@ def test_a_witness_is_told_the_context_of_a_configuration() -> None:
 
 @pytest.mark.parametrize("wrong", [[Entry(1, 1), Entry(1, 3)], [Entry(2, 1), Entry(1, 2)]])
 def test_entries_with_gaps_or_falling_terms_are_refused(wrong: list[Entry]) -> None:
-    with pytest.raises(ValueError, match=r"not the next|falls"):
+    with pytest.raises(ValueError, match=r"does not follow|falls"):
         Entries.of(wrong)
 
 

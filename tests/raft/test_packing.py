@@ -81,7 +81,7 @@ def test_what_is_no_column_of_strings_is_refused(lengths: bytes, blob: bytes) ->
     "sizes", [(), (4,), (6,), (2, 2), (3, 3), (0xFFFFFFFF,), (0xFFFFFFFF, 6, 0xFFFFFFFF)]
 )
 def test_lengths_that_do_not_add_up_are_refused(sizes: tuple[int, ...]) -> None:
-    with pytest.raises(ValueError, match="lengths that are not those of the blob"):
+    with pytest.raises(ValueError, match="the lengths do not match the blob"):
         unpack_strings(struct.pack(f"<{len(sizes)}I", *sizes), b"12345")
 
 
@@ -129,10 +129,10 @@ def replaced(column: int, value: object) -> list[object]:
         (0, True, "a first index out of range"),
         (0, None, "a first index out of range"),
         (0, b"7", "a first index out of range"),
-        (0, 8, "terms that are not those of the entries"),
-        (1, b"", "terms that are not those of the entries"),
-        (1, pack_numbers([8, 2, 10, 5]), "terms that are not those of the entries"),
-        (1, pack_numbers([7, 2, 12, 5]), "terms that are not those of the entries"),
+        (0, 8, "the terms do not match the entries"),
+        (1, b"", "the terms do not match the entries"),
+        (1, pack_numbers([8, 2, 10, 5]), "the terms do not match the entries"),
+        (1, pack_numbers([7, 2, 12, 5]), "the terms do not match the entries"),
         (1, pack_numbers([7, 0, 10, 5]), "a term out of range"),
         (1, pack_numbers([7, 5, 10, 2]), "a term out of range"),
         (1, pack_numbers([7, 2, 10, TERM_MAX + 1]), "a term out of range"),
@@ -142,16 +142,16 @@ def replaced(column: int, value: object) -> list[object]:
         (1, pack_numbers([7]), "argument 2 is shorter"),
         (1, b"123", "not a column of numbers"),
         (1, 7, "not a column of numbers"),
-        (2, b"", "not those of the blob"),
+        (2, b"", "do not match the blob"),
         (4, b"123", "not a column of numbers"),
         (4, None, "not a column of numbers"),
-        (4, pack_numbers([6]), "a mark beside the entries"),
-        (4, pack_numbers([12]), "a mark beside the entries"),
+        (4, pack_numbers([6]), "a mark outside the range of entries"),
+        (4, pack_numbers([12]), "a mark outside the range of entries"),
         (4, pack_numbers([8]), "an empty entry with a payload"),
         (4, pack_numbers([9]), "two marks of one entry"),
-        (5, pack_numbers([]), "configurations without places"),
-        (5, pack_numbers([9, 10]), "configurations without places"),
-        (7, b"x", "not those of the blob"),
+        (5, pack_numbers([]), "configurations without positions"),
+        (5, pack_numbers([9, 10]), "configurations without positions"),
+        (7, b"x", "do not match the blob"),
         (7, bytes(len(CONFIGURATION.encode())), "not an encoded configuration"),
     ],
 )
@@ -169,15 +169,15 @@ def test_what_is_no_entries_is_refused(column: int, value: object, reason: str) 
     ],
 )
 def test_no_entries_have_neither_terms_nor_marks(columns: Columns) -> None:
-    with pytest.raises(ValueError, match="terms or marks of no entries"):
+    with pytest.raises(ValueError, match="terms or marks without entries"):
         unpack_entries(columns)
 
 
 def test_configurations_without_indexes_are_refused() -> None:
     columns = [*pack_entries(Entries(1, ((1, 1),), (b"x",)))]
     for lengths, blob, reason in (
-        (b"\0\0\0\0", b"", "configurations without places"),
-        (b"", b"x", "not those of the blob"),
+        (b"\0\0\0\0", b"", "configurations without positions"),
+        (b"", b"x", "do not match the blob"),
     ):
         with pytest.raises(ValueError, match=reason):
             unpack_entries([*columns[:6], lengths, blob])
@@ -192,5 +192,5 @@ def test_empty_columns_of_another_type_are_refused() -> None:
 
 @pytest.mark.parametrize("count", [0, 3, 7, 9])
 def test_another_number_of_columns_is_refused(count: int) -> None:
-    with pytest.raises(ValueError, match=r"another number of columns|not enough values"):
+    with pytest.raises(ValueError, match=r"wrong number of columns|not enough values"):
         unpack_entries([b""] * count)

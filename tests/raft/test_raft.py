@@ -151,7 +151,7 @@ def test_entries_that_poll_has_not_returned_cannot_be_compacted() -> None:
     server.receive(Heartbeat("a", "b", 1, 3, 3), 0.0)
 
     assert (server.commit_index, server.applied_index, server.status().applied_index) == (3, 1, 1)
-    with pytest.raises(CompactionRefused, match="not handed out yet"):
+    with pytest.raises(CompactionRefused, match="not yet applied"):
         server.compact(2, b"state", 0.0)
     drain(server)
     server.compact(3, b"state", 0.0)
@@ -175,7 +175,7 @@ def test_only_what_was_handed_out_can_be_compacted_and_only_forward() -> None:
     server = applied_to(9)
     server.compact(7, b"state", 0.0)
 
-    with pytest.raises(CompactionRefused, match="handed out"):
+    with pytest.raises(CompactionRefused, match="not yet applied"):
         server.compact(10, b"state", 0.0)
     with pytest.raises(CompactionRefused, match="already"):
         server.compact(7, b"state", 0.0)

@@ -73,7 +73,7 @@ def test_a_leader_that_can_not_be_had_is_told() -> None:
     cluster.partition(["n1"], ["n2"], ["n3"])
     cluster.run(3.0)
 
-    with pytest.raises(InvariantBroken, match="nobody leads after 5"):
+    with pytest.raises(InvariantBroken, match="no leader after 5"):
         cluster.elect(within=5.0)
 
 

@@ -101,10 +101,10 @@ def test_a_configuration_prints_as_etcd_prints_it() -> None:
         ({"voters_outgoing": ("a",)}, "needs voters"),
         ({"voters": ("a",), "learners": ("a",)}, "a learner cannot be a voter"),
         ({"voters": ("a",), "voters_outgoing": ("b",), "learners": ("b",)}, "cannot be a voter"),
-        ({"voters": ("a",), "learners_next": ("b",)}, "only have outgoing voters"),
+        ({"voters": ("a",), "learners_next": ("b",)}, "only contain outgoing voters"),
         (
             {"voters": ("a",), "voters_outgoing": ("a",), "learners_next": ("a",)},
-            "not have new voters",
+            "not contain new voters",
         ),
         ({"voters": ("a",), "witnesses": ("b",)}, "a witness must be a voter"),
         (
@@ -546,7 +546,7 @@ def test_a_long_form_of_the_same_configuration_is_refused() -> None:
     long = b"\xdc\x00\x07" + THREE.encode()[1:]
 
     assert msgpack.unpackb(long) == msgpack.unpackb(THREE.encode())
-    with pytest.raises(ValueError, match="it has a shorter form"):
+    with pytest.raises(ValueError, match="not in canonical form"):
         Configuration.decode(long)
 
 

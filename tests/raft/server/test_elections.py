@@ -392,7 +392,7 @@ def test_a_leader_does_not_campaign() -> None:
     servers = Servers(*THREE)
     servers.elect("a")
 
-    with pytest.raises(CampaignRefused, match="leads already"):
+    with pytest.raises(CampaignRefused, match="already the leader"):
         servers["a"].campaign(servers.now)
 
 

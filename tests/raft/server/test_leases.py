@@ -47,7 +47,7 @@ def test_a_lease_answers_at_once() -> None:
 
 
 def test_leases_have_to_be_switched_on() -> None:
-    with pytest.raises(ReadRefused, match="switched off"):
+    with pytest.raises(ReadRefused, match="disabled"):
         machine("a").read(0.0, lease=True)
 
 

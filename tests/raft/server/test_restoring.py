@@ -216,9 +216,12 @@ def log(*runs: tuple[int, int]) -> Entries:
         (Stored(hard_state=HardState(5), entries=log((1, 5), (2, 3))), "falls from 5 to 3 at"),
         (Stored(hard_state=HardState(5), entries=log((1, 5), (2, 3), (4, 5))), "falls from 5 to 3"),
         (Stored(hard_state=HardState(5), entries=log((1, 0))), "an entry of term 0"),
-        (Stored(hard_state=HardState(5), entries=log((1, 2), (9, 3))), "not those of the entries"),
-        (Stored(hard_state=HardState(5), entries=Entries(1, (), (b"",))), "not those of the"),
-        (Stored(hard_state=HardState(5), entries=Entries(1, ((2, 1),), (b"",) * 3)), "not those"),
+        (Stored(hard_state=HardState(5), entries=log((1, 2), (9, 3))), "do not match the entries"),
+        (Stored(hard_state=HardState(5), entries=Entries(1, (), (b"",))), "do not match the"),
+        (
+            Stored(hard_state=HardState(5), entries=Entries(1, ((2, 1),), (b"",) * 3)),
+            "do not match",
+        ),
         (Stored(hard_state=HardState(5), entries=log((1, 5), (2, 5))), "falls from 5 to 5 at"),
         (Stored(hard_state=HardState(5), entries=log((1, 4), (1, 5))), "falls from 4 to 5 at"),
         (

@@ -36,7 +36,7 @@ def test_a_client_waits_for_the_oldest_command() -> None:
     session.command(b"y")
     session.answered(2)
 
-    with pytest.raises(SessionFull, match="command 1 is still under way") as full:
+    with pytest.raises(SessionFull, match="command 1 is still in flight") as full:
         session.command(b"z")
     assert full.value.oldest == 1
     session.answered(1)
@@ -44,7 +44,7 @@ def test_a_client_waits_for_the_oldest_command() -> None:
 
 
 def test_only_what_is_under_way_is_proposed_again() -> None:
-    with pytest.raises(ValueError, match="command 1 is not under way"):
+    with pytest.raises(ValueError, match="command 1 is not in flight"):
         Session(5).again(1)
 
 

@@ -238,7 +238,7 @@ def test_no_entry_is_applied_twice() -> None:
     replica = Replica()
     replica.apply(Register(), index=4)
 
-    with pytest.raises(ValueError, match="entry 4 was applied before"):
+    with pytest.raises(ValueError, match="entry 4 was already applied"):
         replica.apply(Register(), index=4)
     with pytest.raises(ValueError, match="entry 0"):
         replica.apply(Register(), index=0)

@@ -132,7 +132,7 @@ def test_the_default_application_takes_a_composites_snapshot_for_what_it_is() ->
 
     assert cluster.agreed()
     assert cluster.application(leader).digest is None
-    with pytest.raises(ValueError, match="have it make its snapshots by itself"):
+    with pytest.raises(ValueError, match="must take its own snapshots"):
         cluster.compact(leader)
 
 

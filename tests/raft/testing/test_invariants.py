@@ -203,7 +203,7 @@ def test_a_leader_that_replaces_entries_is_found(world: World) -> None:
     world.write("a", entries(1, 1))
     world.step("a", role=Role.LEADER, term=2)
 
-    with breaks("leader-append-only", "replaces what is at 2"):
+    with breaks("leader-append-only", "replaces the entry at 2"):
         world.write("a", entries(2, first=2), term=2)
 
 
@@ -246,7 +246,7 @@ def test_what_is_committed_and_removed_is_found(world: World) -> None:
     world.commit(1, 1)
     world.write("b", entries(1, 1))
 
-    with breaks("state-machine-safety", "b removes 2"):
+    with breaks("state-machine-safety", "b removes entry 2"):
         world.write("b", entries(2, first=2), term=2)
 
 
@@ -321,7 +321,7 @@ def test_a_commit_within_a_snapshot_needs_no_entry(world: World) -> None:
 def test_what_was_said_to_be_lost_and_is_committed_is_found(world: World) -> None:
     world.checks.lost("b", LogIds(1, 2, 3))
 
-    with breaks("outcomes", "1/2 was said to be lost"):
+    with breaks("outcomes", "1/2 was reported as lost"):
         world.commit(1, 1)
 
 
@@ -382,7 +382,7 @@ def test_snapshots_that_differ_are_found(world: World) -> None:
     world.commit(1, 1)
     world.write("b", snapshot=snapshot(1, 1))
 
-    with breaks("state-machine-safety", "c has another"):
+    with breaks("state-machine-safety", "c has a different"):
         world.write("c", snapshot=snapshot(1, 1, b"other"))
 
 
@@ -513,7 +513,7 @@ def test_a_read_that_misses_what_was_known_is_found(world: World) -> None:
 
     assert world.checks.read_floor() == 2
     assert world.checks.open_reads("abc") == [("b", 7)]
-    with breaks("reads", "b reads at 1, 2 was known"):
+    with breaks("reads", "b reads at 1, but 2 was already committed"):
         world.checks.read_ended("b", 7, 1)
 
 
@@ -563,7 +563,7 @@ def test_a_candidate_that_claims_what_is_not_durable_is_found(world: World) -> N
     world.disks["a"].sync(1)
     world.send("a", RequestVote("b", "a", 2, 2, 1))
     world.disks["a"].lose(1)
-    with breaks("outbox", "lacks on disk"):
+    with breaks("outbox", "entries that are not durable"):
         world.send("a", RequestVote("b", "a", 2, 2, 1))
     world.machines["a"].say(role=Role.FOLLOWER)
     world.send("a", RequestVote("b", "a", 2, 2, 1))
@@ -583,7 +583,7 @@ def test_an_acknowledgement_that_an_earlier_write_seems_to_cover_is_found(world:
     world.write("a", entries(1, 1))
     world.write("a", entries(2, first=2), term=2, synced=False)
 
-    with breaks("outbox", "another entry on disk"):
+    with breaks("outbox", "a different entry on disk"):
         world.machines["a"].term = 2
         world.send("a", AppendEntriesResponse("b", "a", 2, False, 2))
 

@@ -154,7 +154,7 @@ def test_segments_of_another_log_do_not_match_the_watermark():
     WalStorage(other, log_id=b"x" * 16).write([entry(1), entry(2)])
     replace(disk, "00000001.wal", other.read("00000001.wal"))
 
-    with pytest.raises(WalForeign, match=r"00000001\.wal .* another log than the file"):
+    with pytest.raises(WalForeign, match=r"00000001\.wal .* watermark file belong to different"):
         open_log(disk)
 
 

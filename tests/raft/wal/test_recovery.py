@@ -607,7 +607,7 @@ def test_a_segment_of_another_log_is_refused() -> None:
 
 
 def test_a_segment_under_another_name_is_refused() -> None:
-    with pytest.raises(WalForeign, match="segment 7: called 1 by its preamble") as refused:
+    with pytest.raises(WalForeign, match="segment 7: its preamble says segment 1") as refused:
         recover({7: log_of()})
     assert refused.value.segment == 7
 

@@ -101,7 +101,7 @@ def test_nothing_is_written_after_a_write_that_failed() -> None:
         storage.write([Persist(1, HardState(1), NO_ENTRIES)])
     disk.stop_at = None
 
-    with pytest.raises(WalFailed, match="open the log anew"):
+    with pytest.raises(WalFailed, match="reopen the log"):
         storage.write([Persist(2, HardState(2), NO_ENTRIES)])
 
     assert WalStorage(disk, log_id=LOG).load().hard_state == HardState(1)

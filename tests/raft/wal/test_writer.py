@@ -75,7 +75,7 @@ def test_nothing_is_appended_before_its_segment_is_durable(
 def test_what_is_still_to_come_is_not_durable() -> None:
     writer = begun()
 
-    with pytest.raises(ValueError, match="record 2 is still to come"):
+    with pytest.raises(ValueError, match="record 2 has not been written yet"):
         writer.synced(2)
     assert writer.durable == 1
 
