@@ -15,6 +15,8 @@ import pytest
 from shoal.process import child_process as child
 from shoal.process.child_process import supervise
 
+pytestmark = pytest.mark.real_time
+
 SHELL = ["sh", "-c"]
 
 

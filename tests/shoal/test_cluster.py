@@ -30,7 +30,7 @@ from shoal.demos.cluster.freezable import Freezable
 from shoal.demos.cluster.serf_protocol import SerfGuest
 from tests.shoal.hosts import Running
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 SCRIPT = Path(__file__).parent.parent.parent / "examples" / "cluster.py"
 

@@ -18,6 +18,8 @@ from shoal.member import list_remote as asking
 from shoal.process.exit_codes import run_and_report
 from shoal.process.terminal import Progress, table, width
 
+pytestmark = pytest.mark.real_time
+
 ROOT = Path(__file__).parents[2]
 SHOAL = [sys.executable, "-m", "shoal"]
 ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT)}

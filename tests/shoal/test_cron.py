@@ -9,6 +9,8 @@ import pytest
 
 from tests.shoal.cron_rounds import CRON
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.mark.slow
 def test_no_run_is_lost_or_done_twice_when_processes_are_killed() -> None:

@@ -18,7 +18,7 @@ from shoal.command.main import main
 from shoal.node.recovery import inspect
 from tests.shoal.test_node import leads, node, play, three, where
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 KEYS = [f"key{number:02}" for number in range(24)]
 ENDS = ("clean stop", "crash")

@@ -23,6 +23,8 @@ from shoal.zookeeper import serving as zookeeper_serving
 from shoal.zookeeper import settings as zookeeper_settings
 from tests.shoal.test_node import node, play
 
+pytestmark = pytest.mark.real_time
+
 
 def fail_writes(monkeypatch, code):
     def append(*_):

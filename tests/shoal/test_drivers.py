@@ -29,6 +29,8 @@ from shoal.drivers import asyncio_driver, selectors_driver, threads_driver
 from shoal.drivers.shared import bind, local_address
 from tests.shoal.hosts import HOSTS, PATIENCE, Running, Told, Toy
 
+pytestmark = pytest.mark.real_time
+
 Start = Callable[..., Running[Toy]]
 
 MEGABYTE = 1 << 20

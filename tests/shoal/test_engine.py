@@ -20,6 +20,8 @@ from shoal.engine.deadlines import DeadlineClock
 from shoal.engine.thread import ThreadEngine
 from tests.shoal.test_member import member, names, where
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture
 def engine() -> Iterator[ThreadEngine]:

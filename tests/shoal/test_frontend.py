@@ -19,6 +19,8 @@ from shoal.node.client.pending import plain
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Gone, Retry
 
+pytestmark = pytest.mark.real_time
+
 
 def test_who_catches_up_waits_for_the_own_copy_whoever_answered() -> None:
     class Node:

@@ -19,7 +19,7 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 #: Without what a developer has set: an installed program finds everything by itself.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}

@@ -10,6 +10,8 @@ from kvstore import Config, Configure, Create, Lock, Put, SessionOpen, Store
 from shoal.command.kv import backup
 from shoal.errors import Refused
 
+pytestmark = pytest.mark.real_time
+
 
 class Local:
     url = "shoal://local"

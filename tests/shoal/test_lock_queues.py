@@ -15,6 +15,8 @@ from kvstore.watches.watches import Watches
 from shoal.node.server.lock_queues import TURN, LockQueues
 from shoal.node.wire.responses import Answer, Done
 
+pytestmark = pytest.mark.real_time
+
 
 class Server:
     """A store with a queue, and a lock that "holder" has."""

@@ -16,6 +16,8 @@ from tests.manual import ROOT, blocks, page
 from tests.shoal.ports import free_place
 from tests.shoal.test_store_command import ENVIRONMENT, Process
 
+pytestmark = pytest.mark.real_time
+
 
 def run(command, directory, *, env=ENVIRONMENT, stdin=None):
     return subprocess.run(

@@ -24,6 +24,8 @@ from shoal.net import local_address as host
 from tests.shoal.ports import free_port
 from tests.shoal.test_node import LIMITS, QUICK, play
 
+pytestmark = pytest.mark.real_time
+
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 
 

@@ -15,6 +15,8 @@ import shoal.sync
 from tests.shoal.test_member import eventually, member, names, next_of, where
 from tests.shoal.test_node import LIMITS, QUICK, play
 
+pytestmark = pytest.mark.real_time
+
 
 async def collect(stream):
     return [item async for item in stream]

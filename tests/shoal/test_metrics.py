@@ -9,12 +9,16 @@ import sys
 from math import inf, nan
 from pathlib import Path
 
+import pytest
+
 import shoal
 import shoal.sync
 from shoal.metrics import Distribution, Recorder, Sample, counter, gauge, render, serve
 from shoal.metrics.families import Family
 from tests.shoal.ports import free_port
 from tests.shoal.test_node import node, play
+
+pytestmark = pytest.mark.real_time
 
 LINE = re.compile(r"([a-zA-Z0-9_]+)(\{[^}]*\})? (\S+)")
 

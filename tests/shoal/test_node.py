@@ -19,6 +19,8 @@ import shoal
 from kvstore import Check, Delete, Put
 from shoal import Node
 
+pytestmark = pytest.mark.real_time
+
 #: Seconds after which a test is stuck; only failures use them up.
 PATIENCE = 60.0
 

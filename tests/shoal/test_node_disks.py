@@ -23,6 +23,8 @@ from shoal.testing.sim.host import Host
 from shoal.testing.sim.world import World
 from tests.shoal.test_node import leads, node, play, three, where
 
+pytestmark = pytest.mark.real_time
+
 
 def found(path: Path) -> None:
     """Have n1, n2 and n3 found a store with the key `config`, and stop them."""

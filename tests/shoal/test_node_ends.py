@@ -42,6 +42,8 @@ from shoal.node.wire.responses import Answer, Done, Opened, Retry
 from shoal.storage.log_directory import LogDirectory
 from tests.shoal.test_node import PATIENCE, node, play
 
+pytestmark = pytest.mark.real_time
+
 #: More turns of the event loop than a close takes when nothing holds up its threads.
 TURNS = 200
 

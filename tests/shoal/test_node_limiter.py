@@ -15,6 +15,8 @@ from shoal.node.wire.messages import Hello, RequestKind, encode_hello, encode_re
 from shoal.node.wire.responses import Done
 from tests.shoal.test_node_races import PORT, Backend, explore
 
+pytestmark = pytest.mark.real_time
+
 
 @define(eq=False)
 class Visitor:

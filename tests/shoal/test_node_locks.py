@@ -12,6 +12,8 @@ from shoal.coordination import session as locks
 from shoal.coordination.session import boot_time
 from tests.shoal.test_node import node, play
 
+pytestmark = pytest.mark.real_time
+
 
 def test_a_lock_leaves_the_value_that_somebody_stored_under_its_key(tmp_path: Path) -> None:
     async def story() -> None:

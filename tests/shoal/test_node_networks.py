@@ -27,6 +27,8 @@ from shoal.node.wire.responses import Answer, Done
 from tests.shoal.ports import free_address
 from tests.shoal.test_node import node, play, where
 
+pytestmark = pytest.mark.real_time
+
 
 def test_a_link_follows_its_server_to_another_address() -> None:
     async def story() -> None:

@@ -38,6 +38,8 @@ from shoal.node.wire.connection import HANDSHAKE_TIMEOUT
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done
 
+pytestmark = pytest.mark.real_time
+
 PORT = 8300
 SERVERS = {"s.1": ServerInfo(ServerTag("s.1", PORT, 1, Stage.MEMBER), "s", "server", Status.ALIVE)}
 

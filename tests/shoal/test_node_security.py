@@ -31,6 +31,8 @@ from shoal.node.wire.messages import Hello, RequestKind, encode_hello, encode_re
 from tests.shoal.handshake import shake_hands
 from tests.shoal.test_node import QUICK, node, play, where
 
+pytestmark = pytest.mark.real_time
+
 KEY = b"0123456789abcdef"
 
 

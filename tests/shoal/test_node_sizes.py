@@ -13,6 +13,8 @@ from kvstore import Configure, Put
 from shoal.node.wire.framing import ENTRY_BYTES_MAX
 from tests.shoal.test_node import CONSENSUS, node, play, where
 
+pytestmark = pytest.mark.real_time
+
 
 async def copied(leader: shoal.Node, follower: shoal.Node) -> None:
     """Wait until a server has all that another one has."""

@@ -12,6 +12,8 @@ import shoal
 from shoal.sync import Node, timeout
 from tests.shoal.test_node import CONSENSUS, LIMITS, PATIENCE, QUICK
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:

@@ -24,7 +24,7 @@ PATIENCE = 30.0
 
 
 #: What newer Pythons say of a fork beside threads, which is what is tried here.
-pytestmark = pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+pytestmark = [pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning"), pytest.mark.real_time]
 
 
 def usual(path: Path | None = None, **options: Any) -> dict[str, Any]:

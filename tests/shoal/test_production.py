@@ -15,6 +15,8 @@ import yaml
 from shoal.command.serve import add_flags
 from shoal.process.arguments import Parser
 
+pytestmark = pytest.mark.real_time
+
 FOLDER = Path(__file__).resolve().parents[2] / "examples" / "production"
 
 

@@ -26,6 +26,8 @@ from shoal.node.state.replica import request_entry
 from tests.shoal import replica_trace
 from tests.shoal.test_replicated_attacks import ENTRIES
 
+pytestmark = pytest.mark.real_time
+
 ROOT = Path(__file__).resolve().parents[2]
 OLDEST = (3, 11)
 #: Where attrs and msgpack are.

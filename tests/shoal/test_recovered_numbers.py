@@ -27,6 +27,8 @@ from tests.shoal.etcd.test_snapshots import SNAPSHOT
 from tests.shoal.test_damage_matrix import DAMAGE, damage
 from tests.shoal.test_node import node, play, three, where
 
+pytestmark = pytest.mark.real_time
+
 
 def recover_from(copy, directory):
     """Replace a stopped server's directory by an older copy, and recover from that."""

@@ -24,7 +24,7 @@ from shoal.demos.replicated_kv import judge
 from shoal.process.arguments import parse_peers
 from tests.shoal.ports import free_address
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 SCRIPT = Path(__file__).parent.parent.parent / "examples" / "replicated_kv.py"
 

@@ -8,6 +8,8 @@ import pytest
 
 from shoal.net import local_address as routes
 
+pytestmark = pytest.mark.real_time
+
 #: What the system answers: the source of packets to each address, "" without a route. Groups are
 #: asked for at each interface.
 HOSTS = {

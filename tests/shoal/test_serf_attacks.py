@@ -14,6 +14,8 @@ from shoal.serf.process import print_line
 from shoal.serf.rpc import Client, RpcServer
 from shoal.serf.session import REQUEST_SIZE_MAX, STRANGERS_SIZE_MAX, Asked, Session, pack
 
+pytestmark = pytest.mark.real_time
+
 ARRAY = b"\xdc\x10\x00"  # of 4096 elements
 HANDSHAKE = pack({"Command": "handshake", "Seq": 0}) + pack({"Version": 1})
 

@@ -26,6 +26,8 @@ from serfevents.wire.messages import FLAG_ACK, Query
 from shoal import SerfAgent
 from shoal.serf.agent import NotSent
 
+pytestmark = pytest.mark.real_time
+
 SERF = Config.lan(app_versions=(2, 5, 5))
 
 

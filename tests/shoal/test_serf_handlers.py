@@ -21,6 +21,8 @@ from shoal.serf.handlers import (
 )
 from shoal.serf.journal import KEPT, Journal
 
+pytestmark = pytest.mark.real_time
+
 VERSIONS = bytes((1, 5, 2, 2, 5, 5))
 OWN = Member(
     "a", ("127.0.0.1", 1), {"role": "web", "x-y.1": "2\t3", "é": "ü"}, Status.ALIVE, VERSIONS

@@ -6,6 +6,8 @@ from memberlist import Node
 from serfevents import encode_tags
 from shoal.serf.pool import refusal
 
+pytestmark = pytest.mark.real_time
+
 SERVER = {"role": "consul", "dc": "dc1", "port": "8300"}
 CLIENT = {"role": "node", "dc": "dc1"}
 

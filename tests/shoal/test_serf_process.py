@@ -24,7 +24,7 @@ from shoal.serf.session import Session, pack
 from tests.interop.rpc_client import Listener, RpcClient
 from tests.shoal.ports import free_place
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 SCRIPT = Path(__file__).parent.parent.parent / "examples" / "serf_agent.py"
 

@@ -30,6 +30,8 @@ from shoal.serf.session import (
 )
 from vivaldi import Coordinate
 
+pytestmark = pytest.mark.real_time
+
 VECTORS = Path(__file__).parent / "vectors" / "serf_rpc.json"
 ANSWERS = {
     name: bytes.fromhex(answer)

@@ -17,6 +17,8 @@ from shoal.serf.files import FileError
 from shoal.serf.journal import Journal
 from shoal.serf.snapshots import SnapshotFile
 
+pytestmark = pytest.mark.real_time
+
 ADDRESS = ("10.0.0.1", 7946)
 
 

@@ -21,7 +21,7 @@ import pytest
 
 from shoal.command.main import main
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 ROOT = Path(__file__).parents[2]
 SHOAL = [sys.executable, "-m", "shoal"]

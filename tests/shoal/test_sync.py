@@ -17,6 +17,8 @@ from shoal.sync.blocking import (
     timeout,
 )
 
+pytestmark = pytest.mark.real_time
+
 
 class AsyncToy:
     """Records what happens to it."""

@@ -32,6 +32,8 @@ from shoal.visualise.scenarios import SCENARIOS, shoot
 from shoal.visualise.sentences import explain
 from tests.shoal.test_node import node, play, where
 
+pytestmark = pytest.mark.real_time
+
 Records = list[dict[str, Any]]
 
 

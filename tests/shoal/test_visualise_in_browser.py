@@ -21,6 +21,7 @@ pytestmark = [
         CHROMIUM is None and not os.environ.get("SHOAL_REQUIRE_PEERS"),
         reason="needs the Debian package chromium",
     ),
+    pytest.mark.real_time,
 ]
 
 #: Whether something is drawn on the first canvas besides the background.

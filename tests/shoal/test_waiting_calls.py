@@ -10,6 +10,8 @@ import pytest
 import shoal
 from tests.shoal.test_node import node, play, where
 
+pytestmark = pytest.mark.real_time
+
 
 def test_a_call_without_any_server_says_that_it_knows_none(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.real_time
+
 pytest.importorskip("websockets")
 
 EXAMPLES = Path(__file__).parents[2] / "examples"

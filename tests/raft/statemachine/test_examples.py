@@ -20,7 +20,7 @@ import pytest
 from kvstore.testing import CompareAndSet, Operation, Read, Registers, Verdict, Write, check
 from raft.testing import STORAGE_CHECKS
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples"
 #: Seconds after which a client gives up on one request, and a test on one step.

@@ -12,6 +12,8 @@ from shoal.consul.command.client import Client, Target
 from shoal.consul.testing import Server, server
 from tests.shoal.consul.test_command import Shell
 
+pytestmark = pytest.mark.real_time
+
 MASTER = "11111111-2222-3333-4444-555555555555"
 
 

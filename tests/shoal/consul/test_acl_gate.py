@@ -20,6 +20,8 @@ from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Retry
 from tests.shoal.consul.replica import State
 
+pytestmark = pytest.mark.real_time
+
 MASTER = "11111111-2222-3333-4444-555555555555"
 DENY = {"acl_enabled": True, "acl_default_policy": "deny", "acl_tokens": {"master": MASTER}}
 STRICT = {"Enabled": True, "DefaultPolicy": "deny", "KeyListPolicy": True}

@@ -39,6 +39,8 @@ from shoal.consul.state import catalog, coordinates, health, keys, snapshots, to
 from shoal.consul.web.request import Reading
 from shoal.parsing.durations import SECOND
 
+pytestmark = pytest.mark.real_time
+
 LOGGER = logging.getLogger("shoal")
 
 PORTS = dict.fromkeys(("http", "dns", "server", "serf_lan", "serf_wan"), 0)

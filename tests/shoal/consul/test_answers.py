@@ -17,6 +17,8 @@ import pytest
 from shoal.consul.testing import Server, server
 from shoal.consul.web import request
 
+pytestmark = pytest.mark.real_time
+
 NODE = {"Node": "n", "Address": "10.0.0.1"}
 
 #: Seconds after which there is no answer.

@@ -12,6 +12,8 @@ from shoal.parsing.durations import SECOND
 from tests.shoal.consul.replica import State
 from tests.shoal.consul.test_state import put
 
+pytestmark = pytest.mark.real_time
+
 SESSION = "11111111-2222-3333-4444-555555555555"
 
 

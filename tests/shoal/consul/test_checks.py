@@ -24,6 +24,8 @@ from shoal.consul.checks.runner import Checks
 from shoal.consul.rules.checks import Result, Streak, Tail, aliased
 from shoal.parsing.durations import SECOND
 
+pytestmark = pytest.mark.real_time
+
 Respond = Callable[[str, bytes], bytes]
 
 

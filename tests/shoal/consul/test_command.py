@@ -22,6 +22,8 @@ from shoal.consul.testing import Server, server
 from tests.manual import page
 from tests.shoal.consul.recorded import RECORDS
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture(scope="module")
 def consul() -> Iterator[Server]:

@@ -15,6 +15,8 @@ from shoal.consul.agent.settings import Settings
 from shoal.consul.testing import server
 from tests.shoal.consul import documented
 
+pytestmark = pytest.mark.real_time
+
 
 def read(tmp_path: Path, *files: tuple[str, str], options: str = "") -> Settings:
     """Read some files, by the names given, and options."""

@@ -23,6 +23,8 @@ from shoal.consul.web.reply import Reply
 from tests.shoal.consul.replica import State
 from tests.shoal.consul.test_catalog import register
 
+pytestmark = pytest.mark.real_time
+
 
 def crowded(size: int) -> State:
     """Return a state whose only node has many services of one name, and many of their own names."""

@@ -22,7 +22,7 @@ from tests.shoal.consul import lock_client, processes
 from tests.shoal.consul.lock_client import LOCK_DELAY, TTL
 from tests.shoal.consul.processes import Trio
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 CLIENTS = 8
 KEYS = 32

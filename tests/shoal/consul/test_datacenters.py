@@ -22,6 +22,8 @@ from shoal.consul.testing import Server, server
 from shoal.node.wire.responses import Answer, Refused
 from tests.shoal.consul.recorded import RECORDS
 
+pytestmark = pytest.mark.real_time
+
 
 def ask(consul: Server, method: str, path: str, value: Any = None) -> Any:
     """Return an answer's value, or its text where it refuses."""

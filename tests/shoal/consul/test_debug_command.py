@@ -13,6 +13,8 @@ from shoal.consul.command import debug
 from shoal.consul.command.main import run
 from shoal.consul.testing import server
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture(scope="module")
 def address() -> Iterator[str]:

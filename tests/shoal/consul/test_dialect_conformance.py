@@ -16,6 +16,8 @@ from kvstore.dialects.consul import VALUE_SIZE_MAX, Consul
 from kvstore.dialects.consul.messages import ConsulError, KVOp, KVPair, TxnAnswer, TxnError
 from shoal.consul.testing import server
 
+pytestmark = pytest.mark.real_time
+
 NODE = "worker"
 UNKNOWN = "00000000-0000-0000-0000-00000000dead"
 

@@ -29,6 +29,8 @@ from shoal.consul.rules.dns_config import DnsConfig, read_dns_config
 from shoal.consul.rules.dns_names import Kind, Target, read_name
 from shoal.consul.testing import server
 
+pytestmark = pytest.mark.real_time
+
 CONFIG = DnsConfig()
 
 

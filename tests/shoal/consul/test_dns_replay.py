@@ -13,7 +13,7 @@ from shoal.consul.agent.configuration import read_command_line
 from shoal.consul.testing import running
 from tests.shoal.consul.recorded import RECORDS, recording
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 
 @pytest.mark.parametrize("name", ["default", "ttl", "limits", "domain", "acl"])

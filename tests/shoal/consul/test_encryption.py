@@ -25,6 +25,8 @@ from shoal.node.wire.watch_messages import Cursor, encode_wait, encode_watch
 from tests.interop.programs.running import ask
 from tests.shoal.handshake import shake_hands
 
+pytestmark = pytest.mark.real_time
+
 KEY = b64encode(bytes(range(16))).decode()
 
 

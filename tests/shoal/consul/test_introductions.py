@@ -30,6 +30,7 @@ pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(not shutil.which("dig"), reason="`dig` is not installed (Debian: dnsutils)"),
     pytest.mark.skipif(not shutil.which("curl"), reason="`curl` is not installed"),
+    pytest.mark.real_time,
 ]
 
 #: Seconds after which an answer that isn't the recorded one never will be.

@@ -18,6 +18,8 @@ from shoal.consul.testing import Server, server
 from shoal.node.wire.responses import Answer, Refused
 from tests.shoal.consul.test_datacenters import ask
 
+pytestmark = pytest.mark.real_time
+
 OLD, NEW = (base64.b64encode(bytes([number] * 32)).decode() for number in (1, 2))
 
 Start = Callable[..., Server]

@@ -16,6 +16,8 @@ from tests.interop.programs.running import ask
 from tests.shoal.consul.replica import State
 from tests.shoal.consul.test_records import settings
 
+pytestmark = pytest.mark.real_time
+
 VALUE = b"v" * 900_000
 
 

@@ -28,6 +28,8 @@ from tests.shoal.consul.replica import State
 from tests.shoal.consul.test_command import Shell
 from tests.shoal.consul.test_records import settings
 
+pytestmark = pytest.mark.real_time
+
 MASTER = "11111111-2222-3333-4444-555555555555"
 KEY = rsa.generate_private_key(65537, 2048)
 OTHER = rsa.generate_private_key(65537, 2048)

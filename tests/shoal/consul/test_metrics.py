@@ -16,6 +16,8 @@ from shoal.consul.agent import telemetry
 from shoal.consul.state.calls import READS, WRITES
 from tests.shoal.test_metrics import read
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[testing.Server]:

@@ -17,6 +17,8 @@ from shoal.consul.command.main import run
 from shoal.consul.testing import Server, server
 from tests.shoal.consul.test_datacenters import ask
 
+pytestmark = pytest.mark.real_time
+
 #: Of Consul 1.7.3: agents and a node without one, a policy, a role, tokens, a query and keys.
 SNAPSHOT = Path(__file__).with_name("vectors") / "consul-1.7.3.snap"
 MASTER = "11111111-2222-3333-4444-555555555555"

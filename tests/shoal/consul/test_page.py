@@ -14,10 +14,13 @@ import pytest
 from shoal.consul.testing import Server, server
 from tests.shoal.browser import CHROMIUM, Browser, browser
 
-pytestmark = pytest.mark.skipif(
-    CHROMIUM is None and not os.environ.get("SHOAL_REQUIRE_PEERS"),
-    reason="needs the Debian package chromium",
-)
+pytestmark = [
+    pytest.mark.skipif(
+        CHROMIUM is None and not os.environ.get("SHOAL_REQUIRE_PEERS"),
+        reason="needs the Debian package chromium",
+    ),
+    pytest.mark.real_time,
+]
 
 EVIL = "<img src=x onerror=alert(1)>"
 

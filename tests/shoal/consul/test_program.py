@@ -13,8 +13,12 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+import pytest
+
 from shoal.consul.command.client import Client, RequestError, Target
 from tests.shoal.ports import free_port
+
+pytestmark = pytest.mark.real_time
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 

@@ -35,6 +35,8 @@ from shoal.consul.errors import ConsulError
 from shoal.consul.state.access import EVERYTHING
 from shoal.consul.testing import Server, server
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture(scope="module")
 def files(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:

@@ -18,7 +18,7 @@ import pytest
 
 from tests.manual import page
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 MANUAL = page("servers/consul.md")
 

@@ -19,7 +19,7 @@ from shoal.consul.testing import Server
 from tests.shoal.consul.recorded import RECORDS
 from tests.shoal.consul.test_replay import cluster
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 _USAGE = "tells how it is used in words of its own"
 

@@ -22,7 +22,7 @@ from tests.conftest import REQUIRE_PEERS
 from tests.shoal.consul.recorded import RECORDS, recording
 from tests.shoal.ports import free_port
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 #: Exchanges that may differ, and why: by area, scenario and number.
 TOLERATED = {

@@ -24,6 +24,8 @@ from shoal.consul.web.response import Response, json_of
 from shoal.consul.web.routes import ROUTES
 from shoal.sync import Member
 
+pytestmark = pytest.mark.real_time
+
 MASTER = "11111111-2222-3333-4444-555555555555"
 
 #: Returns the status and the JSON of an answer, by the rights of a token.

@@ -21,7 +21,7 @@ from shoal.node.wire.messages import Hello, encode_hello
 from tests.benchmarks.processor_time import used
 from tests.shoal.consul.processes import PATIENCE, Solo, ask
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 MIB = 1 << 20
 

@@ -10,6 +10,8 @@ import pytest
 from shoal.consul.testing import Server, server
 from tests.shoal.consul.test_rights import MASTER, Ask, asker, token
 
+pytestmark = pytest.mark.real_time
+
 #: Requests: the method, the path, the body, and the answer, or ... for any.
 Requests = tuple[tuple[str, str, Any, Any], ...]
 

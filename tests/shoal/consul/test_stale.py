@@ -21,6 +21,8 @@ from shoal.consul.testing import Server, server
 from shoal.consul.web.request import Reading
 from tests.shoal.ports import free_port
 
+pytestmark = pytest.mark.real_time
+
 
 def read(consul: Server, options: str) -> tuple[int, Message]:
     """Read a key; return the status and the headers."""

@@ -11,6 +11,8 @@ import pytest
 from shoal.consul import testing
 from tests.shoal.consul.stored import SETTINGS, VECTORS, answers, ask
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture(params=sorted(VECTORS.glob("*.tar.gz")), ids=lambda path: path.name)
 def stored(request: pytest.FixtureRequest, tmp_path: Path) -> Path:

@@ -19,6 +19,8 @@ from shoal.consul.templates.rendering import Template, TemplateFault
 from shoal.consul.templates.running import Job, Runner, read_job
 from shoal.consul.testing import Server, server
 
+pytestmark = pytest.mark.real_time
+
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples" / "templates"
 
 

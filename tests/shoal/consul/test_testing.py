@@ -10,6 +10,8 @@ import pytest
 
 from shoal.consul.testing import server
 
+pytestmark = pytest.mark.real_time
+
 
 def test_it_starts_within_a_third_of_a_second() -> None:
     taken: list[float] = []

@@ -14,6 +14,8 @@ from shoal.consul.command.main import run
 from shoal.consul.templates.running import _load
 from shoal.consul.testing import server
 
+pytestmark = pytest.mark.real_time
+
 ESCAPE = "\x1b]0;title\x07\x9b2J\r"
 MASTER = "11111111-2222-3333-4444-555555555555"
 

@@ -29,6 +29,8 @@ from shoal.consul.testing import Server, server
 from shoal.consul.web import bodies, connections
 from shoal.consul.web.response import LONG, compressed, json_pieces, write_json
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture(scope="module")
 def consul() -> Iterator[Server]:

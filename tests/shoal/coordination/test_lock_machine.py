@@ -19,6 +19,8 @@ from hypothesis.stateful import (
 import shoal
 from tests.shoal.test_node import CONSENSUS, LIMITS, PATIENCE, QUICK, node
 
+pytestmark = pytest.mark.real_time
+
 #: Long enough that a loaded machine loses no lock by itself.
 TTL = 60.0
 

@@ -14,7 +14,7 @@ from tests.shoal.test_node import node, play
 PAGE = (Path(__file__).parents[3] / "docs" / "how-to" / "recipes.md").read_text()
 BLOCK = r"((?:(?!```).*\n)*)```\n"
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 
 def test_each_example_prints_its_output(tmp_path, capsys):

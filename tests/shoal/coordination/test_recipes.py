@@ -17,7 +17,7 @@ from kvstore import Compact, Put
 from shoal import txn
 from shoal.testing.runner.decorator import play
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 
 def simulated(test):

@@ -4,6 +4,8 @@ import pytest
 
 from shoal.command import serve
 
+pytestmark = pytest.mark.real_time
+
 
 def test_the_flags_reach_the_node(monkeypatch):
     def node(_name, **options):

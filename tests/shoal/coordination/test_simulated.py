@@ -21,6 +21,8 @@ from shoal.member import ring
 from shoal.node.client.store import ShoalStore
 from shoal.testing.runner.decorator import play
 
+pytestmark = pytest.mark.real_time
+
 HOSTS = ("n1", "n2", "n3")
 SEEDS = int(os.environ.get("RECIPE_SEEDS", "1"))
 

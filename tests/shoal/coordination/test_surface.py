@@ -19,6 +19,8 @@ from shoal.node.core import NodeCore
 from shoal.node.wire.messages import RequestKind
 from tests.shoal.test_node import node, play
 
+pytestmark = pytest.mark.real_time
+
 NAMES = [name for name in shoal.sync.__all__ if name != "timeout"]
 INTERNAL = {"ask", "change", "core", "look", "original", "run", "run_core", "ask_core"}
 

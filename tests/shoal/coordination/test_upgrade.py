@@ -12,6 +12,8 @@ import pytest
 
 import shoal.sync
 
+pytestmark = pytest.mark.real_time
+
 RELEASE = "fc3626e2"
 ROOT = Path(__file__).parents[3]
 

@@ -8,8 +8,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.shoal.etcd.client import Client
 from tests.shoal.ports import free_port
+
+pytestmark = pytest.mark.real_time
 
 
 def test_systemd_is_told_when_it_serves_and_sees_a_clean_end(tmp_path: Path) -> None:

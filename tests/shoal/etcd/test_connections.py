@@ -16,7 +16,7 @@ from tests.shoal.etcd.client import Client
 from tests.shoal.etcd.test_gateway import get, post
 from tests.shoal.ports import free_port
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 PUT = {
     ":method": "POST",

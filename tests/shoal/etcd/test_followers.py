@@ -12,7 +12,7 @@ from shoal.etcd.messages import pb
 from tests.shoal.etcd.client import Client
 from tests.shoal.etcd.processes import Cluster
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 
 @pytest.fixture(scope="module")

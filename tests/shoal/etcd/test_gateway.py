@@ -15,6 +15,8 @@ import shoal.etcd
 from tests.shoal.etcd.client import Client
 from tests.shoal.ports import free_port
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture(scope="module")
 def etcd() -> Iterator[shoal.etcd.RunningServer]:

@@ -11,6 +11,8 @@ from kvstore.dialects.etcd.messages import EtcdError
 from shoal.etcd.messages import pb
 from shoal.etcd.web.json_requests import parse, split_objects
 
+pytestmark = pytest.mark.real_time
+
 WATCHES = [json.dumps({"create_request": {"key": key}}) for key in ("YQ==", "Yg==")]
 
 

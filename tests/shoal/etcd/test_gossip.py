@@ -15,6 +15,8 @@ from shoal.etcd.settings import Settings, make_settings
 from tests.shoal.etcd.test_tls import Authority
 from tests.shoal.ports import free_port
 
+pytestmark = pytest.mark.real_time
+
 
 def settings(directory: Path, authority: Authority, peers: Any, name: str, **more: str) -> Settings:
     files = authority.issue(name)

@@ -14,7 +14,7 @@ from shoal.etcd.services import cluster, large_reads
 from shoal.storage.log_directory import LogDirectory
 from tests.shoal.etcd.client import Client
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 
 def puts(count, first=0):

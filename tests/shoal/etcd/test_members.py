@@ -13,6 +13,8 @@ from shoal.etcd.state.replica import CHANGES, EtcdReplica
 from shoal.etcd.state.requests import decode_answer, encode_request
 from tests.shoal.etcd.client import Client
 
+pytestmark = pytest.mark.real_time
+
 URL = "http://10.0.0.4:2380"
 
 

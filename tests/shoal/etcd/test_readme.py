@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 MANUAL = (Path(__file__).parents[3] / "docs/servers/etcd.md").read_text()
 

@@ -20,7 +20,7 @@ from shoal.errors import CannotStart
 from tests.shoal.etcd.client import Client
 from tests.shoal.etcd.test_tls import PEM, Authority
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 URLS = dict.fromkeys(("listen_client_urls", "advertise_client_urls"), "https://127.0.0.1:0")
 AES, CHACHA = "ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-ECDSA-CHACHA20-POLY1305"

@@ -14,6 +14,8 @@ import shoal.etcd
 from shoal.etcd.messages import pb
 from tests.shoal.etcd.client import Client
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture(scope="module")
 def etcd() -> Iterator[shoal.etcd.RunningServer]:

@@ -16,6 +16,8 @@ from shoal.etcd.configuration.flags import (
 from shoal.etcd.serving import own_place, second_port
 from shoal.etcd.settings import Settings, make_settings, read_urls
 
+pytestmark = pytest.mark.real_time
+
 # As kubeadm writes it.
 KUBEADM = """--advertise-client-urls=https://10.0.0.5:2379 --cert-file=/pki/server.crt
 --client-cert-auth=true --data-dir=/var/lib/etcd --experimental-initial-corrupt-check=true

@@ -16,6 +16,8 @@ from shoal.etcd.configuration.flags import ConfigurationError, read_settings
 from shoal.etcd.configuration.table import SETTINGS, Support, rows
 from shoal.etcd.settings import make_settings
 
+pytestmark = pytest.mark.real_time
+
 PAGE = Path(__file__).parents[3] / "docs/reference/etcd-settings.md"
 
 #: Makes every other setting valid and effective.

@@ -33,6 +33,8 @@ from shoal.etcd.state.state import State
 from tests.interop.conftest import required
 from tests.shoal.etcd.processes import Cluster
 
+pytestmark = pytest.mark.real_time
+
 # Of etcd 3.4.23: 30 writes of k0 to k6, compacted at 12; a lease with a key, and `root`.
 SNAPSHOT = Path(__file__).parent / "vectors" / "etcd-3.4.23.snapshot.gz"
 

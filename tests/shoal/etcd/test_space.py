@@ -19,6 +19,8 @@ from shoal.etcd.state.usage import EMPTY, Usage
 from shoal.storage.log_directory import LogDirectory
 from tests.shoal.etcd.client import Client
 
+pytestmark = pytest.mark.real_time
+
 
 def test_beyond_the_quota_only_what_makes_room_is_allowed() -> None:
     with shoal.etcd.server(quota_backend_bytes=100_000) as etcd:

@@ -24,6 +24,8 @@ from tests.interop.conftest import required
 from tests.shoal.etcd.client import Client
 from tests.shoal.etcd.processes import Cluster
 
+pytestmark = pytest.mark.real_time
+
 PEM = serialization.Encoding.PEM
 
 

@@ -22,6 +22,8 @@ from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Refused
 from tests.shoal.etcd.client import Client
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture(scope="module")
 def etcd() -> Iterator[shoal.etcd.RunningServer]:

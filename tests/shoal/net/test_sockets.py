@@ -12,6 +12,8 @@ from shoal.drivers.shared import bind as bind_gossip
 from shoal.frontend.server import bind
 from shoal.net.sockets import tcp_connection, tcp_listener
 
+pytestmark = pytest.mark.real_time
+
 ROOT = Path(shoal.__file__).parent
 
 

@@ -29,7 +29,7 @@ from tests.shoal.objects.shop import (
 )
 from tests.shoal.test_node import leads, node, play, where
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 #: Long enough that a loaded host alone causes no election.
 STEADY = raft.Config(election_timeout=2.0, heartbeat_interval=0.1)

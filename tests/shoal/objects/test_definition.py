@@ -23,6 +23,8 @@ from shoal.node.objects.state_codec import StateCodec
 from shoal.node.state.replica import CannotRestore
 from tests.shoal.objects.shop import Order, Shop, caller, request
 
+pytestmark = pytest.mark.real_time
+
 ROOT = Path(__file__).parents[3]
 
 

@@ -20,7 +20,7 @@ from shoal.testing.runner.decorator import play
 HOSTS = ("n1", "n2", "n3")
 SEEDS = int(os.environ.get("OBJECT_SEEDS", "2"))
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 
 @dataclass

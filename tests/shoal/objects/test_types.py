@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.real_time
+
 ROOT = Path(__file__).parents[3]
 LINES = Path(__file__).with_name("typed_calls.py").read_text().splitlines()
 

@@ -19,6 +19,8 @@ from shoal.node.state.replica import Replica, request_entry
 from tests.shoal.coordination.test_upgrade import release  # noqa: F401 - a fixture
 from tests.shoal.objects.shop import Shop, request
 
+pytestmark = pytest.mark.real_time
+
 #: Runs on version 0.1 until its standard input is closed.
 PROGRAM = """
 import sys

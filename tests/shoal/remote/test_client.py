@@ -13,6 +13,8 @@ from shoal.net.addresses import format_address
 from shoal.remote.url import parse_url
 from tests.shoal.ports import free_place
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.mark.parametrize(
     ("text", "normal"),

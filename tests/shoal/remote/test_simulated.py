@@ -13,7 +13,7 @@ from shoal.testing.sim.fault_plan import Fault
 from tests.shoal.remote.conformance import SCENARIOS
 from tests.shoal.testing.support import simulate, story
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 URLS = ["etcd://a,b,c", "shoal://a,b,c"]
 

@@ -18,6 +18,8 @@ from shoal.zookeeper.settings import ConfigurationError, make_settings
 from tests.shoal.etcd.test_tls import Authority
 from tests.shoal.ports import free_port
 
+pytestmark = pytest.mark.real_time
+
 
 def pem(authority: Authority) -> Mapping[str, str]:
     """Return the keys for a new certificate, which stands in one file with its key."""

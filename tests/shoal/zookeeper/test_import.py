@@ -32,6 +32,8 @@ from tests.shoal.zookeeper.raw import (
     wait_for,
 )
 
+pytestmark = pytest.mark.real_time
+
 
 def record(zxid, kind, body):
     entry = struct.pack(">qiqqi", 1, 0, zxid, 1_700_000_000_000, kind) + body

@@ -17,6 +17,8 @@ from shoal.zookeeper.wire.requests import Op
 from tests.fuzz.zookeeper import requests
 from tests.fuzz.zookeeper import server as open_reader
 
+pytestmark = pytest.mark.real_time
+
 GREETING = struct.pack(">iqiq", 0, 0, 10_000, 0) + pack_buffer(bytes(16)) + b"\0"
 
 

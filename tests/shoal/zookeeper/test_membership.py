@@ -14,7 +14,7 @@ from tests.shoal.ports import free_port
 from tests.shoal.zookeeper.raw import Client, connect, create, mode, set_data, wait_for, word
 from tests.shoal.zookeeper.test_import import write_snapshot
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 
 class Ensemble:

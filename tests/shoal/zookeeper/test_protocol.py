@@ -29,7 +29,7 @@ from tests.shoal.zookeeper.raw import (
     word,
 )
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 NO_NODE, NO_AUTH = -101, -102
 CLOSED = acl((31, "ip", "10.0.0.1"))

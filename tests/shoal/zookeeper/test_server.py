@@ -27,6 +27,8 @@ from shoal.zookeeper import RunningServer
 from shoal.zookeeper.clients import sessions
 from tests.shoal.ports import free_port
 
+pytestmark = pytest.mark.real_time
+
 PATIENCE = 30.0
 
 METRICS, ADMIN = free_port(), free_port()

@@ -21,6 +21,8 @@ from shoal.zookeeper.settings import (
 from tests.interop.conftest import required
 from tests.interop.servers import JAVA, ZOOKEEPER_JAR
 
+pytestmark = pytest.mark.real_time
+
 ENSEMBLE = """\
 # The number of milliseconds of each tick
 tickTime=2000

@@ -22,7 +22,7 @@ from tests.shoal.etcd.test_tls import Authority
 from tests.shoal.ports import free_port
 from tests.shoal.zookeeper.raw import Client, acl, create
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 
 class Files:

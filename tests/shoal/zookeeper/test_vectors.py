@@ -31,6 +31,8 @@ from shoal.zookeeper.wire.jute import Reader
 from shoal.zookeeper.wire.requests import CHANGES, CREATES, Op
 from tests.shoal.zookeeper.packets import op_of, packed, unpacked
 
+pytestmark = pytest.mark.real_time
+
 VECTORS = sorted((Path(__file__).parent / "vectors").glob("*.json"))
 UNTOLD = {Code.NO_AUTH, Code.UNIMPLEMENTED}
 LASTING = 10**9
