@@ -199,6 +199,7 @@ def battery(make: Make) -> Battery:
     )
 
 
+@pytest.mark.slow
 @given(logs(*INPUTS))
 def test_a_machine_that_keeps_the_contract_passes(log: list[Call]) -> None:
     battery(Beacon).check(log)
@@ -518,6 +519,7 @@ FAULTS: dict[str, tuple[Make, ...]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "make"), [(rule, make) for rule, makes in FAULTS.items() for make in makes]
 )

@@ -100,11 +100,13 @@ def test_an_answer_before_the_commit_is_found() -> None:
         check_service(Early)
 
 
+@pytest.mark.slow
 def test_a_stale_read_is_found() -> None:
     with pytest.raises(AssertionError, match="The history is not linearizable"):
         check_service(Stale)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tally", [Chancy, Forgetful])
 def test_an_application_that_differs_from_server_to_server_is_found(tally: type[Tally]) -> None:
     """By the comparison of servers, or by a client that was given a wrong total before that."""

@@ -30,6 +30,7 @@ def hoards(data: bytes) -> str:
     return str(len(claimed))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("feed", "complaint"),
     [(raises, "UnicodeDecodeError"), (dawdles, " s for "), (hoards, " MiB for ")],

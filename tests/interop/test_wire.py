@@ -556,6 +556,7 @@ def test_what_is_stricter_is_what_upstream_accepts() -> None:
 # --- lzw.json --------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", named(LZW["cases"]))
 def test_compression_is_go_s_to_the_bit(case: Any) -> None:
     plain, compressed = raw(case["plain"]), raw(case["compressed"])

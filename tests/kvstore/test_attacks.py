@@ -128,6 +128,7 @@ def test_time_that_stands_or_goes_back_ends_nothing(now: int | None) -> None:
 # --- bytes
 
 
+@pytest.mark.slow
 @given(st.lists(any_command(), max_size=15), st.data())
 def test_whatever_a_log_can_hold_is_answered(log: list[Any], data: st.DataObject) -> None:
     store = busy_store()
@@ -144,6 +145,7 @@ def test_whatever_a_log_can_hold_is_answered(log: list[Any], data: st.DataObject
     assert restored(snapshot(store)).digest() == store.digest()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "elements",
     [
@@ -183,6 +185,7 @@ def changed(value: Any, rng: Random) -> Any:
     return rng.choice([*ODD, *near])
 
 
+@pytest.mark.slow
 def test_a_snapshot_that_lies_is_refused_or_tells_a_store_that_works(seed: int) -> None:
     rng = Random(seed)
     for _ in range(60):
@@ -252,6 +255,7 @@ def test_numbers_too_large_to_be_written_are_refused_as_any_other(command: Any) 
 # --- memory
 
 
+@pytest.mark.slow
 def test_lock_delays_that_ran_out_are_forgotten_without_a_tick() -> None:
     # No session has a ttl: nothing is ever due, and nobody proposes a tick.
     store = Store()
@@ -269,6 +273,7 @@ def test_lock_delays_that_ran_out_are_forgotten_without_a_tick() -> None:
     assert len(store.state.sessions.delays.table) <= 100
 
 
+@pytest.mark.slow
 def test_waits_that_ended_early_leave_no_timers_behind() -> None:
     hub = Watches(Store())
     hub.watch(WatchSpec(prefix="", progress_interval=10.0), 0.0)
@@ -459,6 +464,7 @@ def test_who_may_not_write_learns_nothing_of_names_that_were_given() -> None:
     assert getattr(created, "key", None) == "a/0000000003"
 
 
+@pytest.mark.slow
 def test_who_may_read_nothing_fills_no_memory_by_asking() -> None:
     store = guarded()
     store.query(Get("warm up"))

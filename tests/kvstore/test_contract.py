@@ -95,6 +95,7 @@ def restored(data: bytes) -> Store:
 # --- the store
 
 
+@pytest.mark.slow
 def test_c8_the_same_log_gives_the_same_bytes_under_any_hash_seed() -> None:
     told = {
         subprocess.run(
@@ -110,6 +111,7 @@ def test_c8_the_same_log_gives_the_same_bytes_under_any_hash_seed() -> None:
     assert told != {b""}
 
 
+@pytest.mark.slow
 @given(kv.logs(min_size=10))
 def test_c8_two_replicas_give_the_same_answers_digests_and_bytes(log: list[LogEntry]) -> None:
     one, other = Store(), Store()
@@ -119,6 +121,7 @@ def test_c8_two_replicas_give_the_same_answers_digests_and_bytes(log: list[LogEn
     assert snapshot(one) == snapshot(other)
 
 
+@pytest.mark.slow
 @given(kv.logs(min_size=10), st.integers(0, 30))
 def test_c8_a_replica_restored_anywhere_goes_on_the_same(log: list[LogEntry], place: int) -> None:
     whole, first = Store(), Store()
@@ -133,6 +136,7 @@ def test_c8_a_replica_restored_anywhere_goes_on_the_same(log: list[LogEntry], pl
     second.check_invariants()
 
 
+@pytest.mark.slow
 @given(kv.logs(min_size=10))
 def test_c8_what_is_local_changes_no_answer(log: list[LogEntry]) -> None:
     plain, busy = Store(), Store()
@@ -156,6 +160,7 @@ def test_c8_what_is_local_changes_no_answer(log: list[LogEntry]) -> None:
     assert snapshot(busy) == snapshot(plain)
 
 
+@pytest.mark.slow
 @given(kv.logs(min_size=5))
 def test_c1_reads_change_nothing(log: list[LogEntry]) -> None:
     store = Store()
@@ -178,6 +183,7 @@ def test_c1_reads_change_nothing(log: list[LogEntry]) -> None:
     assert (contents(store), store.applied_index, store.clock) == before
 
 
+@pytest.mark.slow
 @given(kv.logs(min_size=5))
 def test_c14_misuse_leaves_no_trace(log: list[LogEntry]) -> None:
     careful, careless = Store(), Store()
@@ -222,6 +228,7 @@ def assert_refusals_change_nothing(log: list[LogEntry]) -> list[Applied]:
     return refused
 
 
+@pytest.mark.slow
 @given(kv.logs(min_size=10))
 def test_a_refusal_changes_nothing_but_the_index_and_the_clock(log: list[LogEntry]) -> None:
     assert_refusals_change_nothing(log)
@@ -254,6 +261,7 @@ def test_a_refusal_after_the_end_of_a_lock_delay_changes_nothing_else() -> None:
     ]
 
 
+@pytest.mark.slow
 @given(kv.logs(min_size=10))
 def test_c15_what_is_kept_is_bounded(log: list[LogEntry]) -> None:
     store = Store(Config(history_changes=5))

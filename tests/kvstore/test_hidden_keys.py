@@ -113,6 +113,7 @@ def test_the_index_of_the_whole_store_does_not_move_for_them() -> None:
     assert restored(store).index_below("") == 3
 
 
+@pytest.mark.slow
 def test_the_index_of_the_whole_store_never_goes_back_when_the_past_is_forgotten() -> None:
     store = made(Configure(Config(history_changes=10)), Put("a"))
     indexes = []

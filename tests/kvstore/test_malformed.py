@@ -215,6 +215,7 @@ def test_a_check_of_a_wrong_type_is_refused_where_it_stands(check: Check) -> Non
         assert (error.path, type(error.refusal)) == (("when", 0), Malformed), wrong
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("age", [None, 1000])
 @pytest.mark.parametrize("command", COMMANDS, ids=short)
 def test_a_program_that_applies_it_hears_of_its_mistake_at_once(

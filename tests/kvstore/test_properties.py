@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, note
 from hypothesis import strategies as st
 
@@ -13,6 +14,8 @@ from kvstore.testing import NaiveStore
 from kvstore.testing import strategies as kv
 from kvstore.testing.strategies import LogEntry
 from tests.kvstore.comparing import plain_applied, waiting_indexes
+
+pytestmark = pytest.mark.slow
 
 WORLD = kv.World()
 

@@ -381,6 +381,7 @@ def test_deep_prefixes_have_indexes_too() -> None:
     store.check_invariants()
 
 
+@pytest.mark.slow
 @given(kv.logs(min_size=5))
 def test_no_index_ever_goes_back_or_moves_without_a_change_near_it(log: list[LogEntry]) -> None:
     store = Store(Config(history_changes=3))

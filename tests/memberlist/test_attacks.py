@@ -131,6 +131,7 @@ def test_sender_names_have_the_same_length_limit_as_member_names(size: int, hear
 CLAIM = b"\xdc\x04\x00"  # an array of 1024 elements
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "way", ["alive", "ping", "compressed", "push/pull", "header", "inside a member", "reply"]
 )
@@ -180,6 +181,7 @@ def test_invalid_entries_are_tolerated_up_to_a_limit() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_a_small_stream_of_a_million_empty_members_costs_little() -> None:
     data = encode_compressed(entries(1 << 20, b"\x80" * (1 << 20)))
     a = machine("a")

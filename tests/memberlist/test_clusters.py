@@ -289,6 +289,7 @@ def test_applications_whose_protocols_do_not_overlap_are_refused() -> None:
     assert wire.heard("b", JoinFinished)[0].seeds[0].reason.startswith("application version")
 
 
+@pytest.mark.slow
 def test_encryption_is_rolled_out_in_four_steps_without_a_gap() -> None:
     # One member at a time: keys but neither check; then send; then insist.
     names = "abc"

@@ -218,6 +218,7 @@ commands = st.one_of(
 # --- the battery -----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @at_most(30)
 @given(logs(datagrams, stream_reports, commands, size_max=20, step_max=2.0))
 @example([call("leave", timeout=0.3), call("rejoin", now=0.1), call("leave", now=9.0)])
@@ -227,12 +228,14 @@ def test_it_obeys_the_contract(log: list[Call]) -> None:
     battery().check(log)
 
 
+@pytest.mark.slow
 @at_most(15)
 @given(logs(datagrams, stream_reports, commands, size_max=20, step_max=2.0))
 def test_it_obeys_the_contract_with_label_and_keys(log: list[Call]) -> None:
     battery(keys=(KEY,)).check(log)
 
 
+@pytest.mark.slow
 @at_most(15)
 @given(logs(datagrams, commands, size_max=12, step_max=60.0))
 def test_it_obeys_the_contract_when_hardly_ever_woken(log: list[Call]) -> None:
@@ -319,6 +322,7 @@ def trace() -> Iterable[Step]:
     return [*battery().trace(log), *battery(keys=(KEY,)).trace(log)]
 
 
+@pytest.mark.slow
 def test_it_is_the_same_under_any_hash_seed() -> None:
     steps = list(trace())
 

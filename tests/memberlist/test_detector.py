@@ -345,6 +345,7 @@ def test_a_suspected_member_is_notified_with_the_ping() -> None:
     assert probe.packet == sent("c", ping(probe.sequence, "c", by="a"), suspect("c", 3, by="a"))
 
 
+@pytest.mark.slow
 def test_the_suspected_member_answers_and_refutes_at_once() -> None:
     _, probe = suspected_probe()
     c = machine("c", knows="ab")

@@ -613,6 +613,7 @@ def largest(refused: Callable[[bytes], object]) -> int:
     return refusal.value.limit
 
 
+@pytest.mark.slow
 @given(
     CHANGES,
     st.sampled_from(KEYS),

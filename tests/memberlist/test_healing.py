@@ -229,6 +229,7 @@ def test_a_host_name_is_resolved_again_now_and_then_even_in_company() -> None:
         assert whom(a, 1200.0) == {NAMED}
 
 
+@pytest.mark.slow
 def test_a_seed_is_not_flooded_however_many_have_it() -> None:
     contacts = {}
     for size in (2, 20, 200):
@@ -510,6 +511,7 @@ class Named(Cluster):
         super().route(name, output)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("clients", [1, 2, 4, 12])
 def test_a_server_that_moved_behind_its_name_is_found_again(clients: int) -> None:
     cluster = Named(seed=2, trace=False)
@@ -527,6 +529,7 @@ def test_a_server_that_moved_behind_its_name_is_found_again(clients: int) -> Non
     assert cluster.run_until(cluster.converged, 600.0, every=1.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after", [4.0, 20.0, 60.0])
 @pytest.mark.parametrize("size", [2, 5])
 def test_clusters_stay_apart_when_an_address_goes_from_one_to_the_other(
@@ -551,6 +554,7 @@ def test_clusters_stay_apart_when_an_address_goes_from_one_to_the_other(
         assert {node.name[0] for node in member.members} == {name[0]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [0, 120])
 def test_a_split_among_many_dead_heals_as_fast_as_one_among_few(count: int) -> None:
     cluster = Cluster(seed=5, check=False, trace=False)
@@ -570,6 +574,7 @@ def test_a_split_among_many_dead_heals_as_fast_as_one_among_few(count: int) -> N
     assert cluster.run_until(cluster.converged, 45.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [20, 60])
 def test_a_dead_member_costs_a_cluster_a_few_packets_a_minute_whatever_its_size(size: int) -> None:
     """It is asked for by all together twice a round; rounds come 30 to 60 seconds apart."""
@@ -599,6 +604,7 @@ def test_a_dead_member_costs_a_cluster_a_few_packets_a_minute_whatever_its_size(
     assert cluster.connections.opened == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("healing", [True, False])
 def test_halves_that_forgot_each_other_come_together_only_by_healing(healing: bool) -> None:
     changes: dict[str, Any] = {

@@ -65,6 +65,7 @@ def first_numbers(*names: str, seed: int) -> set[tuple[float | None, int]]:
     return found
 
 
+@pytest.mark.slow
 def test_members_of_one_seed_still_go_their_own_ways_and_the_same_ones_each_time() -> None:
     names = [f"n{number}" for number in range(20)]
 
@@ -73,6 +74,7 @@ def test_members_of_one_seed_still_go_their_own_ways_and_the_same_ones_each_time
     assert not first_numbers(*names, seed=1) & first_numbers(*names, seed=2)
 
 
+@pytest.mark.slow
 def test_fifty_members_of_one_seed_agree_as_soon_as_others() -> None:
     """As when an example with a fixed seed runs on all hosts."""
 

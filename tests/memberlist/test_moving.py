@@ -3,6 +3,8 @@
 import random
 from typing import Any
 
+import pytest
+
 from memberlist import (
     AccusationRefuted,
     HealthChanged,
@@ -281,6 +283,7 @@ def three(seed: int) -> Cluster:
     return cluster
 
 
+@pytest.mark.slow
 def test_two_live_members_of_one_name_start_no_war(seed: int) -> None:
     cluster = three(seed)
     cluster.add("twin", called="c")

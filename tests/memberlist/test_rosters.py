@@ -20,6 +20,7 @@ def learned(nodes: list[Node], seed: int = 1) -> MemberTable:
     return members
 
 
+@pytest.mark.slow
 def test_tables_that_learned_of_the_same_members_share_them() -> None:
     nodes = [node(f"n{index}") for index in range(2000)]
     first = learned(nodes)
@@ -89,6 +90,7 @@ def test_a_member_shares_what_it_learned_when_its_next_exchange_is_due() -> None
     machine.check_invariants()
 
 
+@pytest.mark.slow
 def test_more_names_than_two_bytes_can_tell_apart() -> None:
     directory = Directory({str(number): node("n") for number in range(1 << 16)})
     names = SharedNames(directory)

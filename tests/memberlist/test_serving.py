@@ -201,6 +201,7 @@ def test_a_stream_that_is_silent_for_a_second_is_evicted() -> None:
 # --- bytes in pieces, ids out of place -------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "layers",
     [

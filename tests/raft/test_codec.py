@@ -379,6 +379,7 @@ def test_what_a_header_claims_takes_no_memory_until_it_is_there(data: bytes) -> 
     assert peak_of(data) < 2_000_000
 
 
+@pytest.mark.slow
 def test_columns_take_no_more_than_a_small_multiple() -> None:
     elements = elements_of(MESSAGES[0])
     empty_payloads = bytes(4 * 250_000)

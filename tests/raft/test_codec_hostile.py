@@ -206,6 +206,7 @@ def test_little_is_reserved_for_what_a_header_only_claims(
     assert peak_of(work) < 700_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BOMBS)
 def test_no_message_takes_more_than_twenty_times_its_size(name: str) -> None:
     size = 5000
@@ -213,6 +214,7 @@ def test_no_message_takes_more_than_twenty_times_its_size(name: str) -> None:
     assert peak_of(explode(name, size)) < 20 * len(bomb(name, size)) + 100_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BOMBS)
 def test_twice_as_much_costs_no_more_than_twice_as_many_calls(name: str) -> None:
     one, two = (calls_of(explode(name, size)) for size in (1000, 2000))

@@ -54,6 +54,8 @@ from tests.contract import Battery, Call, Step, assert_same_under_hash_seeds, ca
 from tests.raft.vocabulary import THREE, drain, entries, founded, voters
 from tests.strategies import at_most, logs
 
+pytestmark = pytest.mark.slow
+
 
 class Driven(Raft):
     """A server with a disk that writes when told to, whatever was fetched before.

@@ -183,6 +183,7 @@ def take(made: Raft, received: Sequence[Message], rng: random.Random) -> None:
             made.check_invariants()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", ROLES)
 @at_most(20)
 @given(received=st.lists(messages, max_size=12), seed=st.integers(0, 99))

@@ -9,6 +9,7 @@ from __future__ import annotations
 from random import Random
 
 import msgpack
+import pytest
 
 from raft.codec import decode, encode
 from raft.config import Config
@@ -142,6 +143,7 @@ class Cluster:
         return max(map(len, everything))
 
 
+@pytest.mark.slow
 def test_servers_agree_whatever_their_disks_lose(seed: int) -> None:
     cluster = Cluster(seed)
     committed: dict[int, bytes] = {}

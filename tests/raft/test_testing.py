@@ -188,6 +188,7 @@ def test_a_crashed_server_comes_back_with_what_its_disk_has() -> None:
     assert cluster.application(name).recent == [b"x", b"y"]
 
 
+@pytest.mark.slow
 def test_what_was_not_synced_may_be_lost_in_a_crash() -> None:
     left = set()
     for seed in range(20):
@@ -429,6 +430,7 @@ def test_an_application_whose_own_state_is_durable_goes_on_from_there() -> None:
 # --- disks
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make_disk", [lambda _: Disk(2), lambda rng: WalDisk(rng, 2)])
 def test_a_disk_survives_crashes_in_the_middle_of_everything(make_disk: Any) -> None:
     rng = Random(7)

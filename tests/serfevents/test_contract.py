@@ -44,6 +44,8 @@ from tests.serfevents.vocabulary import (
 )
 from tests.strategies import at_most, hostile, logs, mangled
 
+pytestmark = pytest.mark.slow
+
 KEY = bytes(range(16))
 
 

@@ -347,6 +347,7 @@ def test_a_leave_is_not_forwarded_forever() -> None:
     assert {status(cluster[name], "b") for name in "acd"} == {LEAVING}
 
 
+@pytest.mark.slow
 def test_the_queue_of_intents_has_the_depth_that_the_members_ask_for() -> None:
     """Source: serf/serf_test.go, TestSerf_GetQueueMax."""
 

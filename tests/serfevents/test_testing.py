@@ -98,6 +98,7 @@ def test_a_newer_broadcast_of_one_key_takes_the_place_of_the_older() -> None:
 # --- gossip and messages
 
 
+@pytest.mark.slow
 def test_an_event_reaches_everybody_who_gossips() -> None:
     made = cluster(20)
 
@@ -452,6 +453,7 @@ def test_a_member_that_crashes_right_after_a_restart_does_not_rejoin() -> None:
     assert list(made.machines) == ["n1"]
 
 
+@pytest.mark.slow
 def test_a_snapshot_that_grows_too_large_is_compacted() -> None:
     made = cluster(2, push_pull_interval=0.0)
 

@@ -38,6 +38,7 @@ def test_the_kernel_alone_leaves_outputs_to_its_heirs() -> None:
         kernel.route("a", None)
 
 
+@pytest.mark.slow
 def test_loss_is_as_frequent_as_asked() -> None:
     made = cluster(2, retransmit_mult=1)
     made.conditions(loss=0.5)

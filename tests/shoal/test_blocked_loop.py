@@ -16,7 +16,7 @@ from shoal.engine.backend import CHOSEN, SameLoop
 from tests.shoal.test_member import member
 from tests.shoal.test_node import LIMITS, QUICK, node
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.real_time, pytest.mark.slow]
 
 #: Seconds after which a member that says nothing is dead, in these tests.
 SILENCE = 2.5

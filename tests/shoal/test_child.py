@@ -36,6 +36,7 @@ def written(path: Path) -> str:
     return path.read_text().strip()
 
 
+@pytest.mark.slow
 def test_what_a_command_leaves_behind_ends_with_it(tmp_path: Path) -> None:
     note = tmp_path / "pid"
     code = asyncio.run(supervise([*SHELL, f"sleep 60 & echo $! > {note}; exit 3"], os.environ))
@@ -43,6 +44,7 @@ def test_what_a_command_leaves_behind_ends_with_it(tmp_path: Path) -> None:
     assert not is_alive(int(note.read_text()))
 
 
+@pytest.mark.slow
 def test_who_is_cancelled_leaves_no_process_even_one_that_ignores_signals(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

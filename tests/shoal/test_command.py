@@ -209,6 +209,7 @@ def test_what_takes_long_says_how_far_it_is(
     assert capsys.readouterr().err == "pinging: round 2\npinging: round 7\n"
 
 
+@pytest.mark.slow
 def test_no_command_writes_a_file_unasked(tmp_path: Path) -> None:
     for words in (["coordinates", "--nodes", "5", "--rounds", "3"], ["cluster", "--duration", "1"]):
         subprocess.run(

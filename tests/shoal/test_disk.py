@@ -23,6 +23,7 @@ from shoal.storage.log_directory import ROOM_BYTES, SYNCS_BEFORE_ROOM, Directory
 ROOM = 700
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", STORAGE_CHECKS, ids=lambda check: str(check.__name__))
 def test_the_log_directory_passes_the_checks_for_storages(
     check: Callable[[Open], None], tmp_path: Path
@@ -82,6 +83,7 @@ def lives_through_power_cuts(directory: Path, monkeypatch: pytest.MonkeyPatch, s
     return True
 
 
+@pytest.mark.slow
 def test_what_was_written_is_there_after_a_power_cut(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
@@ -134,6 +136,7 @@ class Roomy(Files):
         self.syncs[name] += 1
 
 
+@pytest.mark.slow
 def test_zeros_behind_the_log_take_nothing_from_it(seed: int) -> None:
     syncs: Counter[str] = Counter()
     roomy: set[str] = set()

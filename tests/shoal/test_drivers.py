@@ -236,6 +236,7 @@ def test_a_stopped_state_machine_gets_no_streams(start: Start) -> None:
     assert [told.what for told in one.events] == ["datagram"]
 
 
+@pytest.mark.slow
 def test_a_peer_that_does_not_read_is_not_read_either(start: Start) -> None:
     one = start()
     react(one, echo)
@@ -273,6 +274,7 @@ def unread(running: Running[Toy], sent: int) -> int:
     return sent - running.ask(lambda machine: machine.received[1])
 
 
+@pytest.mark.slow
 def test_a_peer_that_never_reads_cannot_hold_a_closed_stream(
     start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -287,6 +289,7 @@ def test_a_peer_that_never_reads_cannot_hold_a_closed_stream(
         assert count_all(connection) < 64 * MEGABYTE
 
 
+@pytest.mark.slow
 def test_a_peer_that_never_reads_does_not_delay_the_end(
     start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -145,6 +145,7 @@ def test_members_run_on_the_callers_own_loop_if_that_was_chosen() -> None:
     asyncio.run(story())
 
 
+@pytest.mark.slow
 def test_a_wait_ends_though_its_event_loop_is_held_up_again_and_again() -> None:
     async def wait() -> None:
         clock = DeadlineClock()

@@ -10,6 +10,8 @@ from raft import Config, Configuration, EntriesCommitted, Output, Persist, Raft,
 from raft.codec import DecodeError, decode_batch
 from shoal.drivers.many_groups import Groups
 
+pytestmark = pytest.mark.slow
+
 SERVERS = ("n1", "n2", "n3")
 COUNT = 60
 CONFIG = Config(quiescence=True)

@@ -471,6 +471,7 @@ def test_a_start_that_is_cancelled_leaves_nothing_behind(
         given_up.set()
 
 
+@pytest.mark.slow
 def test_a_start_may_be_cancelled_at_any_moment() -> None:
     """After each turn of the loop, as long as it takes; what stays open is a `ResourceWarning`."""
 

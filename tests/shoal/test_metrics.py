@@ -128,6 +128,7 @@ def test_prometheus_finds_them_at_a_port_of_their_own() -> None:
     play(story)
 
 
+@pytest.mark.slow
 def test_the_page_is_true(tmp_path: Path) -> None:
     page = (Path(__file__).parents[2] / "docs/operations/monitoring.md").read_text()
     found = re.search(r"```python\n(.*?)```\n\n```text\n(.*?)```", page, re.DOTALL)

@@ -151,6 +151,7 @@ def test_three_servers_that_met_found_one_cluster_and_all_use_it(tmp_path: Path)
     play(story)
 
 
+@pytest.mark.slow
 def test_the_last_of_two_servers_goes_on_when_the_other_leaves_though_it_led(
     tmp_path: Path,
 ) -> None:
@@ -208,6 +209,7 @@ def test_a_lock_has_one_holder_and_its_fencing_only_grows(tmp_path: Path) -> Non
     play(story)
 
 
+@pytest.mark.slow
 def test_the_body_of_a_lock_that_is_taken_away_is_cancelled(tmp_path: Path) -> None:
     async def story() -> None:
         async with node("n1", tmp_path) as server:
@@ -227,6 +229,7 @@ def test_the_body_of_a_lock_that_is_taken_away_is_cancelled(tmp_path: Path) -> N
     play(story)
 
 
+@pytest.mark.slow
 def test_a_watch_tells_what_is_there_and_then_every_change_once(tmp_path: Path) -> None:
     async def story() -> None:
         async with AsyncExitStack() as stack:
@@ -259,6 +262,7 @@ def test_a_watch_tells_what_is_there_and_then_every_change_once(tmp_path: Path) 
     play(story)
 
 
+@pytest.mark.slow
 def test_a_full_disk_ends_a_server_with_one_clear_line(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -13,6 +13,7 @@ from shoal.node.server.bootstrap_file import BootstrapFile
 LOG = bytes(range(16))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sector", [4, 512])
 def test_what_was_written_outlives_any_crash(sector: int) -> None:
     for seed in range(300):

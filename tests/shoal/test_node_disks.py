@@ -45,6 +45,7 @@ async def until(condition: Callable[[], bool], witness: Node) -> None:
         await witness.put("beat", b"")
 
 
+@pytest.mark.slow
 def test_a_store_comes_back_from_one_disk(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -80,6 +81,7 @@ async def read_once(name: str, address: str, *others: str) -> None:
         await asyncio.Event().wait()
 
 
+@pytest.mark.slow
 def test_a_store_at_rest_survives_a_power_cut_after_its_voters_have_changed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -87,6 +87,7 @@ def test_who_calls_while_a_node_closes_hears_that_it_has_left(tmp_path: Path) ->
     play(story)
 
 
+@pytest.mark.slow
 def test_a_close_that_is_cancelled_frees_the_directory(tmp_path: Path) -> None:
     """After each turn of the loop, which is the protocols' own here."""
 
@@ -180,6 +181,7 @@ def asker(servers: Callable[[], dict[str, ServerInfo]]) -> StoreClient:
     return StoreClient("client", servers, None, rng=Random(1), timeout=2.0)
 
 
+@pytest.mark.slow
 def test_what_was_sent_and_lost_may_have_been_executed_even_if_all_servers_are_gone() -> None:
     servers: dict[str, ServerInfo] = {}
 
@@ -246,6 +248,7 @@ def test_a_connection_that_was_accepted_too_late_ends_at_once(tmp_path: Path) ->
     play(story)
 
 
+@pytest.mark.slow
 def test_who_reads_no_answers_costs_a_server_little_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

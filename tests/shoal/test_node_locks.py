@@ -48,6 +48,7 @@ def test_the_value_of_a_key_that_only_locks_use_names_the_holder(tmp_path: Path)
     play(story)
 
 
+@pytest.mark.slow
 def test_waiting_for_a_lock_costs_no_writes_and_a_hand_over_only_its_own(tmp_path: Path) -> None:
     waiters = 20
 
@@ -73,6 +74,7 @@ def test_waiting_for_a_lock_costs_no_writes_and_a_hand_over_only_its_own(tmp_pat
     play(story)
 
 
+@pytest.mark.slow
 def test_who_slept_longer_than_the_ttl_knows_at_once_that_the_lock_is_lost(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -71,6 +71,7 @@ def test_a_socket_for_ipv6_serves_ipv4_as_well(tmp_path: Path) -> None:
     play(story)
 
 
+@pytest.mark.slow
 def test_a_store_behind_a_closed_port_is_told_with_its_address(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -94,6 +95,7 @@ def test_a_store_behind_a_closed_port_is_told_with_its_address(
     )
 
 
+@pytest.mark.slow
 def test_a_call_leaves_a_server_that_fell_silent_within_three_seconds(tmp_path: Path) -> None:
     async def story() -> None:
         with socket.create_server(("127.0.0.1", 0)) as silent:  # it accepts, and never answers

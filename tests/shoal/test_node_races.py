@@ -177,6 +177,7 @@ def explore(story: Callable[[Backend], Awaitable[None]], runs: int) -> None:
     detangle.explore(play, runs=runs, seed=1, check_leaks=True, database=False)
 
 
+@pytest.mark.slow
 def test_what_is_cancelled_or_cut_is_executed_once_or_not_at_all() -> None:
     async def story(backend: Backend) -> None:
         store = Store("client")
@@ -206,6 +207,7 @@ def test_what_is_cancelled_or_cut_is_executed_once_or_not_at_all() -> None:
     explore(story, runs=200)
 
 
+@pytest.mark.slow
 def test_a_lock_that_is_lost_halfway_has_no_second_holder() -> None:
     async def story(backend: Backend) -> None:
         stores = [Store("a", patience=2.0), Store("b", patience=2.0)]

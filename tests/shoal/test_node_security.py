@@ -73,6 +73,7 @@ def test_nobody_reads_the_store_without_the_key(tmp_path: Path, *, encrypts: boo
     play(story)
 
 
+@pytest.mark.slow
 def test_servers_and_clients_with_the_key_use_the_store(tmp_path: Path) -> None:
     async def story() -> None:
         async with AsyncExitStack() as stack:
@@ -130,6 +131,7 @@ async def see(condition: Callable[[], bool]) -> None:
         await asyncio.sleep(0.02)
 
 
+@pytest.mark.slow
 def test_plain_connections_end_with_the_last_server_that_needs_them(tmp_path: Path) -> None:
     options: dict[str, Any] = {"key": KEY, "profile": QUICK, "bind": "127.0.0.1:0"}
 
@@ -189,6 +191,7 @@ def test_old_and_new_keys_hold_while_they_are_changed(
     assert shake_hands(accepting, connecting) == trusted
 
 
+@pytest.mark.slow
 def test_a_key_that_is_removed_ends_the_connections_made_with_it(tmp_path: Path) -> None:
     async def story() -> None:
         async with (
@@ -274,6 +277,7 @@ def test_what_can_not_protect_a_server_is_refused(tmp_path: Path, tls: Any, said
 # --- strangers -------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [b"", b"\0\0", b"\x16\x03\x01"], ids=["silent", "half", "TLS"])
 def test_strangers_keep_nobody_from_the_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: bytes

@@ -27,6 +27,7 @@ async def copied(leader: shoal.Node, follower: shoal.Node) -> None:
         await asyncio.sleep(0.02)
 
 
+@pytest.mark.slow
 def test_a_transaction_that_does_not_fit_is_refused_and_changes_nothing(tmp_path: Path) -> None:
     async def story() -> None:
         async with node("n1", tmp_path, consensus=None) as one:
@@ -51,6 +52,7 @@ def test_nobody_is_asked_for_what_is_too_large() -> None:
     play(story)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compacted", [False, True], ids=["by entries", "by a snapshot"])
 def test_values_may_be_as_large_as_the_node_allows(tmp_path: Path, *, compacted: bool) -> None:
     size = 9_000_000

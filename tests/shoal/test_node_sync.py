@@ -52,6 +52,7 @@ def test_watching_ends_with_the_time_that_it_was_given_and_may_go_on(node: Node)
     assert next(changes).key == "quiet"
 
 
+@pytest.mark.slow
 def test_the_end_of_a_block_tells_that_its_lock_was_lost(node: Node) -> None:
     with (  # noqa: PT012
         pytest.raises(shoal.LockLost, match="another client has deleted or taken it"),

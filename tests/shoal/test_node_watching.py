@@ -29,6 +29,7 @@ def heard(store: Store, place: Cursor) -> list[WatchResponse]:
         place = news.place
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("answer_max", [20_000, 1 << 20])
 def test_all_changes_are_told_once_however_many_a_revision_has(
     monkeypatch: pytest.MonkeyPatch, answer_max: int

@@ -202,6 +202,7 @@ def run(program: str) -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 def test_a_server_may_be_stopped_at_the_exit_of_its_program(tmp_path: Path) -> None:
     run(
         "import atexit, shoal.sync\n"
@@ -211,6 +212,7 @@ def test_a_server_may_be_stopped_at_the_exit_of_its_program(tmp_path: Path) -> N
     )
 
 
+@pytest.mark.slow
 def test_what_a_program_forgets_to_stop_leaves_at_its_exit(server: shoal.sync.Node) -> None:
     place = "{}:{}".format(*server.address)
     run(
@@ -219,6 +221,7 @@ def test_what_a_program_forgets_to_stop_leaves_at_its_exit(server: shoal.sync.No
     assert [each.name for each in server.members] == ["n1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("begins", ["node.start()\nif True:", "with node:"])
 def test_a_daemon_thread_that_uses_a_node_ends_with_its_program_without_a_word(
     tmp_path: Path, begins: str
@@ -238,6 +241,7 @@ def test_a_daemon_thread_that_uses_a_node_ends_with_its_program_without_a_word(
     )
 
 
+@pytest.mark.slow
 def test_a_server_may_start_in_a_thread_that_outlives_the_main_one(tmp_path: Path) -> None:
     said = run(
         "import threading, shoal.sync\n"
@@ -250,6 +254,7 @@ def test_a_server_may_start_in_a_thread_that_outlives_the_main_one(tmp_path: Pat
     assert said == "b'v1'\n"
 
 
+@pytest.mark.slow
 def test_a_program_under_gevent_has_as_many_nodes_as_it_likes(tmp_path: Path) -> None:
     pytest.importorskip("gevent")
     said = run(
@@ -263,6 +268,7 @@ def test_a_program_under_gevent_has_as_many_nodes_as_it_likes(tmp_path: Path) ->
     assert said == "True\n"
 
 
+@pytest.mark.slow
 def test_without_file_locks_everything_works_but_a_server(tmp_path: Path) -> None:
     """As on Windows."""
     said = run(

@@ -113,6 +113,7 @@ ENTRIES = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(ENTRIES, min_size=1, max_size=8))
 def test_whatever_an_entry_holds_is_applied_and_answered_alike(entries: list[bytes]) -> None:
     replicas = [Replica(), Replica()]
@@ -204,6 +205,7 @@ def test_an_answer_is_not_collected_beyond_what_may_be_sent(many: Txn) -> None:
     assert peak < 2 * ANSWER_BYTES_MAX
 
 
+@pytest.mark.slow
 def test_a_large_store_is_not_listed_again_and_again() -> None:
     replica = Replica()
     for number in range(80_000):

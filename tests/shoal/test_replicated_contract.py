@@ -29,6 +29,8 @@ from tests.contract import Battery, Call, Step, assert_same_under_hash_seeds, ca
 from tests.raft.vocabulary import THREE, entries, founded, voters
 from tests.strategies import at_most, logs
 
+pytestmark = pytest.mark.slow
+
 
 class Driven(ReplicatedStore):
     """A store with a disk that writes when told to, whatever was fetched before."""

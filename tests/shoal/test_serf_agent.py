@@ -149,6 +149,7 @@ LOG = [
 COMMANDS = st.sampled_from(LOG)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(COMMANDS, st.floats(0, 20)), max_size=12))
 @at_most(25)
 def test_it_obeys_the_contract(moments: list[tuple[Call, float]]) -> None:
@@ -186,6 +187,7 @@ def test_agents_that_know_each_other_from_the_start_know_themselves_best(seed: i
     assert statuses(cluster, "n1") == ["alive"] * 3
 
 
+@pytest.mark.slow
 def test_an_event_reaches_everybody_once(seed: int) -> None:
     cluster = run(seed)
     cluster.conditions(loss=0.1, duplication=0.1)
@@ -245,6 +247,7 @@ def test_packets_and_streams_of_unwanted_hosts_are_ignored() -> None:
     assert machine.stream_accepted(friend, 1.0) >= 0
 
 
+@pytest.mark.slow
 def test_a_leave_is_known_as_one(seed: int) -> None:
     cluster = run(seed)
 
@@ -267,6 +270,7 @@ def test_a_member_that_left_can_rejoin_in_the_same_object(seed: int) -> None:
     assert statuses(cluster, "n2") == ["alive"] * 5
 
 
+@pytest.mark.slow
 def test_a_leave_can_be_called_off(seed: int) -> None:
     cluster = run(seed)
 
@@ -339,6 +343,7 @@ def test_a_pruned_member_is_no_longer_contacted() -> None:
         assert view(cluster.machine(name)).dump()["remembered"] == []
 
 
+@pytest.mark.slow
 def test_a_crash_is_a_failure_until_it_is_declared_a_leave(seed: int) -> None:
     cluster = run(seed)
     cluster.crash("n2")
@@ -354,6 +359,7 @@ def test_a_crash_is_a_failure_until_it_is_declared_a_leave(seed: int) -> None:
     assert statuses(cluster, "n2") == ["gone"] * 4
 
 
+@pytest.mark.slow
 def test_an_agent_that_returns_is_alive_again(seed: int) -> None:
     cluster = run(seed)
     cluster.crash("n2")
@@ -366,6 +372,7 @@ def test_an_agent_that_returns_is_alive_again(seed: int) -> None:
     assert statuses(cluster, "n2") == ["alive"] * 5
 
 
+@pytest.mark.slow
 def test_an_agent_rejoins_its_earlier_cluster_by_itself(seed: int) -> None:
     cluster = run(seed)
     earlier = cluster.machine("n2").events.members
@@ -396,6 +403,7 @@ def test_an_agent_does_not_rejoin_another_member_at_a_former_peers_address() -> 
     assert len(cluster.machine("n1").membership.members) == 4
 
 
+@pytest.mark.slow
 def test_replay_is_for_those_who_want_it(seed: int) -> None:
     cluster = run(seed)
     cluster.call("n1", "fire", "before", b"")
@@ -411,6 +419,7 @@ def test_replay_is_for_those_who_want_it(seed: int) -> None:
     assert "n7" not in heard
 
 
+@pytest.mark.slow
 def test_coordinates_predict_round_trips(seed: int) -> None:
     cluster = Cluster(agent, seed=seed, config=MEMBERSHIP, view=view, latency=(0.020, 0.020))
     cluster.start(5, warm=False)
@@ -423,6 +432,7 @@ def test_coordinates_predict_round_trips(seed: int) -> None:
         assert ours.distance_to(theirs) == pytest.approx(0.040, rel=0.25)
 
 
+@pytest.mark.slow
 def test_keys_are_rotated_while_everybody_talks(seed: int) -> None:
     cluster = run(seed, encrypted)
 
@@ -463,6 +473,7 @@ def test_a_change_of_keys_that_fails_says_why(
     assert answer.error == "2/2 nodes reported failure"
 
 
+@pytest.mark.slow
 def test_keys_are_stored_before_they_are_reported(seed: int) -> None:
     cluster = run(seed, lambda birth: agent(birth, keyring=Keyring([KEY]), stores_keys=True))
     refused = "disk full"
@@ -560,6 +571,7 @@ def test_everything_can_be_dumped(seed: int) -> None:
     assert set(dump) == {"membership", "events"}
 
 
+@pytest.mark.slow
 def test_a_storm_leaves_everybody_in_agreement(seed: int) -> None:
     cluster = run(seed, tagged)
     cluster.conditions(loss=0.2, duplication=0.1, reordering=0.1)

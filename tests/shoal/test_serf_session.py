@@ -277,6 +277,7 @@ def test_an_endless_request_ends_the_session() -> None:
     assert session.over == f"a request is larger than {REQUEST_SIZE_MAX} bytes"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "header", [b"\xdc\x10\x00", b"\xdd\x00\x00\x10\x00", b"\x81\x01\xdc\x10\x00"]
 )

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import pytest
+
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Put
 from shoal.node.state.replica import Replica
@@ -55,12 +57,14 @@ def filled(keys: int, *, piece_size: int) -> tuple[Alone, Clocked]:
     return alone, replica
 
 
+@pytest.mark.slow
 def test_ten_times_as_many_keys_write_ten_times_as_many_bytes_of_snapshots() -> None:
     (_, small), (_, large) = filled(300, piece_size=1 << 30), filled(3000, piece_size=1 << 30)
 
     assert 0 < large.written <= 15 * small.written
 
 
+@pytest.mark.slow
 def test_a_snapshot_leaves_most_of_the_time_to_writes() -> None:
     alone, replica = filled(2000, piece_size=1000)
 

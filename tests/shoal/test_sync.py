@@ -141,6 +141,7 @@ def test_a_member_runs_in_a_second_block_and_swallows_no_exception():
             use()
 
 
+@pytest.mark.slow
 def test_a_member_without_asyncio() -> None:
     quick: dict[str, Any] = {"bind": "127.0.0.1:0", "profile": memberlist.Config.local()}
     with shoal.sync.Member("a", **quick) as a:

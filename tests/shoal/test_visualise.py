@@ -81,6 +81,7 @@ def test_gossip_is_told_by_the_name_of_whom_it_is_about() -> None:
     assert told("Suspect", "?") == "n1 passes on to n2 that a member is suspected (gossip)."
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_a_scenario_is_the_same_for_the_same_seed_and_explains_what_happens(name: str) -> None:
     film = shoot(name, seed=3)
@@ -116,6 +117,7 @@ def test_a_conflict_is_repaired(number: int) -> None:
     assert logs[-1][-3:] == [logs[-1][-1]] * 3
 
 
+@pytest.mark.slow
 def test_each_scenario_of_raft_has_what_it_is_about() -> None:
     assert any("&&" in each.get("members", "") for each in records("joint-change"))
     assert events(records("snapshot"), "SnapshotInstalled")
@@ -126,6 +128,7 @@ def test_each_scenario_of_raft_has_what_it_is_about() -> None:
     assert len({each["node"] for each in events(records("election"), "RoleChanged")}) > 1
 
 
+@pytest.mark.slow
 def test_each_scenario_of_swim_has_what_it_is_about() -> None:
     probes = records("indirect-probe")
     confirmed = events(records("suspicion"), "SuspicionConfirmed")
@@ -138,6 +141,7 @@ def test_each_scenario_of_swim_has_what_it_is_about() -> None:
     assert len(events(records("update"), "MemberUpdated")) == 4
 
 
+@pytest.mark.slow
 def test_lifeguard_accuses_fewer_healthy_members() -> None:
     film = shoot("lifeguard")
     accused = [
@@ -154,6 +158,7 @@ def test_events_reach_all_and_queries_are_answered() -> None:
     assert events(records("query"), "QueryFinished")[0]["responses"] == 5
 
 
+@pytest.mark.slow
 def test_coordinates_find_their_places() -> None:
     curve = [each["median"] for each in records("coordinates") if each["kind"] == "curve"]
 

@@ -28,6 +28,7 @@ def test_a_call_without_any_server_says_that_it_knows_none(
     assert caplog.messages == ["web: a call waits for the store: no server is known"]
 
 
+@pytest.mark.slow
 def test_who_waits_for_a_lock_or_for_members_says_so(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -61,6 +61,7 @@ def test_a_later_server_gets_a_vote() -> None:
     assert nodes.cluster.run_until(lambda: voters(nodes) == [*NAMES, "n4"], HEALED)
 
 
+@pytest.mark.slow
 def test_a_server_without_the_states_consent_learns_and_does_not_vote() -> None:
     consents = []
 
@@ -82,6 +83,7 @@ def test_a_server_without_the_states_consent_learns_and_does_not_vote() -> None:
     assert nodes.cluster.run_until(lambda: voters(nodes) == [*NAMES, "n4"], HEALED)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", NAMES)
 def test_a_dead_server_keeps_its_vote_until_another_takes_its_place(victim: str) -> None:
     nodes = founded(*NAMES)
@@ -128,6 +130,7 @@ def disks(nodes: Nodes) -> list[str]:
     return sorted(memory.id for memory in nodes.memories.values())
 
 
+@pytest.mark.slow
 def test_every_server_may_lose_its_disk_one_after_the_other() -> None:
     nodes = founded(*NAMES)
 
@@ -136,6 +139,7 @@ def test_every_server_may_lose_its_disk_one_after_the_other() -> None:
         assert nodes.cluster.run_until(lambda: ids(nodes) == disks(nodes), HEALED)
 
 
+@pytest.mark.slow
 def test_two_of_five_servers_may_lose_their_disks_at_once() -> None:
     names = ("n1", "n2", "n3", "n4", "n5")
     nodes = founded(*names)
@@ -146,6 +150,7 @@ def test_two_of_five_servers_may_lose_their_disks_at_once() -> None:
     assert nodes.cluster.run_until(lambda: ids(nodes) == disks(nodes), HEALED)
 
 
+@pytest.mark.slow
 def test_a_lost_disk_is_replaced_although_another_server_is_down() -> None:
     names = ("n1", "n2", "n3", "n4", "n5")
     nodes = founded(*names)
@@ -214,6 +219,7 @@ def parting(nodes: Nodes) -> list[str]:
     return [name for name in nodes.running if nodes.node(name).takes_part]
 
 
+@pytest.mark.slow
 def test_a_copy_of_a_running_server_keeps_out() -> None:
     nodes = founded(*NAMES)
 

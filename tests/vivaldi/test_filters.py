@@ -75,6 +75,7 @@ def test_churn_of_a_hundred_thousand_peers_does_not_grow_the_memory(config: Conf
     assert after - before <= 500 * config.peers_max
 
 
+@pytest.mark.slow
 def test_a_known_peer_takes_no_more_than_is_said() -> None:
     filters = LatencyFilters(8, 0.25, 10_000)
     tracemalloc.start()

@@ -69,6 +69,7 @@ def test_a_million_odd_samples_leave_every_field_finite_and_in_range(part: int) 
     assert sum(node.stats.rejected.values()) == refused
 
 
+@pytest.mark.slow
 def test_serfs_profile_survives_finite_odd_samples_too(seed: int) -> None:
     rng = Random(seed)
     node = client(Config.serf(), seed=seed)

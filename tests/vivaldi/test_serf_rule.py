@@ -108,6 +108,7 @@ class East(Random):
         return 0.5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("extremes", [0.0, 0.02, 0.3])
 @pytest.mark.parametrize("changes", [{}, {"gravity_rho": 1e-3, "adjustment_window": 0}])
 def test_eight_dimensions_written_out_are_the_general_rule(

@@ -138,6 +138,7 @@ def write(value: object) -> str:
     return json.dumps(value).replace("$", "\\u0024")
 
 
+@pytest.mark.slow
 @given(st.dictionaries(NAMES, VALUES, max_size=4))
 def test_what_is_written_is_read(values: dict[str, object]) -> None:
     inner = write(values)[1:-1]

@@ -104,6 +104,7 @@ def test_rules_of_one_label_are_all_kept() -> None:
     assert parse_rules(text) == (Rule("key", "a", READ), Rule("key", "a", DENY))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "line", "column", "reason"),
     [
@@ -198,6 +199,7 @@ def test_what_came_later_is_no_legacy_rule(name: str) -> None:
 # --- any text
 
 
+@pytest.mark.slow
 @given(st.text() | st.text(alphabet='{}[]=:," \n\\#/*aku_prefix', max_size=60), st.booleans())
 def test_any_text_is_read_or_refused(text: str, legacy: bool) -> None:
     try:

@@ -138,6 +138,7 @@ def test_a_key_deleted_below_the_floor_is_forgotten_with_its_directories() -> No
     store.check_invariants()
 
 
+@pytest.mark.slow
 def test_history_is_cut_when_there_is_enough_too_much() -> None:
     store = Store(Config(history_changes=100))
 
@@ -152,6 +153,7 @@ def test_history_is_cut_when_there_is_enough_too_much() -> None:
     store.check_invariants()
 
 
+@pytest.mark.slow
 def test_without_a_limit_all_is_kept_until_it_is_compacted() -> None:
     store = Store(Config(history_changes=None))
     for number in range(3000):
@@ -166,6 +168,7 @@ def test_without_a_limit_all_is_kept_until_it_is_compacted() -> None:
     store.check_invariants()
 
 
+@pytest.mark.slow
 def test_a_history_of_nothing_keeps_only_the_present() -> None:
     store = Store(Config(history_changes=0))
     for number in range(1024):

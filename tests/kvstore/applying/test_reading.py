@@ -271,6 +271,7 @@ def test_names_are_limited_and_go_on() -> None:
     assert named(store, Keys("b", after="z")) == []
 
 
+@pytest.mark.slow
 def test_folding_skips_what_it_hides() -> None:
     store = made(*(Put(f"d{number // 100:02}/{number:04}") for number in range(3000)))
     made(*(Put(f"plain{number:03}") for number in range(700)), store=store)

@@ -276,6 +276,7 @@ def test_operations_are_bounded_with_checks_and_all_branches() -> None:
     assert (refusal.limit, refusal.got) == (4, 5)
 
 
+@pytest.mark.slow
 def test_nesting_is_bounded_at_any_depth() -> None:
     store = Store(Config(depth_max=2))
     deep = Txn()
@@ -321,6 +322,7 @@ def test_what_is_no_operation_is_refused_with_its_place() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_a_query_that_is_too_deep_is_refused_as_a_command_is() -> None:
     store = Store(Config(depth_max=2))
     deep = Txn()

@@ -410,6 +410,7 @@ ANY = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(st.integers(0, 99), st.lists(ANY, max_size=8))
 def test_any_fields_are_a_message_or_refused(kind: int, fields: list[object]) -> None:
     for decode, head in ((decode_command, [None, None]), (decode_result, [])):

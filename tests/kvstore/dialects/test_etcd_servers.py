@@ -116,6 +116,7 @@ def test_transactions_nest_128_deep() -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_key_is_as_long_as_a_request() -> None:
     etcd = Etcd()
     for key in (b"k" * 1_572_800, bytes(1_572_800), b"\xff" * 1_572_800):
@@ -133,6 +134,7 @@ def test_what_grpc_does_not_let_through_is_refused_in_its_words(request_: Reques
     assert message.startswith("grpc: received message larger than max (20971")
 
 
+@pytest.mark.slow
 def test_a_large_read_is_not_refused_for_what_a_log_takes() -> None:
     key = bytes(REQUEST_SIZE_MAX)
     assert Etcd().range(RangeRequest(key)).count == 0

@@ -129,6 +129,7 @@ def test_each_revision_has_a_response_of_its_own() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_a_long_past_is_told_in_pieces_of_whole_revisions() -> None:
     etcd = Etcd()
     pair = TxnRequest(success=(PutRequest(b"a"), PutRequest(b"b")))
@@ -258,6 +259,7 @@ def test_who_wants_neither_puts_nor_deletions_is_told_nothing() -> None:
     assert len(polled(stream)) == 1
 
 
+@pytest.mark.slow
 def test_a_large_transaction_is_told_as_one_response() -> None:
     etcd = Etcd()
     stream = etcd.watch()

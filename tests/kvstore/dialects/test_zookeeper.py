@@ -444,6 +444,7 @@ def test_what_is_larger_than_a_packet_is_lost_with_the_connection(
     assert session.set("/a", bytes(1_048_540)).version == 1
 
 
+@pytest.mark.slow
 def test_a_path_is_as_long_as_a_packet(session: Session) -> None:
     deep = "/a" * 400
     for levels in range(2, len(deep) + 1, 2):

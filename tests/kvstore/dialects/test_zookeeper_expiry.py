@@ -98,6 +98,7 @@ def test_a_container_that_others_emptied_goes_too(zookeeper: Zookeeper, publishe
     assert ours.get_children("/")[0] == ()
 
 
+@pytest.mark.slow
 def test_a_tick_deletes_what_a_new_server_of_the_same_store_would(seed: int) -> None:
     """What was noticed along the way is what there is to find."""
     rng = Random(seed)

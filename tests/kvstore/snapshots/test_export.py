@@ -148,6 +148,7 @@ def test_an_empty_store_has_a_snapshot() -> None:
     assert copy.apply(Put("a")).index == 1
 
 
+@pytest.mark.slow
 @given(kv.logs(min_size=10, access=True), st.data())
 def test_a_copy_goes_on_as_the_original_does(log: list[LogEntry], data: st.DataObject) -> None:
     at = data.draw(st.integers(0, len(log)))
@@ -188,6 +189,7 @@ def verified(stream: bytes) -> Store:
     return reader.finish()
 
 
+@pytest.mark.slow
 @given(kv.logs(min_size=10, access=True))
 def test_the_footer_tells_the_digest_of_the_store(log: list[LogEntry]) -> None:
     store = replay(Store(Config(history_changes=5)), log)
@@ -215,6 +217,7 @@ def test_a_store_that_was_made_wrong_is_refused_by_its_digest() -> None:
 # --- while writes go on
 
 
+@pytest.mark.slow
 @given(kv.logs(min_size=10, access=True), st.data())
 def test_a_snapshot_is_of_the_moment_it_was_begun(log: list[LogEntry], data: st.DataObject) -> None:
     """Whatever is written, compacted, configured or ended while its pieces are fetched."""
@@ -235,6 +238,7 @@ def test_a_snapshot_is_of_the_moment_it_was_begun(log: list[LogEntry], data: st.
     store.check_invariants()
 
 
+@pytest.mark.slow
 def test_a_large_snapshot_is_of_the_moment_it_was_begun(seed: int) -> None:
     random = Random(seed)
     store = Store(Config(history_changes=2000))
@@ -327,6 +331,7 @@ def test_an_answer_never_depends_on_a_snapshot_under_way() -> None:
 # --- the same bytes
 
 
+@pytest.mark.slow
 @given(kv.logs(min_size=10, access=True))
 def test_two_replicas_write_the_same_bytes(log: list[LogEntry]) -> None:
     """Also when one was restored on the way, and has other numbers for its directories."""
@@ -345,6 +350,7 @@ print(sha256(taken(busy_store())).hexdigest())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hash_seed", ["0", "1", "random"])
 def test_bytes_do_not_depend_on_the_hash_seed(hash_seed: str) -> None:
     done = subprocess.run(
@@ -362,6 +368,7 @@ def test_bytes_do_not_depend_on_the_hash_seed(hash_seed: str) -> None:
 # --- damage
 
 
+@pytest.mark.slow
 def test_damage_is_always_found(seed: int) -> None:
     random = Random(seed)
     stream = taken(busy_store())
@@ -390,6 +397,7 @@ def test_a_restored_store_is_whole_or_not_there() -> None:
 # --- increments
 
 
+@pytest.mark.slow
 @given(kv.logs(min_size=10, access=True), st.data())
 def test_an_increment_brings_a_copy_forward(log: list[LogEntry], data: st.DataObject) -> None:
     at = data.draw(st.integers(0, len(log)))

@@ -128,6 +128,7 @@ def test_who_stops_in_the_middle_of_a_piece_goes_on_with_the_next() -> None:
 # --- damage
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compress", [False, True])
 def test_every_bit_counts(compress: bool) -> None:
     stream = written(FRAMES, compress=compress)
@@ -250,6 +251,7 @@ def test_any_bytes_are_a_stream_or_refused(data: bytes, piece: int) -> None:
             read(stream, piece)
 
 
+@pytest.mark.slow
 def test_a_bomb_gets_no_more_room_than_a_frame() -> None:
     bomb = forged((2, COMPRESSED, zlib.compress(bytes(1 << 27))))
 

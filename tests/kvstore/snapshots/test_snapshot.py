@@ -361,6 +361,7 @@ def test_a_view_is_closed_if_it_fails() -> None:
 # --- damage
 
 
+@pytest.mark.slow
 def test_every_bit_of_a_snapshot_counts() -> None:
     stream = written(View(ROWS))
 
@@ -371,6 +372,7 @@ def test_every_bit_of_a_snapshot_counts() -> None:
             read(bytes(damaged), 100)
 
 
+@pytest.mark.slow
 def test_every_truncation_of_a_snapshot_is_found() -> None:
     stream = written(View(ROWS))
 

@@ -104,6 +104,7 @@ def test_the_shapes_of_small_histories_are_all_there() -> None:
     assert [len(set(shapes(count))) for count in range(6)] == [1, 1, 3, 15, 105, 945]
 
 
+@pytest.mark.slow
 def test_larger_random_histories_get_the_verdict_of_the_definition(seed: int) -> None:
     rng = Random(seed)
     verdicts = set()
@@ -315,6 +316,7 @@ def test_a_check_stops_at_the_first_violation() -> None:
     assert {part.verdict for part in report.parts} == {Verdict.ILLEGAL, Verdict.UNDECIDED}
 
 
+@pytest.mark.slow
 def test_a_check_goes_on_after_a_violation_if_told_to() -> None:
     report = check(Registers(), a_lie_between_hard_keys(), steps=50_000, find_all=True)
 
@@ -446,6 +448,7 @@ def test_states_must_be_hashable() -> None:
 # --- long histories
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [1, 10])
 @pytest.mark.parametrize("lost", [0.0, 0.002])
 def test_a_long_history_of_ten_clients_is_legal_within_a_few_steps_each(
@@ -460,6 +463,7 @@ def test_a_long_history_of_ten_clients_is_legal_within_a_few_steps_each(
     assert_well_founded(Registers(), report)
 
 
+@pytest.mark.slow
 def test_one_wrong_answer_in_a_long_history_is_found(seed: int) -> None:
     rng = Random(seed)
     history = register_history(rng, 3_000, keys=3)

@@ -242,6 +242,7 @@ def test_a_window_that_begins_before_what_is_drawn_is_shaded_as_far_as_it_goes()
     assert len(drawn.of("rect", "window")) == 1
 
 
+@pytest.mark.slow
 def test_many_possible_states_are_not_all_told() -> None:
     writes = [Operation(n, Write(n), 0, 100) for n in range(10)]
 
@@ -286,6 +287,7 @@ print(picture(check(Sets(), history), Sets()))
 """
 
 
+@pytest.mark.slow
 def test_the_page_is_the_same_under_any_hash_seed() -> None:
     pages = {
         subprocess.run(

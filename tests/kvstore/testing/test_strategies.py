@@ -11,6 +11,8 @@ from kvstore.refusals import Malformed, TxnFailed, Unsupported
 from kvstore.testing import NaiveStore, strategies
 from kvstore.testing.strategies import LogEntry, World
 
+pytestmark = pytest.mark.slow
+
 # The first that is found will do: it need not be the smallest.
 FIND = settings(max_examples=5_000, database=None, phases=[Phase.generate])
 

@@ -195,6 +195,7 @@ def test_a_watch_from_below_the_floor_is_lost_even_if_nothing_was_there() -> Non
     assert rig.batch(rig.watch(prefix="", from_revision=1)).kind == "lost"
 
 
+@pytest.mark.slow
 def test_changes_reach_watches_even_where_no_history_is_kept() -> None:
     rig = Rig(history_changes=0)
     watch = rig.watch(prefix="", pending_max=10_000)

@@ -25,6 +25,8 @@ from kvstore.watches.values import WatchBatch, WatchSpec
 from kvstore.watches.watches import GATHER, Watches
 from tests.kvstore.watches.rig import Rig
 
+pytestmark = pytest.mark.slow
+
 
 def selects(fields: dict[str, str], key: str) -> bool:
     if "prefix" in fields:

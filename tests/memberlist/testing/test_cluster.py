@@ -325,6 +325,7 @@ def digest_of_a_rough_run(seed: int) -> str:
     return cluster.digest()
 
 
+@pytest.mark.slow
 def test_one_seed_is_one_run_under_any_hash_seed() -> None:
     code = "from tests.memberlist.testing.test_cluster import *; print(digest_of_a_rough_run(3))"
     digests = {

@@ -36,6 +36,7 @@ FEW = settings(max_examples=10, deadline=None, suppress_health_check=[HealthChec
 LOCAL = Config.local()
 
 
+@pytest.mark.slow
 @FEW
 @given(scenarios(calls("update_meta", st.binary(max_size=3))))
 def test_members_know_each_other_after_any_scenario(scenario: Any) -> None:
@@ -152,6 +153,7 @@ class Described(ClusterMachine):
         assert all(each.call.method == "update_meta" for each in self.asked)
 
 
+@pytest.mark.slow
 def test_a_state_machine_adds_ones_own_use_to_the_faults() -> None:
     run_state_machine_as_test(Described, settings=FEW)
     run_state_machine_as_test(ClusterMachine, settings=settings(FEW, max_examples=2))

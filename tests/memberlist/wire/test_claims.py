@@ -19,6 +19,7 @@ NESTED = st.recursive(
 ).map(lambda value: msgpack.packb([[[0] * 20] * 12, value]))
 
 
+@pytest.mark.slow
 @given(NESTED, st.binary(max_size=9))
 def test_a_value_that_is_whole_claims_no_more_than_it_holds(value: bytes, behind: bytes) -> None:
     check_claims(value + behind)

@@ -84,6 +84,7 @@ def test_bytes_without_repetition_come_back_across_every_change_of_width(size: i
     assert decompress(compress(data), limit=size) == data
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2000), st.integers(1, 4), st.randoms(use_true_random=False))
 def test_long_repetitive_bytes_come_back(size: int, letters: int, rng: random.Random) -> None:
     data = bytes(rng.choices(range(letters), k=size))

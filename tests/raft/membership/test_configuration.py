@@ -366,6 +366,7 @@ def legal_configurations(names: tuple[str, ...]) -> Iterator[Configuration]:
                     )
 
 
+@pytest.mark.slow
 def test_successive_configurations_have_no_two_disjoint_quorums() -> None:
     """Dissertation 4.1 and 4.3: the property that both kinds of change rest on."""
     for voters in subsets(NAMES)[1:]:
@@ -388,6 +389,7 @@ def test_without_the_joint_step_there_would_be_disjoint_quorums() -> None:
     assert not overlap(Configuration(("a", "b", "c")), Configuration(NAMES))
 
 
+@pytest.mark.slow
 def test_every_legal_configuration_can_be_rebuilt_by_changes() -> None:
     """etcd-raft confchange/restore.go: what a snapshot carries is what changes lead to."""
     found = 0

@@ -135,6 +135,7 @@ def test_a_majority_of_any_size_has_reached_what_is_returned_and_nothing_higher(
     assert count(reached) >= majority(len(values)) > count(reached + 1)
 
 
+@pytest.mark.slow
 @given(
     st.dictionaries(st.sampled_from(FIVE), st.booleans()),
     st.sampled_from(JOINT),

@@ -44,6 +44,7 @@ def test_each_scenario_kills_a_bug(module: str) -> None:
     assert sorted(tests - {killer for bug in BUGS.values() for killer in bug.killers}) == []
 
 
+@pytest.mark.slow
 def test_without_a_bug_nothing_is_killed() -> None:
     killers = sorted({killer for bug in BUGS.values() for killer in bug.killers})
 

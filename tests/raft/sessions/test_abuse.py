@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from random import Random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -103,6 +104,7 @@ def flood(rng: Random, count: int) -> Iterator[Request]:
                 yield Command(max(1, index - rng.randint(1, 9)), serial, 1, b"x")
 
 
+@pytest.mark.slow
 def test_a_flood_takes_no_more_memory_the_longer_it_lasts() -> None:
     limits = {"sessions_max": 20, "outstanding_max": 8, "retained_bytes_max": 2000}
 

@@ -64,6 +64,7 @@ class Tally:
         return self.raft.propose(b"add", now)
 
 
+@pytest.mark.slow
 def test_clients_of_a_composite_call_what_it_has() -> None:
     committed: list[str] = []
 
@@ -127,6 +128,7 @@ def test_a_proposal_that_is_not_committed_is_stuck(monkeypatch: pytest.MonkeyPat
         run.play()
 
 
+@pytest.mark.slow
 def test_a_storm_of_messages_is_noticed() -> None:
     def hasty(birth: Birth) -> Raft:
         return raft(evolve(birth, config=evolve(birth.config, heartbeat_interval=0.001)))
@@ -137,6 +139,7 @@ def test_a_storm_of_messages_is_noticed() -> None:
         run.play()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("theme", sorted(THEMES))
 def test_every_theme_plays_to_its_end(theme: str) -> None:
     """Many seeds of each are simulations; a few here reach every fault and use at least once."""
@@ -147,6 +150,7 @@ def test_every_theme_plays_to_its_end(theme: str) -> None:
         assert run.cluster.leader is not None, run.scenario()
 
 
+@pytest.mark.slow
 def test_who_was_removed_is_shut_down_where_leaders_watch_no_quorum() -> None:
     removed = []
     for seed in range(25):

@@ -172,6 +172,7 @@ def opener(kind: type[MemoryStorage]) -> Open:
     return lambda: kind(memory)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", STORAGE_CHECKS, ids=lambda check: str(check.__name__))
 def test_the_write_ahead_log_passes(check: Callable[[Open], None]) -> None:
     disk = SimulatedDisk(Random(1))
@@ -179,11 +180,13 @@ def test_the_write_ahead_log_passes(check: Callable[[Open], None]) -> None:
     check(lambda: WalStorage(disk, log_id=LOG, segment_bytes=2000, trailing=3))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", STORAGE_CHECKS, ids=lambda check: str(check.__name__))
 def test_the_simplest_right_storage_passes(check: Callable[[Open], None]) -> None:
     check(opener(MemoryStorage))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", STORAGE_CHECKS, ids=lambda check: str(check.__name__))
 def test_a_place_that_is_locked_while_it_is_open_can_be_checked(
     check: Callable[[Open], None],
@@ -207,6 +210,7 @@ def test_a_place_that_is_locked_while_it_is_open_can_be_checked(
     assert not is_open
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_fault_is_found(fault: type[MemoryStorage]) -> None:
     found = []
@@ -219,6 +223,7 @@ def test_a_fault_is_found(fault: type[MemoryStorage]) -> None:
     assert found
 
 
+@pytest.mark.slow
 def test_every_check_finds_a_fault() -> None:
     useless = set(STORAGE_CHECKS)
     for fault in FAULTS:

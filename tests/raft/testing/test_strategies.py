@@ -41,6 +41,7 @@ FEW = settings(max_examples=10, deadline=None, suppress_health_check=[HealthChec
 USES = (proposals(st.sampled_from([b"guest", b"staff"])), calls("read"))
 
 
+@pytest.mark.slow
 @FEW
 @given(scenarios(*USES))
 def test_a_sound_application_lives_through_any_scenario(scenario: Any) -> None:
@@ -157,6 +158,7 @@ class Counting(ClusterMachine):
         assert self.asked == []
 
 
+@pytest.mark.slow
 def test_a_state_machine_adds_ones_own_use_to_the_faults() -> None:
     run_state_machine_as_test(Counting, settings=FEW)
     run_state_machine_as_test(ClusterMachine, settings=settings(FEW, max_examples=2))

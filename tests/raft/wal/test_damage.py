@@ -81,6 +81,7 @@ DAMAGE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("damage", "end"), list(product(DAMAGE, ["closed", "killed"])))
 def test_damage_to_any_file_is_harmless_or_reported(damage, end):
     intact, log, versions = write_log()

@@ -143,6 +143,7 @@ def lose(rng: Random, segments: Segments) -> None:
 DAMAGES = (truncate, flip, overwrite, insert, repeat, swap, duplicate, lose)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", DAMAGES, ids=lambda damage: damage.__name__)
 def test_a_log_damaged_in_one_way_is_refused_or_a_prefix(
     damage: Callable[[Random, Segments], None], seed: int
@@ -187,6 +188,7 @@ def _check(history: History, segments: Segments, step: int) -> None:
         assert prefix == len(history.model.states) - 1
 
 
+@pytest.mark.slow
 def test_a_log_that_is_whole_is_not_refused(seed: int) -> None:
     rng = Random(seed)
     for _ in range(60):

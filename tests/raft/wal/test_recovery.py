@@ -474,6 +474,7 @@ def test_a_damaged_record_that_a_later_one_knows_to_be_durable_is_corruption() -
     assert recover({1: bytes(damaged)}).torn == TornTail(1, FIRST_SEGMENT_BYTES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [0, 1, 31, 50])
 def test_no_byte_of_what_is_durable_can_change_unseen(step: int) -> None:
     log = log_of([persist(1, 1)], [persist(2, 1), persist(3, 1, term=2)])

@@ -111,6 +111,7 @@ def test_one_persist_is_one_record() -> None:
     assert writer.last_number == 2
 
 
+@pytest.mark.slow
 def test_a_very_large_persist_is_several_and_a_prefix_of_them_is_consistent() -> None:
     writer = WalWriter(Recovery().finish(), log_id=LOG)
     log = writer.begin_segment()
@@ -269,10 +270,12 @@ def live(disk: SimulatedDisk, rng: Random, *, groups: int) -> tuple[PersistModel
     return model, reported
 
 
+@pytest.mark.slow
 def test_every_crash_leaves_a_prefix_with_all_that_was_reported(seed: int) -> None:
     check_crashes(open_driver, Random(seed), lives=80)
 
 
+@pytest.mark.slow
 def test_a_crash_after_any_operation_of_one_life_is_survived(seed: int) -> None:
     def lived(stop_at: int | None) -> tuple[SimulatedDisk, PersistModel, int]:
         disk = SimulatedDisk(Random(seed), sector=64)
@@ -289,6 +292,7 @@ def test_a_crash_after_any_operation_of_one_life_is_survived(seed: int) -> None:
             assert model.prefix(open_driver(disk).load()) >= reported
 
 
+@pytest.mark.slow
 def test_no_flipped_bit_takes_away_what_was_reported(seed: int) -> None:
     rng = Random(seed)
     lives = []
@@ -353,10 +357,12 @@ def begin_without_sync(driver: WalStorage) -> None:
     driver._writer.synced(driver._writer.last_number)
 
 
+@pytest.mark.slow
 def test_a_driver_that_keeps_all_rules_loses_nothing() -> None:
     assert not loses(1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "owner", "name", "breach"),
     [

@@ -126,6 +126,7 @@ def test_what_go_accepts_is_accepted(expression: str) -> None:
     assert refusal(expression) == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("expression", "reason"),
     [
@@ -236,6 +237,7 @@ def test_a_refusal_shows_what_was_refused_but_not_all_of_it() -> None:
     assert len(str(refused.value)) < 120
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("piece", ["[:", "[[:", "{1", "{1,2", "(?:", "(", "\\Q", "[a", "|", "a"])
 def test_a_long_expression_is_read_in_one_pass(piece: str) -> None:
     assert refusal(piece * 50_000) != ""

@@ -172,6 +172,7 @@ def losses(
     return found
 
 
+@pytest.mark.slow
 def test_no_crash_while_the_file_is_replaced_loses_it() -> None:
     disk = Disk()
     snapshot = lived(disk)
@@ -195,6 +196,7 @@ def test_when_the_file_was_replaced_the_whole_of_it_is_safe() -> None:
     assert {each.event_clock for each in found} == {7, 8}
 
 
+@pytest.mark.slow
 def test_no_crash_while_a_crash_is_made_good_loses_the_file() -> None:
     disk = Disk()
     snapshot = lived(disk)
@@ -257,6 +259,7 @@ def test_other_orders_lose_the_file_so_the_disk_can_tell(
     assert losses(disk, steps(content), without_replacement) != []
 
 
+@pytest.mark.slow
 def test_what_serf_s_own_order_loses_is_found_by_our_start() -> None:
     disk = Disk()
     content = lived(disk).compacted()

@@ -26,11 +26,13 @@ def claim(elements: int, header: bytes = b"\xdc", width: int = 2) -> bytes:
     return header + elements.to_bytes(width, "big")
 
 
+@pytest.mark.slow
 @given(VALUES, st.binary(max_size=5))
 def test_a_whole_value_passes_whatever_follows(value: object, behind: bytes) -> None:
     check_claims(msgpack.packb(value) + behind)
 
 
+@pytest.mark.slow
 @given(VALUES, st.data())
 def test_an_array_that_is_cut_off_anywhere_is_refused(value: object, data: st.DataObject) -> None:
     packed = msgpack.packb([value] * 16)  # the first header is a long one

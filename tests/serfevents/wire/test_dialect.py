@@ -119,6 +119,7 @@ def test_a_signed_field_has_two_bounds(value: int, fits: bool) -> None:
             take_int({b"k": value}, b"k", -5, 9)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [0, 1, 15, 16, U16_MAX, U16_MAX + 1])
 def test_arrays_and_maps_of_any_size_are_written_as_msgpack_does(count: int) -> None:
     values = list(range(count))

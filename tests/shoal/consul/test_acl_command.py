@@ -55,6 +55,7 @@ def acl(
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "policies", "services"),
     [

@@ -140,6 +140,7 @@ def test_a_reload_leaves_results_maintenance_and_checks_by_http_as_they_are(
     with_agent(read, then)
 
 
+@pytest.mark.slow
 def test_a_watch_runs_its_command_at_each_change_until_files_say_otherwise(tmp_path: Path) -> None:
     seen = tmp_path / "seen"
     by_shell = {"type": "key", "key": "a", "handler": f"cat >> {seen}; echo $CONSUL_INDEX >&2"}
@@ -434,6 +435,7 @@ async def _has(agent: ServingAgent, check_id: str, expected: tuple[str, str]) ->
     return (await checks(agent)).get(check_id) == expected
 
 
+@pytest.mark.slow
 def test_a_member_whose_tags_make_no_sense_is_a_node_like_others(tmp_path: Path) -> None:
     tags = {"role": "consul", "dc": "dc1", "port": "what?", "wan_join_port": "what?"}
 
@@ -445,6 +447,7 @@ def test_a_member_whose_tags_make_no_sense_is_a_node_like_others(tmp_path: Path)
     with_agent(configured(tmp_path), then)
 
 
+@pytest.mark.slow
 def test_a_member_that_the_catalog_refuses_holds_up_no_others(tmp_path: Path) -> None:
     tags = {"role": "node", "dc": "dc1"}
 
@@ -606,6 +609,7 @@ def test_the_servers_are_told_where_an_agent_is(
     with_agent(configured(tmp_path), is_known)
 
 
+@pytest.mark.slow
 def test_who_joins_is_in_the_catalog_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -331,6 +331,7 @@ def test_the_exit_code_of_a_program_is_the_state(code: int, state: str) -> None:
     run(test())
 
 
+@pytest.mark.slow
 def test_a_program_that_takes_too_long_is_killed_with_its_children(tmp_path: Path) -> None:
     async def test() -> None:
         command = f"(sleep 60; touch {tmp_path}/late) & echo $! > {tmp_path}/child; wait"

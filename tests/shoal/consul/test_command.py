@@ -263,6 +263,7 @@ def test_a_failed_command_under_a_lock_is_told_of(
     assert ended == (code, "", "Error running handler: exit status 3\n")
 
 
+@pytest.mark.slow
 def test_a_lock_with_two_places_lets_two_in_and_a_third_wait(shell: Shell) -> None:
     program = [sys.executable, "-m", "shoal", "consul", "lock", "-pass-stdin", "-n=2", "locks/c"]
     holders = [
@@ -286,6 +287,7 @@ def test_a_lock_with_two_places_lets_two_in_and_a_third_wait(shell: Shell) -> No
     assert shell("lock", "-n=2", "locks/c", "echo in")[1] == "in\n"
 
 
+@pytest.mark.slow
 def test_a_command_runs_on_the_nodes_that_allow_it(shell: Shell) -> None:
     code, told, _ = shell("exec", "-wait=1s", "echo out; echo err >&2; exit 3")
 
@@ -375,6 +377,7 @@ def test_the_version_is_an_option_as_well(shell: Shell) -> None:
     assert shell("--version") == shell("version")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", [signal.SIGTERM, signal.SIGINT])
 @pytest.mark.parametrize(("words", "code"), [("watch -type=key -key=a", 0), ("exec", 1)])
 def test_a_command_that_is_stopped_ends_as_supervisors_expect(
@@ -391,6 +394,7 @@ def test_a_command_that_is_stopped_ends_as_supervisors_expect(
     assert stopped.returncode == code
 
 
+@pytest.mark.slow
 def test_every_command_tells_how_it_is_used(shell: Shell) -> None:
     listed = re.findall(r"^ {4}([\w-]+)", shell("-help")[1], re.MULTILINE)
     assert len(listed) > 20

@@ -54,6 +54,7 @@ JOBS: dict[str, Callable[[State, int], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job", JOBS)
 def test_the_records_read_grow_no_faster_than_the_job(
     job: str, monkeypatch: pytest.MonkeyPatch

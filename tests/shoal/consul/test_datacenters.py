@@ -125,6 +125,7 @@ def test_a_server_refuses_to_pass_on_what_makes_no_sense(
     assert asyncio.run(answer(b"\xc1")) == refusal
 
 
+@pytest.mark.slow
 def test_an_answer_of_any_size_gets_through(pair: tuple[Server, Server], client: Server) -> None:
     _, west = pair
     for number in range(12):  # more than a frame between agents has
@@ -149,6 +150,7 @@ def test_a_client_waits_for_news_from_another_datacenter(
         assert waiting.result(timeout=60)[0]["ModifyIndex"] > index
 
 
+@pytest.mark.slow
 def test_an_event_of_a_client_is_heard_in_another_datacenter(
     pair: tuple[Server, Server], client: Server
 ) -> None:
@@ -196,6 +198,7 @@ def test_a_query_that_fails_over_answers_with_addresses_that_can_be_reached(
     assert [str(record) for record in answer.additional[0]] == ["198.18.0.1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pair", "environment"),
     [({}, "wan"), ({"translate_wan_addrs": True}, "translate")],
@@ -213,6 +216,7 @@ def test_two_datacenters_answer_as_recorded(pair: tuple[Server, Server], environ
     assert done.returncode == 0, done.stdout[-6000:] + done.stderr
 
 
+@pytest.mark.slow
 def test_a_second_datacenter_has_the_tokens_of_the_first() -> None:
     master = "11111111-2222-3333-4444-555555555555"
     tokens = {"master": master, "agent": master}

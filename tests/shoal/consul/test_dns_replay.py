@@ -16,6 +16,7 @@ from tests.shoal.consul.recorded import RECORDS, recording
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["default", "ttl", "limits", "domain", "acl"])
 def test_questions_get_the_recorded_answers(name: str, tmp_path: Path) -> None:
     recorded = recording("dns")["environments"][name]

@@ -35,6 +35,7 @@ def port_of(consul: Server) -> int:
     return int(member["Tags"]["port"])
 
 
+@pytest.mark.slow
 def test_only_calls_of_an_agent_are_answered() -> None:
     get = encode_command(Get("secret"))
     put = encode_request(Command(1, 1, 1, encode_command(Put("secret", b"other"))))

@@ -44,6 +44,7 @@ def keys(consul: Server, token: str = "") -> list[tuple[bool, str, int, dict[str
     return [(each["WAN"], each["Datacenter"], each["NumNodes"], each["Keys"]) for each in pools]
 
 
+@pytest.mark.slow
 def test_a_key_is_changed_in_all_pools_from_any_agent(start: Start) -> None:
     east = start(node_name="east1")
     west = start(node_name="west1", datacenter="dc2", join_wan=(port(east, wan=True),))

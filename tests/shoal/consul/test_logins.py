@@ -321,6 +321,7 @@ def published(key: Any, name: str) -> dict[str, Any]:
     return told | {"kid": name}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("discovers", [False, True])
 def test_an_issuer_is_asked_for_its_keys_once(consul: Server, *, discovers: bool) -> None:
     answers: dict[str, Any] = {"/keys": {"keys": [published(KEY, "k1"), published(OTHER, "k2")]}}

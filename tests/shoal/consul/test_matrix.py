@@ -63,6 +63,7 @@ def test_every_route_has_a_row() -> None:
     assert {(method, path) for path in ROUTES for method in ROUTES[path]} - known == set()
 
 
+@pytest.mark.slow
 def test_each_right_is_good_for_what_the_table_says(ours: Answers) -> None:
     found = {row: told(answers) for row, answers in ours.items()}
     found["PUT /v1/agent/leave"] = found["PUT /v1/agent/leave"].replace("nobody", "agent:write")

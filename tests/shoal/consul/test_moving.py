@@ -40,6 +40,7 @@ def restore(
     return restored
 
 
+@pytest.mark.slow
 def test_a_snapshot_brings_keys_rights_queries_and_nodes(restore: Callable[[Server], str]) -> None:
     guarded = {"acl_enabled": True, "acl_default_policy": "deny", "acl_tokens": {"master": MASTER}}
     with server(**guarded) as consul:

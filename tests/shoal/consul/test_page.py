@@ -64,6 +64,7 @@ def show(chromium: Browser, place: str, wanted: str) -> str:
     return text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("place", "wanted"),
     [
@@ -146,6 +147,7 @@ def test_the_page_is_usable_by_keyboard(chromium: Browser) -> None:
     assert (reached, labelled) == (True, True)
 
 
+@pytest.mark.slow
 def test_who_shows_no_token_is_told_why_there_is_little(chromium: Browser, consul: Server) -> None:
     with server(ui=True, acl_enabled=True, acl_default_policy="deny") as guarded:
         chromium.open(f"{guarded.url}/ui/")

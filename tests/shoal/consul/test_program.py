@@ -23,6 +23,7 @@ pytestmark = pytest.mark.real_time
 EXAMPLES = Path(__file__).parents[3] / "examples"
 
 
+@pytest.mark.slow
 def test_the_program_introduces_itself_and_runs(tmp_path: Path) -> None:
     number = tmp_path / "pid"
     ports = [f"-{name}-port=0" for name in ("http", "dns", "server", "serf-lan", "serf-wan")]
@@ -79,6 +80,7 @@ def test_the_client_of_that_name_can_still_be_imported() -> None:
     assert (done.stdout, done.stderr) == ("Consul\n", "")
 
 
+@pytest.mark.slow
 def test_an_agent_goes_on_when_its_full_disk_has_room_again(tmp_path: Path) -> None:
     """A limit for the sizes of its files stands for the disk."""
     ports = {name: free_port() for name in ("http", "dns", "server", "serf-lan", "serf-wan")}

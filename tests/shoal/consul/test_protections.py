@@ -173,6 +173,7 @@ def test_servers_do_not_start_without_the_certificates_that_they_have_to_check(
         pytest.fail("it has started")
 
 
+@pytest.mark.slow
 def test_commands_check_the_agent_unless_they_are_told_not_to(files: dict[str, Any]) -> None:
     with server(https_port=0, **files) as consul:
         address = "https://{}:{}".format(*consul.agent.https_address)

@@ -77,6 +77,7 @@ def web(ask: Ask) -> str:
     return token(ask, 'service "web" { policy = "write" }')[1]
 
 
+@pytest.mark.slow
 def test_no_member_takes_the_place_of_a_living_one_by_its_id(consul: Server, ask: Ask) -> None:
     (own,) = (each for each in ask("GET", "/v1/agent/members")[1] if each["Name"] == "test")
     place, id_ = f"{own['Addr']}:{own['Port']}", own["Tags"]["id"]
@@ -160,6 +161,7 @@ def test_an_alias_shows_only_what_its_token_may_read(ask: Ask, web: str) -> None
     assert outputs == ["Service db could not be found on node n", "All checks passing."]
 
 
+@pytest.mark.slow
 def test_an_agents_master_token_holds_at_the_agent_and_nowhere_else(ask: Ask) -> None:
     _, operator = token(ask, 'agent "test" { policy = "write" }')
     names = ("agent_master", "acl_agent_master_token")

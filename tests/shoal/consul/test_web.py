@@ -87,6 +87,7 @@ def test_a_number_that_nothing_holds_is_refused_by_name(
     assert told in refusal.value.read()
 
 
+@pytest.mark.slow
 def test_a_long_filter_takes_as_long_as_it_is(consul: Server) -> None:
     """A hundred thousand words: looking at the rest after each would take minutes."""
     began = time.process_time()
@@ -207,6 +208,7 @@ def test_the_silent_give_way_to_those_who_ask(
         assert all(map(is_ended, silent[:40]))
 
 
+@pytest.mark.slow
 def test_when_files_run_out_those_who_rest_give_way(
     consul: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -288,6 +290,7 @@ def test_https_without_certificates_is_refused() -> None:
         pytest.fail("it has started")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("module", [keys, transactions])
 def test_a_long_answer_takes_turns_with_probes_and_heartbeats(
     module: ModuleType, consul: Server, monkeypatch: pytest.MonkeyPatch

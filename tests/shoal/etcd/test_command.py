@@ -16,6 +16,7 @@ from tests.shoal.ports import free_port
 pytestmark = pytest.mark.real_time
 
 
+@pytest.mark.slow
 def test_systemd_is_told_when_it_serves_and_sees_a_clean_end(tmp_path: Path) -> None:
     port = free_port()
     urls = {

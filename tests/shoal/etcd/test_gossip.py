@@ -39,6 +39,7 @@ def urls(*names: str) -> dict[str, str]:
     return {name: f"https://127.0.0.1:{free_port()}" for name in names}
 
 
+@pytest.mark.slow
 def test_gossip_is_encrypted_by_a_key_that_only_servers_get(tmp_path: Path) -> None:
     keys = asyncio.run(keys_of_three(tmp_path))
 
@@ -65,6 +66,7 @@ async def keys_of_three(tmp_path: Path) -> set[tuple[bytes, ...]]:
         return {server.node.machine.keys for server in (*founders, late)}
 
 
+@pytest.mark.slow
 def test_the_key_is_not_told_to_a_certificate_of_another_authority(tmp_path: Path) -> None:
     asyncio.run(ask_with_wrong_certificate(tmp_path))
 

@@ -95,6 +95,7 @@ def exchange(bodies: Sequence[bytes], window: int, rng: Random) -> dict[int, byt
                 client.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
 
 
+@pytest.mark.slow
 @given(
     sizes=st.lists(st.sampled_from([0, 1, 5, 16_384, 16_385, 70_000, 200_000]), min_size=1),
     window=st.sampled_from([1_000, 65_535, 1 << 20]),

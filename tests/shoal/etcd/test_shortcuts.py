@@ -125,6 +125,7 @@ def run(requests: list[tuple[str, Any]]) -> tuple[list[Any], bytes]:
     return answers, replica.snapshot()
 
 
+@pytest.mark.slow
 @given(st.lists(REQUESTS, min_size=1, max_size=12))
 def test_who_takes_a_shortcut_gets_the_same_answers_and_leaves_the_same_state(
     requests: list[tuple[str, Any]],

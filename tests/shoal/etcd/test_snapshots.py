@@ -62,6 +62,7 @@ def test_a_real_snapshot_has_its_revisions_leases_and_users() -> None:
     assert state.users.users["root"].roles == {"r"}
 
 
+@pytest.mark.slow
 def test_what_we_write_is_read_as_the_same_state() -> None:
     state = State()
     etcd = state.etcd
@@ -83,6 +84,7 @@ def test_what_we_write_is_read_as_the_same_state() -> None:
     assert copy.export() == state.export()
 
 
+@pytest.mark.slow
 def test_a_server_that_joins_while_a_snapshot_is_restored_has_all_of_it() -> None:
     state = State()
     for number in range(3):
@@ -105,6 +107,7 @@ def test_a_server_that_joins_while_a_snapshot_is_restored_has_all_of_it() -> Non
 rows = st.dictionaries(st.binary(max_size=9), st.sampled_from([b"", b"v", b"v" * 5000]), max_size=9)
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.binary(min_size=1, max_size=5), rows, max_size=4), st.integers(1, 400))
 def test_buckets_are_read_as_they_were_written(
     buckets: dict[bytes, dict[bytes, bytes]], times: int

@@ -26,6 +26,7 @@ METHODS = CHANGES | READS
 VECTORS = sorted((Path(__file__).parent / "vectors").glob("*.json"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", VECTORS, ids=lambda path: path.stem)
 def test_our_answers_are_those_of_a_real_etcd(path: Path) -> None:
     vectors = json.loads(path.read_text())

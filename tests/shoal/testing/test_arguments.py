@@ -42,6 +42,7 @@ def command_line(host: Any) -> list[str]:
     return [host.name, "--join", *host.others]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("program", "arguments"),
     [
@@ -128,6 +129,7 @@ def main(argv=sys.argv[1:]):
 """
 
 
+@pytest.mark.slow
 def test_a_default_of_the_command_line_is_that_of_the_process(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

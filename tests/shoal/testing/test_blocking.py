@@ -61,6 +61,7 @@ def count(name: str, address: str, *others: str) -> None:
             time.sleep(random.uniform(0.5, 3.0))
 
 
+@pytest.mark.slow
 def test_a_counter_gives_out_each_number_once() -> None:
     async def test(cluster: Cluster) -> None:
         await cluster.run(count, virtual_minutes=0.8)
@@ -110,6 +111,7 @@ def test_work_after_a_lost_lock_is_found() -> None:
     assert re.search(r" n[23] prints leads", told)
 
 
+@pytest.mark.slow
 def test_a_node_without_a_directory_is_a_client() -> None:
     def program(name: str, address: str, *others: str) -> None:
         if name == "n1":
@@ -175,6 +177,7 @@ def test_a_program_that_catches_every_exception_still_ends() -> None:
     run(program)
 
 
+@pytest.mark.slow
 def test_a_program_that_fails_ends_the_test_and_all_threads() -> None:
     def program(name: str) -> None:
         time.sleep(1.0 if name == "n2" else 100.0)
@@ -214,6 +217,7 @@ def test_exit_codes_say_whether_a_program_is_started_again() -> None:
     assert [what for *_, what in cluster.story][-1] == "has ended"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_parameter", [False, True])
 def test_a_script_has_its_arguments(has_parameter: bool) -> None:
     def script(argv: list[str] | None = None) -> None:
@@ -379,6 +383,7 @@ def test_hosts_may_share_a_module_with_locks() -> None:
     assert (LOCK, Shared.lock) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("end", "code"),
     [
@@ -421,6 +426,7 @@ def test_an_error_is_heard_though_a_thread_goes_on() -> None:
 # --- time
 
 
+@pytest.mark.slow
 def test_sleep_holds_up_the_program_and_not_its_node() -> None:
     def program(name: str, address: str, *others: str) -> None:
         with server(name, address, others) as node, node.lock(name, ttl=1.0) as lock:

@@ -203,6 +203,7 @@ def run(check: Callable[[Cluster], object]) -> None:
     play(test, 1, ("n1", "n2", "n3"))
 
 
+@pytest.mark.slow
 def test_nothing_acknowledged_is_lost() -> None:
     run(lambda cluster: cluster.check_kept(r"accepts (n1\S+)"))
     run(lambda cluster: cluster.check_kept(r"accepts (\S+)", among=cluster.found(r"\S+$")))

@@ -13,6 +13,7 @@ import shoal.testing
 from shoal.testing.runner.decorator import play
 
 
+@pytest.mark.slow
 @shoal.testing.faults(servers=3, seeds=3)
 async def test_each_second_runs_once(cluster: shoal.testing.Cluster) -> None:
     await cluster.run(cron.main, virtual_minutes=3)

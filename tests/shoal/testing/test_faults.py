@@ -36,6 +36,7 @@ async def count(name: str, address: str, *others: str) -> None:
             await asyncio.sleep(random.random())
 
 
+@pytest.mark.slow
 def test_a_failure_tells_how_to_repeat_it(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     async def test(cluster: Cluster) -> None:
         await cluster.run(count, virtual_minutes=1)
@@ -124,6 +125,7 @@ def test_a_program_that_fails_is_shown_at_its_end() -> None:
     assert format_failure(failed.value.cluster).endswith("n1 ends with ValueError: no more than 4")
 
 
+@pytest.mark.slow
 def test_a_long_test_is_not_tried_for_ever_with_fewer_faults(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -147,6 +149,7 @@ def test_a_long_test_is_not_tried_for_ever_with_fewer_faults(
     assert tried(0.0) < 4 < tried(60.0)
 
 
+@pytest.mark.slow
 def test_each_run_of_a_test_has_faults_of_its_own() -> None:
     async def program() -> None:
         """Do nothing."""
@@ -164,6 +167,7 @@ def test_each_run_of_a_test_has_faults_of_its_own() -> None:
     assert play(test, 1, NAMES, [number]).faults == cluster.faults[number:]
 
 
+@pytest.mark.slow
 def test_a_seed_is_the_same_run_each_time() -> None:
     async def show(name: str) -> None:
         while True:
@@ -189,6 +193,7 @@ print(hashlib.sha256(repr(play(test, 1, ("n1", "n2", "n3")).story).encode()).hex
 """
 
 
+@pytest.mark.slow
 def test_a_seed_is_the_same_run_in_each_process() -> None:
     stories = {
         subprocess.run(
@@ -299,6 +304,7 @@ def test_programs_that_stand_still_are_ended_too() -> None:
     assert sorted(ended) == list(NAMES)
 
 
+@pytest.mark.slow
 def test_nothing_fails_in_the_last_half_minute() -> None:
     async def program(name: str, address: str, *others: str) -> None:
         async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
@@ -313,6 +319,7 @@ def test_nothing_fails_in_the_last_half_minute() -> None:
     play(test, 1, NAMES)
 
 
+@pytest.mark.slow
 def test_copies_that_differ_are_found() -> None:
     async def test(cluster: Cluster) -> None:
         await cluster.run(count, virtual_minutes=0.2)

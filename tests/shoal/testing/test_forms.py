@@ -25,6 +25,7 @@ def minutes() -> float:
     return 0.1
 
 
+@pytest.mark.slow
 @faults
 async def test_brackets_may_be_left_out(cluster: Cluster) -> None:
     await cluster.run(program, virtual_minutes=0.1)
@@ -46,6 +47,7 @@ async def test_the_first_parameter_is_the_cluster_if_none_has_its_name(
     await world.run(program, virtual_minutes=minutes)
 
 
+@pytest.mark.slow
 @faults(seeds=12)  # some of them side by side
 async def test_each_run_has_an_own_folder(cluster: Cluster, tmp_path: Path) -> None:
     await cluster.run(program, virtual_minutes=0.1)

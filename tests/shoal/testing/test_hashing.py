@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import sys
 
+import pytest
+
 from shoal.testing import Cluster
 from shoal.testing.runner.decorator import play
 
@@ -39,6 +41,7 @@ def printed(seed: int) -> list[str]:
     return play(test, seed, NAMES).printed
 
 
+@pytest.mark.slow
 def test_each_process_has_its_own_hash_of_a_text() -> None:
     one, same, other = map(printed, (1, 1, 2))
 

@@ -12,6 +12,8 @@ from attrs import define
 
 from shoal.testing import Cluster, faults
 
+pytestmark = pytest.mark.slow
+
 
 @define
 class Purse:

@@ -111,6 +111,7 @@ def calm() -> Cluster:
     return run()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind not in ELSEWHERE])
 def test_each_fault_is_felt(kind: str, calm: Cluster) -> None:
     assert SEEN[kind](run(Fault(AT, kind, "n1", LASTS)))
@@ -142,6 +143,7 @@ def test_a_partitioned_node_gets_outcome_unknown_despite_a_long_timeout() -> Non
     assert set(printed) == {"n1 does not know"}
 
 
+@pytest.mark.slow
 def test_a_clock_is_right_again_before_the_end() -> None:
     async def test(cluster: Cluster) -> None:
         await cluster.run(write, virtual_minutes=1)
@@ -158,6 +160,7 @@ def test_the_first_start_is_hit_in_every_other_run() -> None:
     assert sum(at < 1.0 for at in first) > 20
 
 
+@pytest.mark.slow
 def test_a_pause_is_longer_than_a_lock_lasts() -> None:
     async def lead(name: str, address: str, *others: str) -> None:
         async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
@@ -239,6 +242,7 @@ def test_a_lock_that_is_granted_late_is_renewed_in_time() -> None:
     play(test, 1, ("n1",), planned=[])
 
 
+@pytest.mark.slow
 def test_tasks_that_are_ready_together_run_in_another_order_with_each_seed() -> None:
     async def program() -> None:
         async def say(number: int) -> None:

@@ -20,6 +20,8 @@ import shoal.sync
 from shoal.testing import Cluster
 from shoal.testing.runner.decorator import play
 
+pytestmark = pytest.mark.slow
+
 #: A package as people write it: what it knows of itself lies in several modules.
 FILES = {
     "__init__.py": "",

@@ -14,6 +14,8 @@ import shoal.sync
 from shoal.testing import Cluster
 from shoal.testing.strategies import Call, Scenario, calls, play, scenarios
 
+pytestmark = pytest.mark.slow
+
 _PHASES = (Phase.generate, Phase.shrink)
 
 

@@ -153,6 +153,7 @@ def look():
 """
 
 
+@pytest.mark.slow
 def test_modules_that_have_clocks_of_their_own_see_virtual_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -223,6 +224,7 @@ def test_whatever_writes_to_the_output_is_heard(caplog: pytest.LogCaptureFixture
     assert caplog.messages == ["logs"] * 2
 
 
+@pytest.mark.slow
 def test_each_process_has_a_name_and_a_number() -> None:
     def program(name: str) -> None:
         assert {socket.gethostname(), socket.getfqdn(), platform.node(), os.uname()[1]} == {name}
@@ -244,6 +246,7 @@ def test_each_process_has_a_name_and_a_number() -> None:
     assert before == (os.getpid(), socket.gethostname())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_blocking", [False, True])
 def test_a_program_that_is_cancelled_is_started_again(is_blocking: bool) -> None:
     async def work() -> None:

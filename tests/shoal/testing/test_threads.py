@@ -55,6 +55,7 @@ def test_a_thread_watches_while_the_program_works() -> None:
     assert run(program) == ["0", "1", "2"]
 
 
+@pytest.mark.slow
 def test_workers_share_a_queue() -> None:
     def program() -> None:
         tasks: queue.Queue[int] = queue.Queue(maxsize=2)

@@ -32,6 +32,7 @@ def pem(authority: Authority) -> Mapping[str, str]:
     }
 
 
+@pytest.mark.slow
 def test_servers_copy_the_log_by_tls(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     keys = dict(pem(authority))

@@ -43,6 +43,7 @@ def received(raw: socket.socket) -> bytes:
     return raw.recv(size, socket.MSG_WAITALL)
 
 
+@pytest.mark.slow
 def test_a_request_that_is_cut_anywhere_is_refused() -> None:
     feed = open_reader()
     for request in requests():

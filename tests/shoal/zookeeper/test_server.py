@@ -90,6 +90,7 @@ def test_a_client_sees_its_own_writes_and_their_times(connect: Clients) -> None:
     assert client.create("/own/n-", sequence=True) == "/own/n-0000000000"
 
 
+@pytest.mark.slow
 def test_requests_that_are_sent_together_are_done_in_order(connect: Clients) -> None:
     client = connect()
     client.create("/together")
@@ -100,6 +101,7 @@ def test_requests_that_are_sent_together_are_done_in_order(connect: Clients) -> 
     assert sorted(map(int, children)) == [n for n in range(200) if n != 7]
 
 
+@pytest.mark.slow
 def test_an_event_comes_before_the_change_that_caused_it_is_seen(connect: Clients) -> None:
     watcher, writer = connect(), connect()
     writer.create("/watched", b"0")
@@ -169,6 +171,7 @@ def test_a_list_goes_with_its_node(connect: Clients) -> None:
     assert stranger.get("/again")[0] == b"free"
 
 
+@pytest.mark.slow
 def test_a_session_its_watches_and_its_nodes_outlive_a_stop_of_the_server(
     server: RunningServer, connect: Clients
 ) -> None:

@@ -38,6 +38,7 @@ UNTOLD = {Code.NO_AUTH, Code.UNIMPLEMENTED}
 LASTING = 10**9
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", VECTORS, ids=lambda path: path.stem)
 def test_our_answers_and_events_are_those_of_a_real_zookeeper(path: Path) -> None:
     items = json.loads(path.read_text())["items"]
