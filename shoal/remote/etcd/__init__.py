@@ -6,7 +6,8 @@
 | requests.py, results.py | between the commands of `kvstore` and etcd's messages |
 | watches.py | all watches of a client, on one stream |
 | endpoints.py | failover, authentication, and which requests may be repeated |
-| transport.py, grpc_channel.py | the interface to the network, and its implementation |
+| transport.py | the interface to the network |
+| dialer.py, grpc_channel.py | its implementation on `grpcio` |
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from shoal.engine import backend
-from shoal.remote.etcd.transport import Dialer, needs_extra
+from shoal.remote.etcd.dialer import Dialer, needs_extra
 
 if TYPE_CHECKING:
     from shoal.remote.base import RemoteStore, Tls

@@ -21,7 +21,8 @@ from shoal.errors import Refused
 from shoal.etcd_api import pb
 from shoal.net.addresses import format_address
 from shoal.remote.base import RemoteStore
-from shoal.remote.etcd.transport import Channel, Dialer, Metadata, RpcError
+from shoal.remote.etcd.dialer import Dialer
+from shoal.remote.etcd.transport import Channel, Metadata, RpcError
 from shoal.remote.inline import is_inline, move_to_loop
 
 LOGGER = logging.getLogger("shoal.remote")

@@ -20,8 +20,9 @@ from shoal.errors import Unreachable
 from shoal.etcd_api import pb
 from shoal.remote.base import CLOSED, RemoteStore
 from shoal.remote.etcd import endpoints, requests, results
+from shoal.remote.etcd.dialer import Dialer
 from shoal.remote.etcd.endpoints import Endpoints, Method
-from shoal.remote.etcd.transport import Dialer, RpcError
+from shoal.remote.etcd.transport import RpcError
 from shoal.remote.etcd.watches import Subscription, WatchStream
 from shoal.remote.url import Url
 

@@ -1,16 +1,9 @@
-"""The interface between the etcd client and the network. `shoal.testing` has another `Dialer`."""
+"""The interface between the etcd client and the network."""
 
 from __future__ import annotations
 
-import ssl
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from os import PathLike
-from pathlib import Path
+from collections.abc import Callable
 from typing import Protocol, TypeAlias
-
-from memberlist.node import Address
-from shoal.errors import Refused, describe_os_error
 
 Metadata: TypeAlias = tuple[tuple[str, str], ...]
 
@@ -54,71 +47,3 @@ class Channel(Protocol):
 
     def close(self) -> None:
         """Close the connection; calls in flight fail."""
-
-
-class MissingExtra(Refused, ImportError):
-    """A package that the etcd client needs is not installed."""
-
-
-@contextmanager
-def needs_extra() -> Iterator[None]:
-    """Explain a failed import of `grpcio` or `protobuf`."""
-    try:
-        yield
-    except ModuleNotFoundError as error:
-        text = f"etcd:// needs the module {error.name}: pip install 'shoal[etcd-client]'"
-        raise MissingExtra(text) from error
-
-
-class Dialer:
-    """Opens channels through `grpcio`.
-
-    Attributes:
-        is_thread_safe: Whether calls may bypass the background thread.
-    """
-
-    is_thread_safe = True
-
-    def __init__(self, tls: object, *, is_encrypted: bool) -> None:
-        with needs_extra():
-            from shoal.remote.etcd.grpc_channel import GrpcChannel  # noqa: PLC0415
-
-        self._channel = GrpcChannel
-        self._pem = read_certificates(tls) if is_encrypted else None
-
-    def limit(self, timeout: float) -> float:
-        """Return the timeout of requests."""
-        return timeout
-
-    def open(self, address: Address) -> Channel:
-        """Return a channel, which connects at its first use."""
-        return self._channel(address, self._pem)
-
-
-def read_certificates(tls: object) -> tuple[bytes | None, ...]:
-    """Return the certificate authority, the client's certificate and its key, each in PEM."""
-    files = () if tls is None else (tls,) if isinstance(tls, str | PathLike) else tls
-    if not isinstance(files, tuple | list) or len(files) not in {0, 1, 3}:
-        raise TypeError(
-            "tls for etcds:// must be the file of a certificate authority, or three files:"
-            " authority, certificate, key. gRPC cannot use an ssl.SSLContext"
-        )
-    contents: list[bytes | None] = [None] * 3
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # gRPC would fail later, without a reason
-    try:
-        for number, file in enumerate(files):
-            contents[number] = Path(file).read_bytes().removeprefix(b"\xef\xbb\xbf")
-        if files:
-            context.load_verify_locations(files[0])
-        if len(files) == 3:
-            context.load_cert_chain(files[1], files[2], password=b"")
-    except ssl.SSLError as error:
-        raise ValueError(
-            f"tls: cannot use {', '.join(map(str, files))}: the files must be in PEM, and the"
-            " private key must match the certificate and have no password"
-        ) from error
-    except OSError as error:
-        raise ValueError(
-            f"tls: cannot read {error.filename}: {describe_os_error(error)}"
-        ) from error
-    return tuple(contents)

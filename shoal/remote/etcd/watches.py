@@ -198,7 +198,7 @@ class WatchStream:
     def _advance(self, revision: int) -> None:
         """Handle a progress report.
 
-        Before 3.4.31 and 3.5.13, a report can overtake events. A subscription therefore trusts a
+        In older etcd releases, a report can overtake events. A subscription therefore trusts a
         report only when a later one arrives, a second or more afterwards, with no event in between.
         """
         now = self._loop.time()

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from memberlist import Address
-from shoal.remote.etcd.transport import Channel, Dialer
+from shoal.remote.etcd.dialer import Dialer
+from shoal.remote.etcd.transport import Channel
 from shoal.testing.sim.host import current
 from shoal.testing.sim.nodes import PATIENCE
 

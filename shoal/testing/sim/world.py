@@ -18,7 +18,7 @@ from shoal.member.core import MemberCore
 from shoal.node.core import NodeCore
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer
-from shoal.remote.etcd.transport import Dialer
+from shoal.remote.etcd.dialer import Dialer
 from shoal.remote.shoal import ShoalServers
 from shoal.testing.sim.dialer import SimulatedDialer
 from shoal.testing.sim.disk import Disk
