@@ -71,9 +71,9 @@ async def measure_calls(shop):
     return calls / (time.monotonic() - end + SECONDS)
 
 
-async def provoke_stalls(node, shop):
+async def provoke_stalls(node, shop, term):
     state = node.machine.store.raft
-    term, began = state.term, time.monotonic()
+    began = time.monotonic()
     await shop.call(Inventory.compute, 5.0)
     report = f"five-second command: {state.term - term} elections; "
     await shop.call(Inventory.grow, 1_900_000)
@@ -99,10 +99,11 @@ async def serve_shoal(task, name, address, *others):
             with suppress(shoal.NotDeployed):
                 await shop.call(Inventory.add, "pen", 1)
                 break
+        term = node.machine.store.raft.term  # a later leader also counts its own election
         await asyncio.sleep(1)
         while node.machine.store.raft.role is not raft.Role.LEADER:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
-        work = measure_calls(shop) if task == "shoal" else provoke_stalls(node, shop)
+        work = measure_calls(shop) if task == "shoal" else provoke_stalls(node, shop, term)
         print(await work, flush=True)
         await asyncio.Event().wait()
 
