@@ -163,7 +163,7 @@ class FrameReader:
         del buffer[: self._offset]
         self._offset = 0
         if self.ended and buffer:
-            raise DecodeError("trailing", "there are bytes behind the footer")
+            raise DecodeError("trailing", "there are bytes after the footer")
 
     def _begin(self) -> None:
         head = bytes(self._buffer[: len(MAGIC)])
@@ -200,7 +200,7 @@ class FrameReader:
         if flags & COMPRESSED:
             payload = _inflate(payload)
         if self._tag not in {None, tag}:
-            raise DecodeError("malformed", "a payload goes on in a frame of another kind")
+            raise DecodeError("malformed", "a payload continues in a frame of another kind")
         if tag == FOOTER:
             return self._footer(flags, payload)
         self._hash.update(frame)
@@ -215,7 +215,7 @@ class FrameReader:
 
     def _footer(self, flags: int, payload: bytes) -> Frame:
         if flags & CONTINUED:
-            raise DecodeError("malformed", "the footer goes on")
+            raise DecodeError("malformed", "the footer spans more than one frame")
         if payload[:_HASH_SIZE] != self._hash.digest():
             raise DecodeError("damaged", "the hash of the stream is wrong")
         self.ended = True
@@ -231,5 +231,5 @@ def _inflate(payload: bytes) -> bytes:
     if inflater.unconsumed_tail:
         raise DecodeError("too-large", "a frame is larger than it may be when decompressed")
     if not inflater.eof or inflater.unused_data:
-        raise DecodeError("malformed", "a compressed frame is cut off, or goes on")
+        raise DecodeError("malformed", "a compressed frame is truncated or has trailing bytes")
     return found

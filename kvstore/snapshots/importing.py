@@ -206,12 +206,12 @@ class _Import(ABC):
                 old = last[NEW]
                 wanted = (tip, None) if old is None else (NO_LINK, tip)
                 if (link, before) != wanted or last[REVISION] >= revision:
-                    raise ImportRefused("a change does not go on from the one before")
+                    raise ImportRefused("a change does not follow its predecessor")
             else:
                 old = self._replaced(change)
             sequence = self._first + len(self._changes)
             if new is not None and new[SEQUENCE] != sequence:
-                raise ImportRefused("a change is not at its place")
+                raise ImportRefused("a change has the wrong sequence number")
             self._changes.append((revision, key, new, old, cause, link))
             self._tips[key] = sequence
             self._least = revision
@@ -314,7 +314,7 @@ class Importer(_Import):
     def _replaced(self, change: ChangeRow) -> Record | None:
         _, _, _, before, _, link = change
         if isinstance(before, int) or link != NO_LINK:
-            raise ImportRefused("a change goes on from one that is not there")
+            raise ImportRefused("the predecessor of a change is missing")
         if before is not None and (
             before[MOD_REVISION] > self._numbers["floor"] or before[SEQUENCE] >= self._first
         ):
@@ -368,7 +368,7 @@ class Continuation(_Import):
             and history.first_after(numbers["floor"]) == numbers["floor_sequence"]
             and base.config.separator == self._config.separator
         ):
-            raise ImportRefused("the export does not go on from this state")
+            raise ImportRefused("the export does not continue from this state")
         self._base = base
         self._tree = base.tree
         # Directories get their numbers only after everything was checked.
@@ -429,7 +429,7 @@ class Continuation(_Import):
         if tombstone < self._numbers["floor_sequence"]:
             tombstone = NO_LINK
         if isinstance(before, int) or shared(before) != shared(old) or link != tombstone:
-            raise ImportRefused("a change does not go on from the one before")
+            raise ImportRefused("a change does not follow its predecessor")
         return old
 
     def _dependencies(self) -> tuple[set[str], set[str]]:

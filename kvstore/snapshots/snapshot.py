@@ -363,7 +363,7 @@ class SnapshotReader(Generic[Restored]):
             header[name] = value
         since = header.pop(_SINCE_NAME, None)
         if since is not None and type(since) is not int:
-            raise DecodeError("bad-field", "a snapshot goes on from an index")
+            raise DecodeError("bad-field", "snapshot.since is not a valid index")
         minor = header.pop(_MINOR_NAME, None)
         self._is_later = isinstance(minor, int) and minor > MINOR
         self._is_whole = since is None
@@ -373,7 +373,7 @@ class SnapshotReader(Generic[Restored]):
         footer = dict(_read_pairs(payload))
         counts = {name: count for name, count in footer.items() if name in SECTIONS}
         if counts != self._counts:
-            raise DecodeError("damaged", "the footer counts other rows than there are")
+            raise DecodeError("damaged", "the footer counts a different number of rows")
         digest = footer.get(_DIGEST_NAME)
         if digest is not None and type(digest) is not int:
             raise DecodeError("bad-field", "a digest is a number")

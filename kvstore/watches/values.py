@@ -106,7 +106,7 @@ class WatchSpec:
     def __attrs_post_init__(self) -> None:
         chosen = [text for text in (self.key, self.prefix, self.start) if text is not None]
         if len(chosen) != 1 or (self.end is not None and self.start is None):
-            raise ValueError("a watch is of a key, of a prefix, or of a start and an end")
+            raise ValueError("a watch needs exactly one of: key, prefix, or start and end")
         _check_selected(self)
         if self.from_revision is not None:
             check_whole("from_revision", self.from_revision, 1)
@@ -180,7 +180,7 @@ def check_visible(spec: WatchSpec, actor: Actor) -> None:
         return
     check_actor(actor)
     if actor is not None and is_hidden(spec):
-        raise ValueError("hidden keys are for the program itself to watch: leave out actor")
+        raise ValueError("a token cannot watch hidden keys: pass actor=UNRESTRICTED")
 
 
 @attrs.frozen

@@ -440,7 +440,7 @@ SESSION = ("s1", None, "release", 0, b"", "", b"", 4, None)
         (forged((HEADER, [("a", 1, 2)])), "malformed: the header or the footer"),
         (forged((HEADER, [(1, 1)])), "malformed: the header or the footer"),
         (forged((HEADER, [("a", 1.5)])), "bad-field: the header holds something else"),
-        (forged((HEADER, [("snapshot.since", "x")])), "bad-field: a snapshot goes on from"),
+        (forged((HEADER, [("snapshot.since", "x")])), "bad-field: snapshot.since is not"),
         (forged(HEADER_FRAME, footer=[("digest", "x")]), "bad-field: a digest is a number"),
         (forged(HEADER_FRAME, footer=[1]), "malformed: the header or the footer"),
         (forged((HEADER, [("refuse", "quotas")]), QUOTAS), "bad-state: quotas are wrong"),
