@@ -15,7 +15,7 @@ COMMANDS = {
 }
 
 ABOUT = {
-    "show": "Verify the data directory of a stopped server, and print how far its log goes. Of "
+    "show": "Verify the data directory of a stopped server, and print its last log entry. Of "
     "several directories, the newest has the highest term, and among equal terms the highest "
     "entry. Nothing is changed. The exit code is 1 if the directory is damaged.",
     "recover": "Recover the store from one server's data directory, after a majority of the "

@@ -270,7 +270,7 @@ class ThreadEngine:
         try:
             with asyncio.Runner(loop_factory=self._make_loop) as runner:
                 runner.run(self._live())
-        except Exception as error:  # noqa: BLE001 - who waits for the start has to hear of it
+        except Exception as error:  # noqa: BLE001 - reported to the thread that awaits the start
             self._failure = str(error) or repr(error)
         finally:
             self._lock.release()

@@ -20,7 +20,7 @@ _T = TypeVar("_T")
 Read: TypeAlias = Callable[[object], Any]
 
 _KINDS: Final = {
-    str: "a text",
+    str: "a string",
     int: "a whole number",
     bool: "true or false",
     list: "a list",

@@ -56,23 +56,23 @@ class MemberMethods(BlockingWrapper[_Original]):
         """The state machine, for queries that have no method here; see `inspect`.
 
         Raises:
-            NotRunning: The member was not started, or has ended.
+            NotRunning: The member was not started, or has stopped.
         """
         return self._call(lambda: self._original.machine)
 
     @property
     def address(self) -> Address:
-        """The address at which others reach us."""
+        """The address at which other members reach this one."""
         return self._call(lambda: self._original.address)
 
     @property
     def members(self) -> tuple[Peer, ...]:
-        """All members that are alive, ourselves included."""
+        """All members that are alive, including this one."""
         return self._call(lambda: self._original.members)
 
     @property
     def known(self) -> tuple[Peer, ...]:
-        """All members, including those that failed or left not long ago: see `Peer.status`."""
+        """All members, including those that failed or left recently: see `Peer.status`."""
         return self._call(lambda: self._original.known)
 
     def leave(self) -> None:
@@ -84,7 +84,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         self._finish(self._original.leave)
 
     def close(self) -> None:
-        """Close everything at once, without notice to the others. A second call does nothing."""
+        """Close immediately, without notifying other members. A second call does nothing."""
         self._finish(self._original.close)
 
     def inspect(self, function: Callable[[Any], _T]) -> _T:
@@ -111,11 +111,11 @@ class MemberMethods(BlockingWrapper[_Original]):
         return self._call(lambda: self._original.distance(name))
 
     def metrics(self) -> str:
-        """Return our figures in the format that Prometheus reads; see `shoal.metrics.serve`."""
+        """Return the metrics in Prometheus's text format; see `shoal.metrics.serve`."""
         return self._call(self._original.metrics)
 
     def wait_for(self, count: int) -> None:
-        """Wait until at least `count` members are alive, ourselves included.
+        """Wait until at least `count` members are alive, including this one.
 
         Use `shoal.sync.timeout` to limit the wait.
         """
@@ -176,11 +176,12 @@ class MemberMethods(BlockingWrapper[_Original]):
     def events(self, *, limit: int = EVENTS_MAX) -> Items[Event]:
         """Return the events from now on, for `for`: see `Events`.
 
-        The stream ends when we have left. It raises `NameTaken` if another member has our name.
+        The stream ends when this member has left. It raises `NameTaken` if another member has the
+        same name.
 
         Args:
-            limit: The most events that wait for the reader. Beyond them the oldest are dropped, and
-                the reader gets `EventsLost`.
+            limit: The maximum number of buffered events. Beyond it the oldest are dropped, and the
+                reader gets `EventsLost`.
         """
         return Items(self, self._call(lambda: self._original.events(limit=limit)))
 
@@ -200,7 +201,7 @@ class MemberMethods(BlockingWrapper[_Original]):
             payload: Its data; at most 1024 bytes, unless `limits` allow more.
             nodes: Query only the members with these names; None for all members.
             tags: Query only members whose tags match these regular expressions.
-            timeout: Seconds to wait for responses; by default more in a larger cluster.
+            timeout: Seconds to wait for responses; the default grows with the cluster's size.
 
         Raises:
             Refused: The query is too large, or too many queries are open or in flight.
@@ -239,7 +240,7 @@ class Member(MemberMethods[member.Member]):
         key: Encrypts all traffic: 16, 24 or 32 bytes, or their base64 as `serf keygen` prints it.
             All members need the same key.
         directory: Where to save the members' addresses, to find the cluster after a restart.
-        profile: The timing: `lan`, `wan`, `local` (all on one machine), or a configuration.
+        profile: The timing: `lan`, `wan`, `local` (all on one host), or a configuration.
         limits: Limits of events and queries; by default Serf's, scaled to the profile.
 
     Raises:

@@ -51,22 +51,22 @@ SCENARIOS: dict[str, Scenario] = {
     "split-vote": Scenario(
         consensus.split_vote,
         "Raft: a split vote",
-        "Two candidates get half of the votes each, so neither leads. Their timers are drawn again,"
-        " and one runs out first.",
+        "Two candidates get half of the votes each, so neither wins. Their timers restart with"
+        " new random timeouts, and one expires first.",
         f"{_RAFT}, 3.4",
         nodes=4,
     ),
     "replication": Scenario(
         consensus.conflict,
         "Raft: replication, with a conflict repaired",
-        "A leader that is cut off goes on taking entries that it can't commit. When it is back, the"
+        "A leader that is cut off still accepts entries that it can't commit. When it is back, the"
         " new leader's log replaces them. Framed cells are committed.",
         f"{_RAFT}, 3.5",
     ),
     "partition": Scenario(
         consensus.partition,
         "Raft: a partition, and healing",
-        "The side with a quorum elects a leader and goes on; the other can commit nothing.",
+        "The side with a quorum elects a leader and continues; the other can commit nothing.",
         f"{_RAFT}, 3.6",
     ),
     "joint-change": Scenario(
@@ -128,7 +128,7 @@ SCENARIOS: dict[str, Scenario] = {
     "lifeguard": Scenario(
         membership.lifeguard,
         "Lifeguard: a slow member, with and without it",
-        "One member is too slow to get answers in time. Without Lifeguard it accuses healthy"
+        "One member is too slow to get answers in time. Without Lifeguard it suspects healthy"
         " members; with Lifeguard it doubts itself first.",
         _LIFEGUARD,
         speed=1,
@@ -159,7 +159,7 @@ SCENARIOS: dict[str, Scenario] = {
     ),
     "coordinates": Scenario(
         coordinates.settle,
-        "Vivaldi: coordinates find their places",
+        "Vivaldi: coordinates converge",
         "All nodes begin in one spot. A node moves a little with each round trip that it measures,"
         " until distances are good estimates of round trips.",
         "Dabek, Cox, Kaashoek and Morris, Vivaldi (2004)",

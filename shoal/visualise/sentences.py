@@ -165,7 +165,7 @@ def _ended(record: Record) -> str:
 _KINDS: Final[dict[str, str | Callable[[Record], str]]] = {
     "started": "{node} starts.",
     "ended": _ended,
-    "paused": "{node} is paused: its process gets no time.",
+    "paused": "{node} is paused: its process is not scheduled.",
     "resumed": "{node} continues.",
     "cut": "The link from {node} to {to} is cut.",
     "parted": "The network is partitioned: nothing gets from one side to another.",
@@ -227,7 +227,7 @@ _TYPES: Final[dict[str, str | Callable[[Record], str]]] = {
     "Packet": "{node} sends {to} an encrypted packet.",
     # Their events.
     "MemberSuspected": _suspected,
-    "SuspicionConfirmed": "{node} learns that one more suspects {member}: the time to refute"
+    "SuspicionConfirmed": "{node} learns that another member suspects {member}: the time to refute"
     " shrinks to {timeout:.2g} s in all (LHA-Suspicion).",
     "MemberRefuted": "{node} learns that {member} has refuted with a newer incarnation.",
     "AccusationRefuted": "{node} is said to be {claim}: it refutes with incarnation {incarnation}.",
@@ -235,7 +235,7 @@ _TYPES: Final[dict[str, str | Callable[[Record], str]]] = {
     "MemberUpdated": "{node} learns the new metadata or address of {member}.",
     "MemberJoined": "{node} learns that {member} has joined.",
     "MemberLeft": "{node} learns that {member} has left.",
-    "MemberForgotten": "{node} forgets {member}, which is long gone.",
+    "MemberForgotten": "{node} forgets {member}, which left or failed long ago.",
     "NodeRefused": "{node} refuses {member} as a member: {reason}.",
     "NameConflict": "{node} learns of two members with one name, and keeps the first.",
     "HealthChanged": "{node}'s health score is {score} (LHM): the higher, the longer it waits"

@@ -1,1 +1,1 @@
-"""The examples do what they say: the drivers on real loopback sockets, the scripts as processes."""
+"""Tests of the runtime: drivers on real loopback sockets, and commands as processes."""

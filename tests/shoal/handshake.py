@@ -1,4 +1,4 @@
-"""A handshake of TLS in memory."""
+"""An in-memory TLS handshake."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A toy machine that obeys the contract, and one way to run any machine on any driver.
+"""A toy state machine that obeys the contract, and a way to run any machine on any driver.
 
 Tests of drivers ask what a driver does with effects and sockets, so the toy does what it is told
 and reports every input as an event. A host gives the three drivers one blocking face: `call`,
@@ -40,7 +40,7 @@ class Told:
 
 
 class Toy:
-    """Do what `tell` says, remember every input, and answer as `react` says."""
+    """Emit the effects given to `tell`, record every input, and respond as `react` decides."""
 
     def __init__(self, address: Address, now: float) -> None:
         self.address = address

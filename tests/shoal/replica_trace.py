@@ -1,4 +1,4 @@
-"""Apply the entries that come in, one a line in hexadecimal, and tell what came of each.
+"""Apply log entries from standard input, one per line in hexadecimal, and print each result.
 
 A program of its own, so that every Python can run it: `test_python_versions.py` compares them.
 """

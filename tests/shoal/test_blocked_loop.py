@@ -23,7 +23,7 @@ SILENCE = 2.5
 
 
 @pytest.mark.parametrize("has_thread", [True, False])
-def test_a_member_lives_while_its_application_computes(*, has_thread: bool) -> None:
+def test_a_member_stays_alive_while_its_application_computes(*, has_thread: bool) -> None:
     """On the application's own event loop it dies, as it must when the whole process is stopped."""
     with shoal.sync.Member("a", bind="127.0.0.1:0", profile=QUICK, limits=LIMITS) as a:
 
@@ -107,7 +107,7 @@ def test_a_call_does_not_fail_because_its_application_computes(
     asyncio.run(story())
 
 
-def test_a_blocking_call_does_not_fail_because_something_holds_up_all_threads(
+def test_a_blocking_call_survives_a_pause_of_all_threads(
     tmp_path: Path,
 ) -> None:
     """As a C extension does that computes without letting other threads run."""

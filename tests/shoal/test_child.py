@@ -1,4 +1,4 @@
-"""A command that runs for as long as we hold its lock."""
+"""A child command that runs for as long as its lock is held."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def written(path: Path) -> str:
 
 
 @pytest.mark.slow
-def test_what_a_command_leaves_behind_ends_with_it(tmp_path: Path) -> None:
+def test_child_processes_of_a_command_end_with_it(tmp_path: Path) -> None:
     note = tmp_path / "pid"
     code = asyncio.run(supervise([*SHELL, f"sleep 60 & echo $! > {note}; exit 3"], os.environ))
     assert code == 3
@@ -45,7 +45,7 @@ def test_what_a_command_leaves_behind_ends_with_it(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_who_is_cancelled_leaves_no_process_even_one_that_ignores_signals(
+def test_cancellation_kills_even_processes_that_ignore_signals(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(child, "GRACE", 0.2)
@@ -63,7 +63,7 @@ def test_who_is_cancelled_leaves_no_process_even_one_that_ignores_signals(
     assert not is_alive(asyncio.run(story()))
 
 
-def test_a_signal_reaches_the_command_which_decides_what_it_means(tmp_path: Path) -> None:
+def test_signals_are_forwarded_to_the_command(tmp_path: Path) -> None:
     note = tmp_path / "ready"
 
     async def story() -> int:
@@ -79,7 +79,7 @@ def test_a_signal_reaches_the_command_which_decides_what_it_means(tmp_path: Path
     assert asyncio.run(story()) == 7
 
 
-def test_a_file_that_is_no_program_ends_as_in_a_shell(
+def test_a_non_executable_file_gives_the_shells_exit_code(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     picture = tmp_path / "picture"

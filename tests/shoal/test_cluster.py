@@ -1,4 +1,4 @@
-"""The main job as a user meets it: a process, its output and its exit code."""
+"""`shoal cluster` as a process: its output and its exit code."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def pool() -> Iterator[Running[Memberlist]]:
 # --- among themselves ------------------------------------------------------------------------
 
 
-def test_a_run_tells_a_story_and_ends_with_a_table() -> None:
+def test_a_run_prints_a_timeline_and_a_summary_table() -> None:
     pipe = subprocess.PIPE
     arguments = command("--duration", "600", "--seed", "1", "--members", "4")
     with subprocess.Popen(arguments, stdout=pipe, stderr=pipe, text=True) as played:
@@ -92,7 +92,7 @@ def test_a_run_tells_a_story_and_ends_with_a_table() -> None:
     assert {row.split()[-1] for row in rows} <= {"left", "killed"}
 
 
-def test_a_lonely_member_waits_for_the_end() -> None:
+def test_a_single_member_runs_for_the_whole_duration() -> None:
     ended = run("--duration", "1", "--members", "1", "--name", "hermit")
 
     assert (ended.returncode, ended.stderr) == (0, "")
@@ -210,7 +210,7 @@ def test_it_runs_as_a_module_and_from_anywhere(tmp_path: Path) -> None:
 # --- the parts -------------------------------------------------------------------------------
 
 
-def test_a_guest_s_clock_follows_what_it_hears_and_nothing_moves_it_back() -> None:
+def test_the_lamport_clock_follows_received_messages_and_never_decreases() -> None:
     guest = SerfGuest("us")
 
     def pack(kind: int, value: object) -> bytes:
@@ -236,7 +236,7 @@ def test_a_guest_s_clock_follows_what_it_hears_and_nothing_moves_it_back() -> No
     assert intent == {"LTime": 43, "Node": "us", "Prune": False}
 
 
-def test_a_frozen_member_says_nothing_and_hears_everything_when_it_thaws() -> None:
+def test_a_frozen_member_is_silent_and_receives_its_inputs_when_resumed() -> None:
     machine = Memberlist("us", ("127.0.0.1", 1), Config.local(), rng=Random(1), now=0.0)
     frozen = Freezable(machine)
     ping = b"\x00\x82\xa4Node\xa2us\xa5SeqNo\x07"

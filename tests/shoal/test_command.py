@@ -1,4 +1,4 @@
-"""The `shoal` command: what it answers, and how it ends."""
+"""The `shoal` command: its output and its exit codes."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_help_names_every_command(words: list[str], capsys: Captured) -> None:
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_every_command_tells_about_itself(name: str, capsys: Captured) -> None:
+def test_every_command_has_help(name: str, capsys: Captured) -> None:
     for words in ([name, "--help"], ["help", name], ["help", name, "--help"]):
         assert main(words) == 0
         assert capsys.readouterr().out.lower().startswith(f"usage: shoal {name} ")
@@ -56,7 +56,7 @@ def test_every_command_tells_about_itself(name: str, capsys: Captured) -> None:
         (["cluster", "--members"], "shoal cluster: argument --members: expected one argument"),
     ],
 )
-def test_what_makes_no_sense_gets_one_line_and_code_2(
+def test_a_usage_error_prints_one_line_and_exits_with_2(
     words: list[str], complaint: str, capsys: Captured
 ) -> None:
     assert main(words) == 2
@@ -67,7 +67,7 @@ def test_what_makes_no_sense_gets_one_line_and_code_2(
     assert shown.err.count("\n") == 1
 
 
-def test_help_loads_none_of_the_machines() -> None:
+def test_help_imports_no_state_machine() -> None:
     """So it is there at once, and a command may need what others do without."""
     question = "import shoal.command.main as m, sys; m.main(['--help']); print(*sys.modules)"
     asked = subprocess.run(
@@ -82,7 +82,7 @@ def test_help_loads_none_of_the_machines() -> None:
     assert loaded & {"memberlist", "raft", "attrs", "cryptography", "asyncio"} == set()
 
 
-def test_a_command_accepts_as_much_of_a_member_as_members_do() -> None:
+def test_commands_accept_the_same_member_options_as_the_library() -> None:
     """It has their limits in numbers, as loading their configuration takes too long."""
     config = Config.lan()
 
@@ -101,7 +101,7 @@ def test_a_command_accepts_as_much_of_a_member_as_members_do() -> None:
 # --- how it ends -----------------------------------------------------------------------------
 
 
-def test_a_reader_that_goes_away_ends_it_without_a_word() -> None:
+def test_a_closed_pipe_ends_the_command_silently() -> None:
     line = [*SHOAL, "coordinates", "--nodes", "10", "--rounds", "200"]
     process = subprocess.Popen(
         line, env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
@@ -125,7 +125,7 @@ def test_closed_streams_do_no_harm(closed: str) -> None:
     assert (ended.returncode, ended.stderr) == (0, b"")
 
 
-def test_an_interrupt_ends_it_without_a_word() -> None:
+def test_an_interrupt_ends_the_command_silently() -> None:
     line = [*SHOAL, "coordinates", "--rounds", "1000000"]
     process = subprocess.Popen(
         line, env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
@@ -140,7 +140,7 @@ def test_an_interrupt_ends_it_without_a_word() -> None:
     assert errors == ""
 
 
-def test_what_a_cluster_or_the_system_refuses_is_one_line(capsys: Captured) -> None:
+def test_cluster_and_system_errors_print_one_line(capsys: Captured) -> None:
     def refuse() -> int:
         raise CannotStart("can't listen on 10.0.0.1:7946\x1b[2J")
 
@@ -174,7 +174,7 @@ def test_a_table_aligns_numbers_to_the_right() -> None:
     ]
 
 
-def test_a_table_is_turned_where_that_makes_it_fit() -> None:
+def test_a_wide_table_is_transposed_if_it_then_fits() -> None:
     heads, rows = ("name", "incarnation", "suspicions"), [("ann", 1, 2), ("bo", 3, 4)]
 
     assert table(heads, rows, 22).splitlines() == [
@@ -194,9 +194,7 @@ def test_a_table_that_never_fits_has_its_widest_column_folded() -> None:
     assert shown[2:5] == ["ann   role=web", "      version=1.2", "      region=eu"]
 
 
-def test_what_takes_long_says_how_far_it_is(
-    capsys: Captured, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_slow_work_reports_its_progress(capsys: Captured, monkeypatch: pytest.MonkeyPatch) -> None:
     clock = [0.0]
     monkeypatch.setattr("shoal.process.terminal.time.monotonic", lambda: clock[0])
     progress = Progress("pinging")

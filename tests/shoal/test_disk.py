@@ -84,7 +84,7 @@ def lives_through_power_cuts(directory: Path, monkeypatch: pytest.MonkeyPatch, s
 
 
 @pytest.mark.slow
-def test_what_was_written_is_there_after_a_power_cut(
+def test_written_entries_survive_a_power_cut(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     """With room behind the end of files, which is used up now and then."""
@@ -94,9 +94,7 @@ def test_what_was_written_is_there_after_a_power_cut(
     assert lives_through_power_cuts(tmp_path / "log", monkeypatch, seed)
 
 
-def test_without_syncs_a_power_cut_takes_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_power_cut_loses_unsynced_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("shoal.storage.log_directory.Directory.sync", lambda self, name: None)
 
     assert not lives_through_power_cuts(tmp_path / "log", monkeypatch, 1)
@@ -137,7 +135,7 @@ class Roomy(Files):
 
 
 @pytest.mark.slow
-def test_zeros_behind_the_log_take_nothing_from_it(seed: int) -> None:
+def test_trailing_zeros_do_not_damage_the_log(seed: int) -> None:
     syncs: Counter[str] = Counter()
     roomy: set[str] = set()
 
@@ -149,7 +147,7 @@ def test_zeros_behind_the_log_take_nothing_from_it(seed: int) -> None:
     assert roomy
 
 
-def test_a_file_that_is_closed_has_no_room_left(tmp_path: Path) -> None:
+def test_closing_a_file_truncates_its_preallocated_space(tmp_path: Path) -> None:
     directory = Directory(tmp_path)
     for number in range(2 * SYNCS_BEFORE_ROOM):
         directory.append("log", b"%02d" % number)
@@ -182,7 +180,7 @@ def test_a_full_disk_says_which_file_has_no_room(
         disk.write([persist])
 
 
-def test_nobody_else_reads_what_is_stored(tmp_path: Path) -> None:
+def test_other_users_cannot_read_the_log_directory(tmp_path: Path) -> None:
     path = tmp_path / "store"
     path.mkdir(mode=0o755)  # as earlier releases made it
     Directory(path).close()

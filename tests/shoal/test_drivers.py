@@ -120,7 +120,7 @@ def test_timeouts_come_neither_early_nor_much_late(start: Start) -> None:
     one = start()
     lateness: list[float] = []
 
-    while not lateness or min(lateness) > 0.1:  # a busy machine delays some, not all
+    while not lateness or min(lateness) > 0.1:  # a busy host delays some, not all
         assert len(lateness) < 50
         one.events.clear()
         one.call(lambda machine, now: machine.wake(0.05, now))
@@ -138,7 +138,7 @@ def test_a_timeout_that_moves_forward_is_obeyed(start: Start) -> None:
     assert one.wait_for("timeout").args[0] < PATIENCE
 
 
-def test_an_input_that_only_moves_a_timeout_needs_no_pump() -> None:
+def test_moving_a_timeout_needs_no_pump() -> None:
     async def wait() -> Told:
         told: asyncio.Queue[Told] = asyncio.Queue()
         driver = await asyncio_driver.Driver.start(Toy, told.put_nowait)
@@ -190,7 +190,7 @@ def test_after_half_closing_the_answer_is_still_read(start: Start) -> None:
     assert one.events[1].args == (2, b"answer")
 
 
-def test_what_was_written_goes_out_before_the_close(start: Start) -> None:
+def test_written_data_is_sent_before_the_close(start: Start) -> None:
     one = start()
     react(
         one,
@@ -203,7 +203,7 @@ def test_what_was_written_goes_out_before_the_close(start: Start) -> None:
         assert len(read_all(connection)) == 4 * MEGABYTE
 
 
-def test_what_was_written_goes_out_although_the_peer_ended(start: Start) -> None:
+def test_written_data_is_sent_after_the_peer_half_closes(start: Start) -> None:
     one = start()
     react(one, echo)
 
@@ -223,7 +223,7 @@ def test_a_machine_may_refuse_a_stream_at_once(start: Start) -> None:
         assert read_all(connection) == b""
 
 
-def test_a_stopped_state_machine_gets_no_streams(start: Start) -> None:
+def test_a_stopped_machine_accepts_no_streams(start: Start) -> None:
     one = start()
     one.ask(lambda machine: setattr(machine, "is_over", True))
 

@@ -65,7 +65,7 @@ def test_calls_come_back_to_the_event_loop_that_made_them(engine: ThreadEngine) 
 
 
 @pytest.mark.parametrize("turns", range(5))
-def test_who_is_cancelled_gets_back_when_the_work_has_cleaned_up(
+def test_a_cancelled_caller_waits_for_the_cleanup_of_its_call(
     engine: ThreadEngine, turns: int
 ) -> None:
     steps: list[str] = []
@@ -90,7 +90,7 @@ def test_who_is_cancelled_gets_back_when_the_work_has_cleaned_up(
     asyncio.run(story())
 
 
-def test_what_tells_its_end_takes_no_task(engine: ThreadEngine) -> None:
+def test_a_callback_call_needs_no_task(engine: ThreadEngine) -> None:
     begun: list[asyncio.Future[str]] = []
 
     def begin(error: Exception | None) -> asyncio.Future[str]:
@@ -118,7 +118,7 @@ def test_what_tells_its_end_takes_no_task(engine: ThreadEngine) -> None:
     asyncio.run(story())
 
 
-def test_what_changes_nothing_is_answered_in_the_thread_that_asks(engine: ThreadEngine) -> None:
+def test_read_only_calls_run_in_the_calling_thread(engine: ThreadEngine) -> None:
     """Between two steps of the engine; while it is busy, by itself."""
     is_busy, may_end = threading.Event(), threading.Event()
 
@@ -146,7 +146,7 @@ def test_members_run_on_the_callers_own_loop_if_that_was_chosen() -> None:
 
 
 @pytest.mark.slow
-def test_a_wait_ends_though_its_event_loop_is_held_up_again_and_again() -> None:
+def test_a_timeout_fires_although_the_event_loop_is_blocked_repeatedly() -> None:
     async def wait() -> None:
         clock = DeadlineClock()
         with clock.limit(clock.time() + 0.05):
@@ -158,7 +158,7 @@ def test_a_wait_ends_though_its_event_loop_is_held_up_again_and_again() -> None:
         asyncio.run(wait())
 
 
-def test_a_wait_ends_at_its_time_however_that_is_rounded() -> None:
+def test_a_timeout_fires_despite_rounding() -> None:
     """In virtual time a timer finds the very moment that it was set for."""
 
     class Loop:

@@ -1,4 +1,4 @@
-"""What servers of other products' protocols have in common."""
+"""The code shared by the servers of other products' protocols."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from shoal.node.wire.responses import Answer, Done, Gone, Retry
 pytestmark = pytest.mark.real_time
 
 
-def test_who_catches_up_waits_for_the_own_copy_whoever_answered() -> None:
+def test_catch_up_waits_for_the_local_replica_whichever_server_responds() -> None:
     class Node:
         """A node whose question another server answers, which has two more entries."""
 
@@ -108,7 +108,7 @@ async def opened(timeout: float = 30.0) -> Cluster:
     return cluster
 
 
-def test_our_own_server_answers_while_it_leads_and_another_does_otherwise() -> None:
+def test_the_local_server_responds_as_leader_and_forwards_otherwise() -> None:
     async def story() -> None:
         cluster = await opened()
         change, read = cluster.local_client.write(b"", plain), cluster.local_client.read(b"", plain)
@@ -124,7 +124,7 @@ def test_our_own_server_answers_while_it_leads_and_another_does_otherwise() -> N
     tell(story)
 
 
-def test_a_command_that_may_be_lost_is_repeated_and_one_without_a_session_begun_anew() -> None:
+def test_commands_are_retried_after_a_loss_or_an_expired_session() -> None:
     async def story() -> None:
         cluster = await opened()
         changes = [cluster.local_client.write(b"", plain) for _ in range(2)]
@@ -138,7 +138,7 @@ def test_a_command_that_may_be_lost_is_repeated_and_one_without_a_session_begun_
     tell(story)
 
 
-def test_more_commands_than_a_session_takes_get_another_one() -> None:
+def test_a_full_session_causes_another_to_be_opened() -> None:
     async def story() -> None:
         cluster = await opened()
         changes = [cluster.local_client.write(b"", plain) for _ in range(OUTSTANDING_MAX + 1)]
@@ -154,7 +154,7 @@ def test_more_commands_than_a_session_takes_get_another_one() -> None:
     tell(story)
 
 
-def test_who_waits_too_long_or_for_a_server_that_stops_gets_an_error() -> None:
+def test_requests_fail_on_a_timeout_or_when_the_server_stops() -> None:
     async def story() -> None:
         cluster = await opened(timeout=0.01)
         with pytest.raises(OutcomeUnknown, match="did not answer"):

@@ -49,7 +49,7 @@ def environment(folder: Path, *packages: str) -> Path:
 
 @pytest.fixture(scope="module")
 def sources(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    """Build what can be installed; return what pip is told, by kind."""
+    """Build what can be installed; return pip's arguments, by kind."""
     folder = tmp_path_factory.mktemp("built")
     run(*BUILD, folder, folder=ROOT)
     (wheel,) = folder.glob("*.whl")

@@ -1,4 +1,4 @@
-"""Who is told that a lock is free, and when."""
+"""Which waiter is notified that a lock is free, and when."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def server() -> Server:
 
 
 @pytest.mark.parametrize("freed", [Unlock("job", "holder"), Delete("job")])
-def test_only_the_first_in_line_is_told_that_a_lock_is_free(server: Server, freed: Command) -> None:
+def test_only_the_first_waiter_is_notified_of_a_free_lock(server: Server, freed: Command) -> None:
     for name in ("first", "second", "third"):
         server.join(name)
     server.apply(Put("job", b"still held"))
@@ -76,7 +76,7 @@ def test_only_the_first_in_line_is_told_that_a_lock_is_free(server: Server, free
     assert server.told == ["first", "second"]
 
 
-def test_who_is_told_and_takes_nothing_loses_its_turn_to_the_next(server: Server) -> None:
+def test_a_notified_waiter_that_does_not_acquire_is_skipped(server: Server) -> None:
     server.join("vanished")
     server.join("second")
     server.apply(Unlock("job", "holder"))
@@ -86,7 +86,7 @@ def test_who_is_told_and_takes_nothing_loses_its_turn_to_the_next(server: Server
     assert server.told == ["vanished", "second"]
 
 
-def test_who_leaves_the_line_is_not_told_and_leaves_nothing_behind(server: Server) -> None:
+def test_a_waiter_that_leaves_is_not_notified_and_leaves_no_state(server: Server) -> None:
     gone, last = server.join("gone"), server.join("last")
     assert server.queues.leave(gone)
     server.apply(Unlock("job", "holder"))
@@ -95,7 +95,7 @@ def test_who_leaves_the_line_is_not_told_and_leaves_nothing_behind(server: Serve
     assert len(server.watches) == 0
 
 
-def test_who_comes_after_the_release_that_it_did_not_see_is_told_at_once(server: Server) -> None:
+def test_a_waiter_that_missed_the_release_is_notified_immediately(server: Server) -> None:
     found = server.store.query(Get("job"))
     assert isinstance(found, GetOk)
     server.apply(Unlock("job", "holder"))

@@ -79,7 +79,7 @@ class Machines:
             self.settle()
 
     def leaders(self) -> dict[str, str]:
-        """Return who leads each group, as far as the living say."""
+        """Return the leader of each group, according to the live servers."""
         return {
             group: name
             for name in SERVERS
@@ -177,6 +177,6 @@ def test_messages_for_unknown_groups_are_passed_over(led: Machines) -> None:
     assert groups.frames() == {}
 
 
-def test_what_is_no_frame_is_refused() -> None:
+def test_malformed_frames_are_rejected() -> None:
     with pytest.raises(DecodeError):
         Groups(lambda _, __: None).receive(b"nonsense", 0.0)

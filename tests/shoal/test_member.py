@@ -1,4 +1,4 @@
-"""A member as an asyncio application uses it, on real sockets of this machine."""
+"""A member as an asyncio application uses it, on real loopback sockets."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ async def eventually(condition: Callable[[], bool]) -> None:
 # --- membership -------------------------------------------------------------------------------
 
 
-def test_entering_joins_the_cluster_and_exiting_leaves_it() -> None:
+def test_joins_and_leaves_are_seen_by_all_members() -> None:
     async def story() -> None:
         async with member("a", tags={"role": "web"}) as a:
             events = a.events()
@@ -142,7 +142,7 @@ def test_an_explicit_join_that_reaches_nobody_says_why_and_what_to_do() -> None:
     play(story)
 
 
-def test_members_with_different_keys_do_not_meet_and_log_one_warning(
+def test_members_with_different_keys_do_not_join_and_log_one_warning(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def story() -> None:
@@ -188,7 +188,7 @@ def test_a_member_with_a_directory_finds_its_cluster_again(tmp_path: Path) -> No
     play(story)
 
 
-def test_a_member_whose_host_moves_continues_under_its_new_address(
+def test_a_member_continues_at_the_new_address_of_its_host(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It listens at all addresses; the second time the application says where it is reached."""
@@ -409,7 +409,7 @@ def test_a_wrong_argument_is_refused_before_anything_is_opened(
 
 
 @pytest.mark.parametrize("name", ["", "a" * 129, 7, "\udcff"])
-def test_a_name_is_a_text_of_a_certain_size(name: Any) -> None:
+def test_a_name_must_be_a_string_of_limited_size(name: Any) -> None:
     with pytest.raises((ValueError, TypeError), match="name must "):
         member(name)
 
@@ -436,7 +436,7 @@ def test_a_wrong_argument_of_a_call_is_named() -> None:
     play(story)
 
 
-def test_what_the_machine_refuses_at_the_start_leaves_the_port_free() -> None:
+def test_a_rejected_start_leaves_the_port_free() -> None:
     async def story() -> None:
         port = free_port()
         with pytest.raises(shoal.CannotStart, match="limit of 512"):
@@ -514,8 +514,8 @@ def test_a_cancelled_call_is_forgotten() -> None:
     play(story)
 
 
-def test_a_member_that_comes_back_gets_no_address_warning(caplog: pytest.LogCaptureFixture) -> None:
-    """One dead claim after a restart is expected; a repeated one means the member is cut off."""
+def test_a_restarted_member_gets_no_address_warning(caplog: pytest.LogCaptureFixture) -> None:
+    """The others say once that it is gone, which is no news; who hears it again is cut off."""
 
     async def story() -> None:
         async with member("a") as a:

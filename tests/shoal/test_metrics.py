@@ -82,7 +82,7 @@ def test_quantiles_are_those_of_the_last_minute() -> None:
     }
 
 
-def test_a_node_tells_its_members_its_leader_and_how_long_its_disk_takes(tmp_path: Path) -> None:
+def test_node_metrics_cover_members_leader_and_disk_latency(tmp_path: Path) -> None:
     async def story() -> None:
         async with node("n1", tmp_path) as one, node("m1", join=[f"127.0.0.1:{one.address[1]}"]):
             await one.wait_for(2)
@@ -106,7 +106,7 @@ def test_a_node_tells_its_members_its_leader_and_how_long_its_disk_takes(tmp_pat
     play(story)
 
 
-def test_prometheus_finds_them_at_a_port_of_their_own() -> None:
+def test_metrics_are_served_on_a_dedicated_port() -> None:
     async def ask(port: int, request: bytes) -> list[bytes]:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(request)
@@ -129,7 +129,7 @@ def test_prometheus_finds_them_at_a_port_of_their_own() -> None:
 
 
 @pytest.mark.slow
-def test_the_page_is_true(tmp_path: Path) -> None:
+def test_the_metrics_page_is_accurate(tmp_path: Path) -> None:
     page = (Path(__file__).parents[2] / "docs/operations/monitoring.md").read_text()
     found = re.search(r"```python\n(.*?)```\n\n```text\n(.*?)```", page, re.DOTALL)
     assert found is not None
@@ -164,7 +164,7 @@ def test_a_blocking_node_has_the_same_metrics(tmp_path: Path) -> None:
         assert read(blocking.metrics())["shoal_store_keys"] == 1
 
 
-def test_supervisors_hear_what_a_program_still_waits_for() -> None:
+def test_the_readiness_endpoint_reports_what_is_missing() -> None:
     async def story() -> None:
         waits = ["copies the store"]
         server = await serve(lambda: "", "127.0.0.1", 0, missing=lambda: "".join(waits))

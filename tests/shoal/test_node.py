@@ -1,4 +1,4 @@
-"""A node as an asyncio application uses it, on real sockets and files of this machine."""
+"""A node as an asyncio application uses it, on real sockets and files."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ async def three(stack: AsyncExitStack, path: Path) -> list[Node]:
 
 
 @pytest.mark.parametrize("stale", [True, False])
-def test_who_reads_again_and_again_lets_others_run(tmp_path: Path, *, stale: bool) -> None:
+def test_a_read_loop_yields_to_other_tasks(tmp_path: Path, *, stale: bool) -> None:
     """Though a server alone answers at once."""
 
     async def story() -> None:
@@ -85,7 +85,7 @@ def test_who_reads_again_and_again_lets_others_run(tmp_path: Path, *, stale: boo
     play(story)
 
 
-def test_a_server_alone_keeps_what_it_was_given(tmp_path: Path) -> None:
+def test_a_single_server_persists_its_data(tmp_path: Path) -> None:
     async def story() -> None:
         async with node("n1", tmp_path) as one:
             first = await one.put("config", b"v1")
@@ -98,7 +98,7 @@ def test_a_server_alone_keeps_what_it_was_given(tmp_path: Path) -> None:
     play(story)
 
 
-def test_of_two_with_the_same_condition_one_wins_though_both_write_what_is_there(
+def test_only_one_conditional_write_succeeds_even_with_an_unchanged_value(
     tmp_path: Path,
 ) -> None:
     async def story() -> None:
@@ -136,7 +136,7 @@ def test_a_store_is_served_by_ipv6_too(tmp_path: Path) -> None:
     play(story)
 
 
-def test_three_servers_that_met_found_one_cluster_and_all_use_it(tmp_path: Path) -> None:
+def test_three_servers_bootstrap_one_cluster_and_all_use_it(tmp_path: Path) -> None:
     async def story() -> None:
         async with AsyncExitStack() as stack:
             nodes = await three(stack, tmp_path)
@@ -152,7 +152,7 @@ def test_three_servers_that_met_found_one_cluster_and_all_use_it(tmp_path: Path)
 
 
 @pytest.mark.slow
-def test_the_last_of_two_servers_goes_on_when_the_other_leaves_though_it_led(
+def test_the_last_of_two_servers_continues_after_the_leader_leaves(
     tmp_path: Path,
 ) -> None:
     async def story() -> None:
@@ -230,7 +230,7 @@ def test_the_body_of_a_lock_that_is_taken_away_is_cancelled(tmp_path: Path) -> N
 
 
 @pytest.mark.slow
-def test_a_watch_tells_what_is_there_and_then_every_change_once(tmp_path: Path) -> None:
+def test_a_watch_yields_the_current_value_and_then_every_change_once(tmp_path: Path) -> None:
     async def story() -> None:
         async with AsyncExitStack() as stack:
             nodes = await three(stack, tmp_path)
@@ -293,7 +293,7 @@ def test_a_full_disk_ends_a_server_with_one_clear_line(
     assert "No space left on device" in caplog.text
 
 
-def test_the_disk_never_holds_up_the_event_loop(
+def test_the_disk_never_blocks_the_event_loop(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     writers: list[threading.Thread] = []
@@ -312,7 +312,7 @@ def test_the_disk_never_holds_up_the_event_loop(
     assert threading.main_thread() not in writers
 
 
-def test_what_goes_wrong_in_the_body_frees_a_lock_at_once(tmp_path: Path) -> None:
+def test_an_exception_in_the_block_releases_the_lock_immediately(tmp_path: Path) -> None:
     async def story() -> None:
         async with node("n1", tmp_path) as server:
             began = asyncio.get_running_loop().time()

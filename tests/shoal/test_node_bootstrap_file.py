@@ -1,4 +1,4 @@
-"""What a server remembers of clusters, on the disk that crash-tests the log."""
+"""A server's bootstrap state, on the simulated disk that crash-tests the log."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ LOG = bytes(range(16))
 
 @pytest.mark.slow
 @pytest.mark.parametrize("sector", [4, 512])
-def test_what_was_written_outlives_any_crash(sector: int) -> None:
+def test_the_bootstrap_state_survives_any_crash(sector: int) -> None:
     for seed in range(300):
         rng = Random(seed)
         disk = SimulatedDisk(rng, sector)
@@ -33,7 +33,7 @@ def test_what_was_written_outlives_any_crash(sector: int) -> None:
                 disk.crash()
 
 
-def test_a_server_that_has_lost_its_log_is_another_one() -> None:
+def test_a_server_that_lost_its_log_gets_a_new_id() -> None:
     disk = SimulatedDisk(Random(1))
     BootstrapFile(disk, "n1", LOG).write(BootstrapState("n1.000102030405", cluster="c1"))
     assert BootstrapFile(disk, "n1", LOG).memory.cluster == "c1"

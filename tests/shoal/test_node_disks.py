@@ -1,4 +1,4 @@
-"""What becomes of a store whose servers' disks are lost or copied: real nodes, and the command."""
+"""Lost and copied data directories, with real nodes and `shoal store`."""
 
 from __future__ import annotations
 

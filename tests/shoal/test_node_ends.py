@@ -1,4 +1,4 @@
-"""What a node leaves behind when it is cut short: nothing, whoever waits or calls meanwhile."""
+"""An interrupted node leaks nothing, even while calls are pending."""
 
 from __future__ import annotations
 
@@ -48,8 +48,8 @@ pytestmark = pytest.mark.real_time
 TURNS = 200
 
 
-def test_a_founder_that_crashed_before_its_first_entry_goes_on(tmp_path: Path) -> None:
-    """It has written down that it founds a cluster, and the log is still empty."""
+def test_an_initial_voter_recovers_from_a_crash_before_its_first_entry(tmp_path: Path) -> None:
+    """The server has persisted that it is bootstrapping, but its log is still empty."""
     disk = LogDirectory(tmp_path / "n1" / "store")
     file = BootstrapFile(disk.files, "n1", disk.log_id)
     pledge = Promise(1, (file.memory.id,))
@@ -63,7 +63,7 @@ def test_a_founder_that_crashed_before_its_first_entry_goes_on(tmp_path: Path) -
     play(story)
 
 
-def test_who_calls_while_a_node_closes_hears_that_it_has_left(tmp_path: Path) -> None:
+def test_calls_during_close_report_that_the_node_has_left(tmp_path: Path) -> None:
     async def story() -> None:
         one = node("n1", tmp_path)
         await one.start()
@@ -105,7 +105,7 @@ def test_a_close_that_is_cancelled_frees_the_directory(tmp_path: Path) -> None:
             closing.cancel()
             await asyncio.wait({closing})
             await until_free(tmp_path)
-            turns += 3 if turns < TURNS else turns  # the threads of a busy machine lag behind
+            turns += 3 if turns < TURNS else turns  # the threads of a busy host lag behind
 
     play(story)
 
@@ -139,7 +139,7 @@ def test_a_start_that_is_cancelled_frees_the_directory(
 def test_a_disk_that_fails_during_the_start_ends_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When the server founds its cluster; the only seed is reached, and says nothing."""
+    """The disk fails during bootstrap, while the only seed is reachable but silent."""
     write = BootstrapFile.write
 
     def fail(file: BootstrapFile, memory: BootstrapState) -> None:
@@ -159,7 +159,7 @@ def test_a_disk_that_fails_during_the_start_ends_it(
 
 
 async def until_free(path: Path) -> None:
-    """Start a server there as soon as its directory is free; `play` doesn't wait for ever."""
+    """Start a server there as soon as its directory is free; `play` doesn't wait forever."""
     while True:
         try:
             async with node("n1", path):
@@ -182,7 +182,7 @@ def asker(servers: Callable[[], dict[str, ServerInfo]]) -> StoreClient:
 
 
 @pytest.mark.slow
-def test_what_was_sent_and_lost_may_have_been_executed_even_if_all_servers_are_gone() -> None:
+def test_a_sent_request_has_an_unknown_outcome_even_if_all_servers_are_gone() -> None:
     servers: dict[str, ServerInfo] = {}
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -205,7 +205,7 @@ def test_what_was_sent_and_lost_may_have_been_executed_even_if_all_servers_are_g
     play(story)
 
 
-def test_who_ends_while_it_connects_leaves_no_connection() -> None:
+def test_closing_while_connecting_leaves_no_connection() -> None:
     async def story() -> None:
         ends: list[asyncio.Task[bytes]] = []
 
@@ -249,7 +249,7 @@ def test_a_connection_that_was_accepted_too_late_ends_at_once(tmp_path: Path) ->
 
 
 @pytest.mark.slow
-def test_who_reads_no_answers_costs_a_server_little_memory(
+def test_a_client_that_reads_no_responses_costs_little_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What does not fit is to be asked again."""
@@ -283,7 +283,7 @@ def test_who_reads_no_answers_costs_a_server_little_memory(
     play(story)
 
 
-def test_signs_of_life_that_a_pause_has_held_back_arrive_together(tmp_path: Path) -> None:
+def test_pings_delayed_by_a_pause_may_arrive_together(tmp_path: Path) -> None:
     async def story() -> None:
         async with node("n1", tmp_path) as one:
             reader, writer = await asyncio.open_connection(*store_of(one))
@@ -310,7 +310,7 @@ def store_of(server: Node) -> tuple[str, int]:
 # --- locks -----------------------------------------------------------------------------------
 
 
-def test_a_lock_ends_its_body_whatever_keeps_it_from_being_renewed(
+def test_any_renewal_failure_cancels_the_block_of_a_lock(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def story() -> None:
@@ -329,7 +329,7 @@ def test_a_lock_ends_its_body_whatever_keeps_it_from_being_renewed(
     play(story)
 
 
-def test_who_gives_up_waiting_for_a_lock_is_not_kept_by_a_store_without_a_leader(
+def test_giving_up_on_a_lock_does_not_wait_for_a_leaderless_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("shoal.coordination.lock.RELEASE_TIMEOUT", 0.05)

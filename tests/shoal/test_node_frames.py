@@ -1,4 +1,4 @@
-"""Frames between nodes, however their bytes come."""
+"""Framing between nodes, however the bytes are split."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from shoal.node.wire.responses import (
 
 
 @given(st.lists(st.binary(max_size=30), max_size=6), st.integers(1, 9))
-def test_frames_come_out_however_they_are_cut(bodies: list[bytes], size: int) -> None:
+def test_frames_are_parsed_however_the_bytes_are_split(bodies: list[bytes], size: int) -> None:
     stream = b"".join(map(frame, bodies))
     parser = FrameParser()
 
@@ -40,7 +40,7 @@ def test_frames_that_are_too_long_are_refused_before_they_come() -> None:
         frame(bytes(FRAME_BYTES_MAX + 1))
 
 
-def test_a_greeting_allows_the_large_request_that_came_with_it() -> None:
+def test_a_large_request_may_arrive_together_with_the_handshake() -> None:
     parser = FrameParser(limit=5)
     came = parser.feed(frame(b"hello") + frame(b"a large request"))
 

@@ -1,4 +1,4 @@
-"""What connections to a server may cost together, and who gives way when it is too much."""
+"""The limits on a server's inbound connections, and which connections are evicted."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def closed(visitors: list[Visitor]) -> list[int]:
     return [place for place, visitor in enumerate(visitors) if visitor.is_closed]
 
 
-def test_whoever_greets_in_time_is_taken_in_however_many_come_at_once(
+def test_a_burst_of_connections_that_handshake_in_time_is_accepted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limiter, "UNAUTHENTICATED_MAX", 2)
@@ -51,7 +51,7 @@ def test_whoever_greets_in_time_is_taken_in_however_many_come_at_once(
         room, visitors = ConnectionLimiter(), [Visitor() for _ in range(6)]
         for visitor in visitors:
             enter(room, visitor, greets=False)
-        assert not closed(visitors)  # their greetings may wait to be read
+        assert not closed(visitors)  # their handshakes may still be unread
 
         room.greeted(cast("InboundConnection", visitors[0]))
         await asyncio.sleep(0.01)
@@ -67,7 +67,7 @@ def test_incomplete_frames_have_a_limit_together() -> None:
         served = [enter(room, visitor) for visitor in visitors]
         for each in served[:4]:
             room.holds(each, PARTS_BYTES_MAX // 4)
-        room.holds(served[0], PARTS_BYTES_MAX // 4)  # this one goes on sending
+        room.holds(served[0], PARTS_BYTES_MAX // 4)  # this one keeps sending
 
         room.holds(served[4], 1)
 
@@ -76,7 +76,7 @@ def test_incomplete_frames_have_a_limit_together() -> None:
     asyncio.run(story())
 
 
-def test_who_asks_nothing_gives_way_when_few_files_are_left(
+def test_idle_clients_are_evicted_when_file_descriptors_run_low(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limiter, "files_max", lambda: 1000)

@@ -1,4 +1,4 @@
-"""What a lock does to its key, to the store, and to who holds it."""
+"""The effects of a lock on its key, the store and its holder."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def test_waiting_for_a_lock_costs_no_writes_and_a_hand_over_only_its_own(tmp_pat
 
 
 @pytest.mark.slow
-def test_who_slept_longer_than_the_ttl_knows_at_once_that_the_lock_is_lost(
+def test_a_holder_suspended_past_its_ttl_sees_the_loss_immediately(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def story() -> None:
@@ -98,9 +98,7 @@ def test_who_slept_longer_than_the_ttl_knows_at_once_that_the_lock_is_lost(
 
 
 @pytest.mark.parametrize("ttl", [0, -1, 0.0, float("nan"), float("inf"), 1e300])
-def test_a_life_that_is_none_is_refused_before_anything_has_changed(
-    tmp_path: Path, ttl: float
-) -> None:
+def test_an_invalid_ttl_is_rejected_before_any_change(tmp_path: Path, ttl: float) -> None:
     async def story() -> None:
         async with node("n1", tmp_path) as one:
             with pytest.raises(ValueError, match="ttl must be"):

@@ -72,7 +72,7 @@ def test_a_socket_for_ipv6_serves_ipv4_as_well(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_store_behind_a_closed_port_is_told_with_its_address(
+def test_an_unreachable_store_port_is_logged_with_its_address(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr("shoal.node.server.peers.UNREACHED", 0.1)
@@ -134,7 +134,7 @@ class Forgetful:
 
 
 @pytest.mark.parametrize("others_have_it", [True, False])
-def test_a_watch_goes_on_at_a_server_that_has_the_history(
+def test_a_watch_fails_over_to_a_server_that_has_the_history(
     tmp_path: Path, *, others_have_it: bool
 ) -> None:
     async def story() -> None:

@@ -1,4 +1,4 @@
-"""The races of a node's wiring, explored: cancelled calls, broken connections, lost locks.
+"""Explores races in a node's I/O layer: cancelled calls, broken connections, lost locks.
 
 `detangle` runs the code that ships in virtual time, over a simulated network, in another order of
 tasks each time. A failure prints the shortest schedule that has it, and how to repeat that one.
@@ -82,9 +82,9 @@ class Backend:
             self._apply(upkeep_entry(Tick(), self._now))
 
     def cut(self) -> None:
-        """Break all connections that have said who they are.
+        """Break all connections that have completed the handshake.
 
-        Of one that breaks before, the simulated network doesn't tell the client.
+        The simulated network does not notify the client if a connection breaks earlier.
         """
         for each in list(self.connections):
             if each._greeting is not None:
@@ -178,7 +178,7 @@ def explore(story: Callable[[Backend], Awaitable[None]], runs: int) -> None:
 
 
 @pytest.mark.slow
-def test_what_is_cancelled_or_cut_is_executed_once_or_not_at_all() -> None:
+def test_cancelled_or_disconnected_writes_are_applied_at_most_once() -> None:
     async def story(backend: Backend) -> None:
         store = Store("client")
         outcomes: dict[bytes, bool] = {}

@@ -1,4 +1,4 @@
-"""Who may use the store's port: with a key only those who have it."""
+"""Access to the store's port: with an encryption key, only peers that hold the key may connect."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def store_of(server: shoal.Node) -> Address:
 
 
 async def ask(address: Address, context: ssl.SSLContext | None = None) -> list[bytes]:
-    """Ask a server for a key as a stranger would, and return what it answers until it hangs up."""
+    """Request a key without authenticating; return all that the server sends before it closes."""
     parser = FrameParser()
     answers: list[bytes] = []
     with suppress(OSError):
@@ -91,7 +91,7 @@ def test_servers_and_clients_with_the_key_use_the_store(tmp_path: Path) -> None:
     play(story)
 
 
-def test_a_store_that_is_open_to_a_network_says_so(
+def test_an_unencrypted_store_on_a_network_logs_a_warning(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def story() -> None:
@@ -236,7 +236,7 @@ def test_certificates_are_read_again_when_their_files_are_renewed(tmp_path: Path
     assert shake_hands(KeyCertificates(lambda: [new]).accepting(), files.connecting())
 
 
-def test_a_certificate_that_was_saved_with_a_mark_is_refused_with_the_cause(tmp_path: Path) -> None:
+def test_a_certificate_with_a_bom_is_rejected_with_the_cause(tmp_path: Path) -> None:
     files = write_files(tmp_path, KEY, KEY)
     files[1].write_text(files[1].read_text(), encoding="utf-16")
 
@@ -269,7 +269,7 @@ def test_nodes_with_certificates_need_no_key(tmp_path: Path) -> None:
     ],
     ids=["text", "no files", "no proof", "one direction"],
 )
-def test_what_can_not_protect_a_server_is_refused(tmp_path: Path, tls: Any, said: str) -> None:
+def test_unsafe_tls_settings_are_rejected(tmp_path: Path, tls: Any, said: str) -> None:
     with pytest.raises((TypeError, ValueError), match=said):
         node("n1", tmp_path, tls=tls)
 
@@ -279,7 +279,7 @@ def test_what_can_not_protect_a_server_is_refused(tmp_path: Path, tls: Any, said
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", [b"", b"\0\0", b"\x16\x03\x01"], ids=["silent", "half", "TLS"])
-def test_strangers_keep_nobody_from_the_store(
+def test_unauthenticated_connections_do_not_block_clients(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: bytes
 ) -> None:
     """Each of them has five seconds, and only some have a place at once."""

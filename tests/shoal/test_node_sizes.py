@@ -43,7 +43,7 @@ def test_a_transaction_that_does_not_fit_is_refused_and_changes_nothing(tmp_path
     play(story)
 
 
-def test_nobody_is_asked_for_what_is_too_large() -> None:
+def test_an_oversized_request_is_not_sent() -> None:
     async def story() -> None:
         async with node("client", consensus=None) as client:
             with pytest.raises(shoal.StoreRefused):

@@ -31,7 +31,7 @@ def node(tmp_path: Path) -> Iterator[Node]:
         yield one
 
 
-def test_what_was_put_is_there_and_a_watch_tells_it(node: Node) -> None:
+def test_blocking_put_get_and_watch_work(node: Node) -> None:
     entry = node.put("config/a", b"1")
     changes = node.watch_all("config/")
     assert next(changes).entry == entry
@@ -42,7 +42,7 @@ def test_what_was_put_is_there_and_a_watch_tells_it(node: Node) -> None:
     assert node.get("config/a") is None
 
 
-def test_watching_ends_with_the_time_that_it_was_given_and_may_go_on(node: Node) -> None:
+def test_a_watch_times_out_and_can_be_resumed(node: Node) -> None:
     changes = node.watch("quiet")
     with timeout(0.2), pytest.raises(TimeoutError):
         next(changes)
@@ -53,7 +53,7 @@ def test_watching_ends_with_the_time_that_it_was_given_and_may_go_on(node: Node)
 
 
 @pytest.mark.slow
-def test_the_end_of_a_block_tells_that_its_lock_was_lost(node: Node) -> None:
+def test_exiting_a_block_raises_if_its_lock_was_lost(node: Node) -> None:
     with (  # noqa: PT012
         pytest.raises(shoal.LockLost, match="another client has deleted or taken it"),
         node.lock("job", ttl=3.0) as lock,

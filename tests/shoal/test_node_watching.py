@@ -1,4 +1,4 @@
-"""What a server tells those who wait for changes, without any server."""
+"""The responses to watches, tested without a server."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from shoal.node.wire.watch_messages import Cursor, WatchResponse
 
 
 def heard(store: Store, place: Cursor) -> list[WatchResponse]:
-    """Return all answers that somebody gets who asks again and again."""
+    """Return all responses that a client gets by repeating its watch request."""
     answers: list[WatchResponse] = []
     while True:
         watches = Watches(store)
@@ -31,7 +31,7 @@ def heard(store: Store, place: Cursor) -> list[WatchResponse]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("answer_max", [20_000, 1 << 20])
-def test_all_changes_are_told_once_however_many_a_revision_has(
+def test_all_changes_are_delivered_once_even_in_a_large_revision(
     monkeypatch: pytest.MonkeyPatch, answer_max: int
 ) -> None:
     monkeypatch.setattr(watching, "ANSWER_BYTES_MAX", answer_max)
@@ -61,7 +61,7 @@ def test_all_changes_are_told_once_however_many_a_revision_has(
     assert answers[-1].place == Cursor(7)
 
 
-def test_who_asks_for_what_the_history_has_forgotten_hears_so() -> None:
+def test_a_watch_from_a_compacted_revision_is_reported_lost() -> None:
     store = Store()
     for index in range(1, 10):
         store.apply(Put("a/x", b"%d" % index), index=index)

@@ -122,7 +122,7 @@ def test_a_server_starts_again_while_a_forked_child_still_runs(tmp_path: Path) -
 # --- other event loops, cells that run again
 
 
-def test_where_asyncio_does_not_run_the_way_without_it_is_named() -> None:
+def test_without_asyncio_the_error_names_the_blocking_api() -> None:
     """As under trio."""
     starting = node("n1").start()
 
@@ -140,7 +140,7 @@ def test_a_node_serves_every_event_loop_of_its_process(tmp_path: Path) -> None:
         second.run(one.close())
 
 
-def test_a_directory_that_this_process_uses_is_told_from_one_of_another(
+def test_the_lock_error_tells_this_process_from_another_process(
     server: shoal.sync.Node, tmp_path: Path
 ) -> None:
     with pytest.raises(shoal.CannotStart, match="in use by this process: close the node"):
@@ -159,12 +159,12 @@ def test_a_directory_that_this_process_uses_is_told_from_one_of_another(
     assert server.get("config") is not None
 
 
-def test_an_address_that_is_not_known_is_no_matter_of_the_port(tmp_path: Path) -> None:
+def test_an_unknown_host_is_not_reported_as_a_port_error(tmp_path: Path) -> None:
     with pytest.raises(shoal.CannotStart, match="choose another address by bind="):
         shoal.sync.Node("n1", **usual(tmp_path, bind="192.0.2.1:0")).start()
 
 
-def test_who_calls_an_ended_node_again_and_again_lets_others_run(tmp_path: Path) -> None:
+def test_retrying_on_a_stopped_node_yields_to_other_tasks(tmp_path: Path) -> None:
     tries = 0
 
     async def persist(one: shoal.Node) -> None:
@@ -213,7 +213,7 @@ def test_a_server_may_be_stopped_at_the_exit_of_its_program(tmp_path: Path) -> N
 
 
 @pytest.mark.slow
-def test_what_a_program_forgets_to_stop_leaves_at_its_exit(server: shoal.sync.Node) -> None:
+def test_a_running_node_leaves_at_process_exit(server: shoal.sync.Node) -> None:
     place = "{}:{}".format(*server.address)
     run(
         f"import shoal.sync\nshoal.sync.Node('web', bind='127.0.0.1:0', join=[{place!r}]).start()\n"
@@ -223,9 +223,7 @@ def test_what_a_program_forgets_to_stop_leaves_at_its_exit(server: shoal.sync.No
 
 @pytest.mark.slow
 @pytest.mark.parametrize("begins", ["node.start()\nif True:", "with node:"])
-def test_a_daemon_thread_that_uses_a_node_ends_with_its_program_without_a_word(
-    tmp_path: Path, begins: str
-) -> None:
+def test_a_daemon_thread_that_uses_a_node_exits_silently(tmp_path: Path, begins: str) -> None:
     run(
         "import threading, shoal.sync\n"
         "seen = threading.Event()\n"

@@ -1,4 +1,4 @@
-"""What a log may hold cannot stop a replicated store: the whole composite, fed with anything."""
+"""No log entry can crash a replicated store, whatever bytes it contains."""
 
 from __future__ import annotations
 
@@ -115,7 +115,7 @@ ENTRIES = st.one_of(
 
 @pytest.mark.slow
 @given(st.lists(ENTRIES, min_size=1, max_size=8))
-def test_whatever_an_entry_holds_is_applied_and_answered_alike(entries: list[bytes]) -> None:
+def test_any_entry_is_applied_identically_by_all_replicas(entries: list[bytes]) -> None:
     replicas = [Replica(), Replica()]
     for replica in replicas:
         replica.apply(4, request_entry(encode_request(Register()), 0))
@@ -158,7 +158,7 @@ def test_a_store_with_such_an_entry_in_its_log_starts_again() -> None:
     assert digest
 
 
-def test_what_is_no_request_is_refused_in_fixed_words() -> None:
+def test_a_malformed_request_is_rejected_with_a_fixed_message() -> None:
     replica = Replica()
 
     answers = {
@@ -191,7 +191,7 @@ MANY = [
 
 
 @pytest.mark.parametrize("many", MANY, ids=lambda txn: type(txn.then[0]).__name__)
-def test_an_answer_is_not_collected_beyond_what_may_be_sent(many: Txn) -> None:
+def test_a_response_is_not_built_beyond_the_size_limit(many: Txn) -> None:
     replica = filled()
     request = request_entry(encode_request(Command(20, 1, 1, encode_command(many))), 5)
     tracemalloc.start()
@@ -222,7 +222,7 @@ def test_a_large_store_is_not_listed_again_and_again() -> None:
     assert peak < 16 * ANSWER_BYTES_MAX
 
 
-def test_a_refused_transaction_says_so_however_much_it_would_repeat() -> None:
+def test_a_failed_transaction_is_reported_even_if_its_error_is_large() -> None:
     replica = filled()
     many = Txn(then=tuple(Put(f"k{number:02}", b"", cas=99) for number in range(4)))
     request = encode_request(Command(20, 1, 1, encode_command(many)))
@@ -251,7 +251,7 @@ def test_a_write_that_is_undone_by_a_read_nobody_would_see_stays_undone() -> Non
     assert replica.store.get("new") is None
 
 
-def test_sessions_and_names_of_a_large_store_are_told_within_the_limit() -> None:
+def test_session_and_key_listings_respect_the_response_limit() -> None:
     replica = filled()
     replica.apply(21, upkeep_entry(SessionOpen(id="s"), 5))
     replica.apply(22, upkeep_entry(Create("k" * 1000, b""), 5))

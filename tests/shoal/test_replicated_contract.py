@@ -1,4 +1,4 @@
-"""The replicated store is a machine: the contract holds for Raft and the store together."""
+"""The replicated store obeys the state machine contract, with Raft and the store combined."""
 
 from __future__ import annotations
 

@@ -48,7 +48,7 @@ def test_the_demonstration_kills_servers_and_loses_nothing() -> None:
     assert "linearizability check: LEGAL" in story
 
 
-def test_a_history_that_cannot_be_is_judged_illegal(tmp_path: Path) -> None:
+def test_a_non_linearizable_history_is_judged_illegal(tmp_path: Path) -> None:
     recorder = Recorder()
     recorder.returned(recorder.called(1, Write("a", "key")), None)
     recorder.returned(recorder.called(2, Read("key")), None)
@@ -126,7 +126,7 @@ def expected(count: int) -> dict[str, bytes]:
 
 
 @pytest.mark.parametrize("damage", ["none", "half a record", "garbage"])
-def test_a_server_remembers_what_it_answered_after_kill_9(served: Served, damage: str) -> None:
+def test_acknowledged_writes_survive_kill_9(served: Served, damage: str) -> None:
     served.start("--found", "--compact-every", "10")
     served.use(putting(25))
     served.kill()
@@ -192,7 +192,7 @@ def test_a_server_ends_with_its_parent(served: Served) -> None:
 
 
 @pytest.mark.parametrize("peers", ["n1", "n1=host:0", "n2=host:1"])
-def test_the_command_line_refuses_what_makes_no_sense(
+def test_the_command_line_rejects_invalid_arguments(
     peers: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit) as ended:
@@ -209,7 +209,7 @@ def test_peers_are_read_from_the_command_line() -> None:
 # --- the client of earlier releases ----------------------------------------------------------
 
 
-def test_a_client_learns_who_leads_and_what_is_refused(served: Served) -> None:
+def test_a_client_reports_the_leader_and_rejected_commands(served: Served) -> None:
     served.start("--found")
 
     async def use(client: Client) -> None:
@@ -224,7 +224,7 @@ def test_a_client_learns_who_leads_and_what_is_refused(served: Served) -> None:
     served.use(use)
 
 
-def test_a_client_without_servers_says_that_it_does_not_know(served: Served) -> None:
+def test_a_client_without_servers_reports_an_unknown_outcome(served: Served) -> None:
     async def use(client: Client) -> None:
         with pytest.raises(OutcomeUnknown):
             await client.query(Get("a"))

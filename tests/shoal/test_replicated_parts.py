@@ -72,7 +72,7 @@ def payloads(disk: LogDirectory) -> list[bytes]:
     return list(disk.stored.entries.payloads)
 
 
-def test_what_was_written_is_there_when_it_is_opened_again(tmp_path: Path) -> None:
+def test_written_entries_are_read_after_reopening(tmp_path: Path) -> None:
     disk = LogDirectory(tmp_path / "log")
 
     assert disk.write([persist(1, 1, b"a", b"b"), persist(2, 3, b"c")]) == 2
@@ -131,7 +131,7 @@ def test_a_torn_write_loses_nothing_that_was_reported_wherever_it_is_torn(tmp_pa
     assert outcomes == {(b"reported",), (b"reported", b"torn")}
 
 
-def test_damage_in_what_was_durable_is_refused(tmp_path: Path) -> None:
+def test_damage_to_durable_data_is_rejected(tmp_path: Path) -> None:
     disk = LogDirectory(tmp_path)
     disk.write([persist(1, 1, b"reported")])
     disk.close()
@@ -164,7 +164,7 @@ def test_segments_and_snapshots_that_are_not_needed_are_deleted(tmp_path: Path) 
     assert again.stored.entries.last_index == 40
 
 
-def test_a_snapshot_of_a_crash_is_passed_over_and_deleted(tmp_path: Path) -> None:
+def test_a_snapshot_left_by_a_crash_is_skipped_and_deleted(tmp_path: Path) -> None:
     disk = LogDirectory(tmp_path)
     disk.write([persist(1, 1, b"a", snapshot=Snapshot(0, 0, ONE, 0, b"whole"))])
     disk.close()
@@ -178,7 +178,7 @@ def test_a_snapshot_of_a_crash_is_passed_over_and_deleted(tmp_path: Path) -> Non
     assert [path.read_bytes() for path in tmp_path.glob("*.snapshot")] == [b"whole"]
 
 
-def test_a_snapshot_that_is_gone_is_missed(tmp_path: Path) -> None:
+def test_a_missing_snapshot_is_detected(tmp_path: Path) -> None:
     disk = LogDirectory(tmp_path)
     disk.write([persist(1, 2, b"b", snapshot=Snapshot(1, 1, ONE, 1, b"state"))])
     disk.close()
@@ -336,7 +336,7 @@ def test_reads_between_two_polls_are_one_read_of_raft() -> None:
     assert alone.machine.raft.stats.reads == before + 2
 
 
-def test_a_server_that_does_not_lead_says_so() -> None:
+def test_a_follower_reports_that_it_is_not_the_leader() -> None:
     machine = ReplicatedStore("n1", Config(), rng=Random(1), now=0.0)
 
     executed, asked = machine.execute(b"x", 0.0), machine.query(b"x", 0.0)
@@ -349,7 +349,7 @@ def test_a_server_that_does_not_lead_says_so() -> None:
     ]
 
 
-def test_what_is_too_large_to_propose_is_refused() -> None:
+def test_an_oversized_proposal_is_rejected() -> None:
     alone = Alone(payload_size_max=100).led()
 
     assert isinstance(alone.execute(bytes(101)), Refused)
@@ -367,7 +367,7 @@ def test_misuse_raises_and_changes_nothing() -> None:
     assert alone.machine.execute(encode_request(Register()), 0.0) == 1
 
 
-def test_a_state_is_compacted_and_a_restarted_server_goes_on_from_it() -> None:
+def test_a_server_restarts_from_its_snapshot() -> None:
     alone = Alone(compact_every=10, trailing_entries=0).led()
     session = alone.session()
     for number in range(30):
@@ -386,7 +386,7 @@ def test_a_state_is_compacted_and_a_restarted_server_goes_on_from_it() -> None:
     assert session.id in replica.sessions
 
 
-def test_the_leader_ends_keys_that_are_due() -> None:
+def test_the_leader_expires_keys() -> None:
     alone = Alone().led()
     alone.now = 1.0
     alone.execute(alone.session().command(encode_command(Put("brief", b"", ttl=2000)))[1])
@@ -415,7 +415,7 @@ def test_an_early_timeout_changes_nothing() -> None:
     assert alone.drain() == []
 
 
-def test_a_leader_that_is_replaced_lets_its_clients_ask_again() -> None:
+def test_a_deposed_leader_tells_its_clients_to_retry() -> None:
     machines = {
         name: ReplicatedStore(name, Config(), rng=Random(name), now=0.0)
         for name in ("n1", "n2", "n3")
@@ -478,7 +478,7 @@ def command(payload: bytes, serial: int = 1, session: int = 1) -> bytes:
     return request_entry(encode_request(Command(session, serial, 1, payload)), 5)
 
 
-def test_whatever_an_entry_holds_is_answered() -> None:
+def test_any_entry_gets_a_response() -> None:
     replica = registered()
 
     assert isinstance(replica.apply(2, b""), Refused)
@@ -523,7 +523,7 @@ def test_a_snapshot_is_of_the_moment_it_was_begun() -> None:
     assert restored.index == 2
 
 
-def test_what_a_later_release_wrote_is_refused_by_its_version() -> None:
+def test_a_snapshot_of_a_later_version_is_rejected() -> None:
     replica, copy = Replica(), Replica()
     replica.apply(1, request_entry(encode_request(Register()), 0))
     data = replica.snapshot()
@@ -573,5 +573,5 @@ def test_the_same_entries_make_the_same_bytes() -> None:
         (QuiescenceChanged(quiescent=True), ""),
     ],
 )
-def test_events_are_told_in_words(event: object, line: str) -> None:
+def test_events_are_formatted_as_log_lines(event: object, line: str) -> None:
     assert narrate(event) == line

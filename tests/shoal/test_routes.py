@@ -1,4 +1,4 @@
-"""Which of its addresses a host announces, on hosts whose routes are given."""
+"""Which address a host advertises, given its routes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The composite is a machine: the contract, and whole clusters in virtual time."""
+"""`SerfAgent`: the state machine contract, and whole clusters in virtual time."""
 
 from __future__ import annotations
 
@@ -202,7 +202,7 @@ def test_an_event_reaches_everybody_once(seed: int) -> None:
     assert pairs == sorted((f"n{n}", f"e{e}") for n in range(1, 6) for e in range(20))
 
 
-def test_a_query_is_answered_by_whom_it_concerns(seed: int) -> None:
+def test_only_matching_members_respond_to_a_query(seed: int) -> None:
     cluster = run(seed, tagged)
 
     def respond(name: str, event: Any) -> None:
@@ -221,7 +221,7 @@ def test_a_query_is_answered_by_whom_it_concerns(seed: int) -> None:
     assert finished.complete
 
 
-def test_tags_reach_all_members(seed: int) -> None:
+def test_tags_reach_every_member(seed: int) -> None:
     cluster = run(seed)
 
     cluster.call("n2", "set_tags", {"a": "1"})
@@ -248,7 +248,7 @@ def test_packets_and_streams_of_unwanted_hosts_are_ignored() -> None:
 
 
 @pytest.mark.slow
-def test_a_leave_is_known_as_one(seed: int) -> None:
+def test_a_leave_is_not_reported_as_a_failure(seed: int) -> None:
     cluster = run(seed)
 
     cluster.call("n2", "leave")
@@ -259,7 +259,7 @@ def test_a_leave_is_known_as_one(seed: int) -> None:
     assert cluster.machine("n2").is_over
 
 
-def test_a_member_that_left_can_rejoin_in_the_same_object(seed: int) -> None:
+def test_an_agent_that_left_can_rejoin_with_the_same_object(seed: int) -> None:
     cluster = run(seed)
     cluster.call("n2", "leave")
     cluster.run(10.0)
@@ -315,21 +315,21 @@ def places(cluster: Cluster, of: str) -> set[Any]:
     return {machine.events.member(of).address for machine in cluster.machines.values()}
 
 
-def test_rejoin_without_a_leave_is_rejected(seed: int) -> None:
+def test_an_agent_that_has_not_left_cannot_rejoin(seed: int) -> None:
     cluster = run(seed, count=2)
 
     with pytest.raises(ValueError, match="has not left"):
         cluster.call("n2", "rejoin")
 
 
-def test_what_is_no_time_is_refused(seed: int) -> None:
+def test_an_invalid_time_is_rejected(seed: int) -> None:
     machine = run(seed, count=1).machine("n1")
 
     with pytest.raises(ValueError, match="must be finite"):
         machine.fire("x", b"", float("inf"))
 
 
-def test_a_pruned_member_is_no_longer_contacted() -> None:
+def test_a_pruned_member_is_not_contacted_again() -> None:
     cluster = run(1)
     cluster.crash("n2")
     cluster.run(60.0)
@@ -404,7 +404,7 @@ def test_an_agent_does_not_rejoin_another_member_at_a_former_peers_address() -> 
 
 
 @pytest.mark.slow
-def test_replay_is_for_those_who_want_it(seed: int) -> None:
+def test_replay_is_opt_in(seed: int) -> None:
     cluster = run(seed)
     cluster.call("n1", "fire", "before", b"")
     cluster.run(5.0)
@@ -493,7 +493,7 @@ def test_keys_are_stored_before_they_are_reported(seed: int) -> None:
     assert dict(answer.messages) == {"n3": refused}
 
 
-def test_the_loser_of_a_name_conflict_vote_stops(seed: int) -> None:
+def test_the_loser_of_a_name_conflict_stops(seed: int) -> None:
     cluster = run(seed)
 
     cluster.add("twin", called="n1")
@@ -558,7 +558,7 @@ def test_what_membership_can_not_send_is_reported(seed: int) -> None:
     assert machine.statistics()["event_queue"] == "0"
 
 
-def test_no_coordinate_is_sent_when_coordinates_are_disabled(seed: int) -> None:
+def test_no_coordinate_is_reported_when_coordinates_are_disabled(seed: int) -> None:
     machine = SerfAgent("a", ("10.0.0.1", 7946), MEMBERSHIP, EVENTS, rng=Random(seed), now=0.0)
 
     assert machine.coordinate("a") is None

@@ -1,4 +1,4 @@
-"""The agent against members and RPC clients that mean no good."""
+"""The agent against malicious members and RPC clients."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_many_requests_one_after_the_other_are_no_large_request() -> None:
     assert not session.over
 
 
-def test_a_client_that_sends_no_handshake_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_client_that_never_authenticates_is_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
     async def execute(_: Client, __: Asked) -> None:
         """Nothing is ever asked here."""
 

@@ -50,7 +50,7 @@ def test_a_file_that_can_not_be_replaced_stays_as_it_was(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("is_root", [True, False])
-def test_a_file_belongs_to_whom_it_belonged(
+def test_a_replaced_file_keeps_its_owner(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_root: bool
 ) -> None:
     file, given = tmp_path / "file", []
@@ -126,7 +126,7 @@ def test_a_missing_keyring_is_refused(tmp_path: Path) -> None:
     [
         (b"{", "line 1, column 2"),
         (b"[]", r"\[\] is not an object"),
-        (b'{"a": 5}', 'a: 5 is not a text: write "5"'),
+        (b'{"a": 5}', 'a: 5 is not a string: write "5"'),
         (b"", "is empty"),
     ],
 )

@@ -198,7 +198,7 @@ def test_a_failing_script_responds_nothing() -> None:
     assert host.said("[ERR] agent: Error invoking script 'echo answer; exit 3': exit status 3")
 
 
-def test_a_response_that_can_not_be_sent_is_said() -> None:
+def test_a_response_that_cannot_be_sent_is_logged() -> None:
     host = Host("query=echo answer")
     host.refusal = "too late"
 
@@ -234,7 +234,7 @@ def test_a_nul_in_a_name_keeps_no_script_from_running() -> None:
     assert host.responses == [(79, b"load\n")]
 
 
-def test_a_slow_script_is_reported() -> None:
+def test_a_slow_script_is_logged() -> None:
     host = Host("user=sleep 60")
 
     host.run(DEPLOY, until=lambda host: host.said("slow"))
@@ -274,7 +274,7 @@ def test_a_line_has_serfs_form() -> None:
     assert line[19:] == " [INFO] agent: hello"
 
 
-def test_listeners_get_their_level_and_the_earlier_lines() -> None:
+def test_log_listeners_receive_their_level_and_earlier_lines() -> None:
     journal = Journal(clock=lambda: 0.0)
     early: list[str] = []
     late: list[str] = []

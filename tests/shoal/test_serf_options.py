@@ -153,7 +153,7 @@ def test_files_add_up_and_flags_win(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_what_makes_no_sense_is_refused_in_one_line(words: list[str], complaint: str) -> None:
+def test_invalid_options_are_rejected_in_one_line(words: list[str], complaint: str) -> None:
     with pytest.raises(OptionError) as refused:
         parse(words)
 
@@ -173,14 +173,14 @@ def test_what_makes_no_sense_is_refused_in_one_line(words: list[str], complaint:
         ('{"retry_interval": 30}', 'retry_interval: 30 has no unit: write "30s"'),
         ("", "is empty: write"),
         ("[" * 100_000, "is nested too deeply"),
-        ('{"bind": 5}', 'bind: 5 is not a text: write "5"'),
-        ('{"tags": {"a": 5}}', 'tags: a: 5 is not a text: write "5"'),
+        ('{"bind": 5}', 'bind: 5 is not a string: write "5"'),
+        ('{"tags": {"a": 5}}', 'tags: a: 5 is not a string: write "5"'),
         ('{"start_join": {}}', "start_join: {} is not a list"),
         ('{"protocol": "x"}', "protocol: 'x' is not a whole number"),
         ('{"rejoin_after_leave": 5}', "rejoin_after_leave: 5 is not true or false"),
     ],
 )
-def test_a_file_that_makes_no_sense_is_refused(
+def test_an_invalid_configuration_file_is_rejected(
     tmp_path: Path, content: str, complaint: str
 ) -> None:
     file = tmp_path / "x.json"

@@ -1,4 +1,4 @@
-"""Whom a Consul pool refuses, as far as a client can see it."""
+"""Which members a Consul pool rejects, as far as a client can observe."""
 
 import pytest
 
@@ -26,7 +26,7 @@ def test_a_client_is_refused_by_servers_of_another_data_centre() -> None:
 
 
 @pytest.mark.parametrize("ours", [{}, {"dc": "dc2"}, {"role": "web", "dc": "dc2"}])
-def test_datacenter_check_is_skipped_for_members_that_are_not_consul_clients(
+def test_the_datacenter_check_skips_members_that_are_not_consul_clients(
     ours: dict[str, str],
 ) -> None:
     assert refusal(ours, [member("srv", SERVER)]) is None

@@ -119,7 +119,7 @@ def test_agents_find_each_other(start: Any) -> None:
     until(lambda: members(one.rpc) == alive)
 
 
-def test_the_agent_exits_if_its_join_reaches_no_member(start: Any) -> None:
+def test_the_agent_exits_if_its_join_fails(start: Any) -> None:
     agent = start(f"-join={free_place()}", "-join=host:x", ready=False)
 
     assert agent.end() == 1
@@ -144,7 +144,7 @@ def test_a_retried_join_gives_up_after_the_maximum_attempts(start: Any) -> None:
     assert "maximum retry join attempts made, exiting" in agent.said
 
 
-def test_invalid_options_are_reported_in_one_line(start: Any, tmp_path: Path) -> None:
+def test_an_invalid_flag_is_reported_in_one_line(start: Any, tmp_path: Path) -> None:
     bad_flag = start("-bogus", ready=False)
     bad_file = start(f"-keyring-file={tmp_path / 'none'}", ready=False)
     bad_tags = tmp_path / "tags"
@@ -159,7 +159,7 @@ def test_invalid_options_are_reported_in_one_line(start: Any, tmp_path: Path) ->
     assert f"==> the tags file {bad_tags}, line 1, column 2: " in unread.said
 
 
-def test_an_address_that_is_taken_is_reported_in_a_line(start: Any) -> None:
+def test_an_address_in_use_is_reported_in_one_line(start: Any) -> None:
     one = start()
     other = start(f"-bind={one.address}", ready=False)
     third = start(f"-rpc-addr={one.rpc}", ready=False)
@@ -299,7 +299,7 @@ def test_records_for_a_client_that_does_not_read_are_dropped(waiting: int, is_se
     assert bool(writer.written) is is_sent
 
 
-def test_too_many_clients_are_hung_up_on(start: Any) -> None:
+def test_surplus_clients_are_disconnected(start: Any) -> None:
     agent = start()
     host, port = agent.rpc.split(":")
     idle = [socket.create_connection((host, int(port))) for _ in range(256)]

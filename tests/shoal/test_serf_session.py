@@ -1,4 +1,4 @@
-"""The RPC session against the bytes of a real agent, and against clients that mean no good."""
+"""The RPC session against the recorded bytes of a real agent, and against malicious clients."""
 
 from __future__ import annotations
 
@@ -255,7 +255,7 @@ def test_names_that_are_no_utf_8_survive() -> None:
         (ask("respond", 1, {"ID": -1}), "failed to decode: ID is not within"),
     ],
 )
-def test_what_can_not_be_read_ends_the_session(data: bytes, reason: str) -> None:
+def test_a_malformed_request_ends_the_session(data: bytes, reason: str) -> None:
     session = greeted()
 
     session.receive(data)
@@ -281,7 +281,7 @@ def test_an_endless_request_ends_the_session() -> None:
 @pytest.mark.parametrize(
     "header", [b"\xdc\x10\x00", b"\xdd\x00\x00\x10\x00", b"\x81\x01\xdc\x10\x00"]
 )
-def test_what_an_unfinished_request_claims_takes_no_room(header: bytes) -> None:
+def test_the_declared_size_of_an_unfinished_request_allocates_nothing(header: bytes) -> None:
     sessions = [Session("secret") for _ in range(16)]
     tracemalloc.start()
     for session in sessions:
@@ -358,7 +358,7 @@ def test_members_are_answered_as_serf_does() -> None:
     assert answered((3, "", records.members([]))) == ANSWERS["no members"]
 
 
-def test_events_are_reported_as_serf_does() -> None:
+def test_events_are_encoded_as_by_serf() -> None:
     plain = UserEventReceived(3, "deploy", b"v2", coalesce=False)
     merged = UserEventReceived(4, "deploy", b"v3", coalesce=True)
     query = QueryReceived(17, 3, 99, "load", b"hi", "a", 10.0)
@@ -372,7 +372,7 @@ def test_events_are_reported_as_serf_does() -> None:
     assert answered((3, "", records.happening(failed))) == ANSWERS["member failed"]
 
 
-def test_queries_are_reported_as_serf_does() -> None:
+def test_queries_are_encoded_as_by_serf() -> None:
     response = records.query("response", "a", b"mine")
     acknowledged = records.query("ack", "b")
     done = records.query("done")
@@ -413,7 +413,7 @@ def test_joins_and_coordinates_are_answered_as_serf_does() -> None:
     assert answered((12, "", records.coordinate(None))) == ANSWERS["no coordinate"]
 
 
-def test_a_log_line_is_reported_in_one_field() -> None:
+def test_a_log_line_is_sent_in_one_field() -> None:
     assert answered((2, "", records.log("hello"))) == pack({"Error": "", "Seq": 2}) + pack(
         {"Log": "hello"}
     )

@@ -38,7 +38,7 @@ class Disk:
         return file
 
     async def failed(self) -> None:
-        """Wait until the journal tells of a failure."""
+        """Wait until the journal reports a failure."""
         while not self.said("Failed to update snapshot"):  # noqa: ASYNC110 - a line is no future
             await asyncio.sleep(0.001)
 
@@ -90,7 +90,7 @@ def test_lines_are_written_soon(disk: Disk) -> None:
     disk.run(work)
 
 
-def test_a_leave_is_written_at_once_and_makes_void_what_came_before(disk: Disk) -> None:
+def test_a_leave_is_written_immediately_and_voids_earlier_records(disk: Disk) -> None:
     async def work() -> None:
         first = disk.open()
         first.append(Alive("a", ADDRESS))
@@ -132,7 +132,7 @@ def test_a_file_that_has_grown_is_replaced(disk: Disk) -> None:
     assert disk.said("Compacted the snapshot")
 
 
-def test_a_replacement_that_took_no_name_is_found(disk: Disk) -> None:
+def test_a_replacement_that_was_not_renamed_is_found(disk: Disk) -> None:
     """Serf deletes the file before it renames the new one."""
     disk.path.with_name("snapshot.compact").write_bytes(b"clock: 9\n")
 
@@ -244,7 +244,7 @@ def test_a_file_that_can_not_be_opened_is_refused(disk: Disk) -> None:
     disk.run(work)
 
 
-def test_what_comes_after_a_leave_counts_only_if_we_are_back(disk: Disk) -> None:
+def test_records_after_a_leave_count_only_after_a_rejoin(disk: Disk) -> None:
     async def work() -> None:
         file = disk.open()
         file.append(Leave())

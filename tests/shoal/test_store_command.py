@@ -1,4 +1,4 @@
-"""`shoal serve` and `shoal kv`: a server that runs, and a shell's way to its store."""
+"""`shoal serve` and `shoal kv`: a running server, and access to its store from a shell."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def serve(folder: Path, *words: str) -> Process:
 
 @pytest.fixture(scope="module")
 def at(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[str]]:
-    """Run a server, and return the flag that tells where."""
+    """Run a server, and return the flag with its address."""
     server = serve(tmp_path_factory.mktemp("store"), "--name", "n1")
     place = server.wait_for(r"listens on ([\d.:]+)")[1]
     yield ["--at", place]
@@ -111,7 +111,7 @@ def test_a_short_command_does_not_load_the_server(at: list[str]) -> None:
     assert loaded & {"aiohttp", "cryptography", "raft.raft", "kvstore.store", "vivaldi"} == set()
 
 
-def test_what_is_put_is_got_byte_for_byte(
+def test_values_round_trip_byte_for_byte(
     at: list[str],
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -154,7 +154,7 @@ def test_a_missing_key_is_code_1(at: list[str], capsys: Captured) -> None:
     assert capsys.readouterr() == ("deleted 0 keys\n", "")
 
 
-def test_keys_with_one_beginning_are_a_table(at: list[str], capsys: Captured) -> None:
+def test_keys_with_a_prefix_are_listed_in_a_table(at: list[str], capsys: Captured) -> None:
     for key in ("color/b", "color/a"):
         assert main(["kv", "put", key, *at, "re\nd"]) == 0
     capsys.readouterr()
@@ -182,7 +182,7 @@ def test_a_key_that_somebody_else_has_changed_is_left_alone(
     assert main(["kv", "put", "config", "v2", "--if-revision", revision, *at]) == 0
 
 
-def test_a_watch_tells_what_is_there_and_each_change(at: list[str]) -> None:
+def test_watch_prints_the_current_value_and_each_change(at: list[str]) -> None:
     main(["kv", "put", "w/a", "1", *at])
     watch = Process("kv", "watch", "w/", "--prefix", *at)
     watch.wait_for(r"^w/a  \d+  1$")
@@ -220,7 +220,7 @@ def test_a_watch_ends_with_its_reader_though_nothing_changes(at: list[str]) -> N
         (["lock", "job", "--ttl", "0.5"], "argument --ttl: must be at least 1 second, not 0.5"),
     ],
 )
-def test_what_no_store_takes_is_refused_at_once(
+def test_invalid_input_is_rejected_immediately(
     words: list[str], complaint: str, capsys: Captured
 ) -> None:
     assert main(["kv", *words]) == 2
@@ -300,7 +300,7 @@ def test_a_command_runs_while_the_lock_is_held(
     assert main(["kv", "lock", "job", *at, "no-such-command"]) == 127
 
 
-def test_who_waits_for_a_lock_is_told_so_and_gets_it_from_one_that_is_ended(
+def test_a_waiter_reports_its_wait_and_gets_the_lock_when_the_holder_ends(
     at: list[str],
 ) -> None:
     first = Process("kv", "lock", "turn", *at)
@@ -328,7 +328,7 @@ def test_a_command_ends_when_its_lock_is_lost(at: list[str]) -> None:
 # --- servers ---------------------------------------------------------------------------------
 
 
-def test_servers_say_for_whom_they_wait_and_begin_when_all_have_met(tmp_path: Path) -> None:
+def test_servers_report_missing_peers_and_bootstrap_when_all_are_known(tmp_path: Path) -> None:
     first = serve(tmp_path / "1", "--name", "n1", "--expect", "2")
     place = first.wait_for(r"listens on ([\d.:]+)")[1]
     first.wait_for("waits for 1 more of 2 servers to found a cluster; here: n1$")
@@ -381,10 +381,10 @@ def test_a_server_that_cannot_start_names_the_flag(
     assert no_folder.startswith(f"shoal serve: can't use --directory '{tmp_path / 'file'}")
     unset = complaint([*place, "--name", ""], capsys)
     assert "argument --name: the value is empty: is a shell variable unset?" in unset
-    assert "--directory: it is empty" in complaint(["serve", "--directory", ""], capsys)
+    assert "--directory: the value is empty" in complaint(["serve", "--directory", ""], capsys)
 
 
-def test_a_place_without_a_store_is_told_with_what_to_do(
+def test_an_address_without_a_store_is_reported_with_a_remedy(
     capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("shoal.remote.shoal.START", 0.0)

@@ -1,4 +1,4 @@
-"""Blocking twins of asyncio objects: a toy for the rules, a real member for the use."""
+"""Blocking wrappers of asyncio objects, tested with a toy object and with a real member."""
 
 from __future__ import annotations
 

@@ -34,7 +34,7 @@ def test_durations_are_read_as_go_writes_them(text: str, seconds: float) -> None
 @pytest.mark.parametrize(
     "text", ["", "30", "-5s", "1d", "30S", "30sec", "0,5s", "1e3s", "1.2.3s", "\u0663s", "s"]
 )
-def test_what_go_would_not_read_is_refused(text: str) -> None:
+def test_durations_that_go_rejects_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="is not a duration: write a number and its unit"):
         read_duration(text)
 

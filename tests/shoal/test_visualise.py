@@ -1,4 +1,4 @@
-"""Pictures of runs: scenarios show what they promise, files keep records, failures are filmed."""
+"""Replays: scenarios show what they describe, records round-trip, and failures are recorded."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def messages(found: Records, kind: str) -> Records:
 # --- scenarios
 
 
-def test_all_that_machines_say_and_report_has_words() -> None:
+def test_every_message_and_event_has_an_explanation() -> None:
     """What a record lacks here is a question mark; what has no words is named by its class."""
     record = {"time": 0.0, "node": "n1", "to": "n2", "arrives": 1.0, "role": "leader"}
     said = [each.__name__ for each in get_args(raft.messages.Message)]
@@ -68,7 +68,7 @@ def test_all_that_machines_say_and_report_has_words() -> None:
         assert not [each for each, words in told.items() if not words or each + "." in words]
 
 
-def test_gossip_is_told_by_the_name_of_whom_it_is_about() -> None:
+def test_gossip_is_explained_with_the_name_of_its_subject() -> None:
     def told(type_: str, part: str) -> str:
         record = {"time": 0.0, "node": "n1", "to": "n2", "kind": "message", "type": type_}
         return explain({**record, "parts": [part]})
@@ -159,7 +159,7 @@ def test_events_reach_all_and_queries_are_answered() -> None:
 
 
 @pytest.mark.slow
-def test_coordinates_find_their_places() -> None:
+def test_coordinates_converge() -> None:
     curve = [each["median"] for each in records("coordinates") if each["kind"] == "curve"]
 
     assert curve[-1] < 0.1 < curve[0]
@@ -167,7 +167,7 @@ def test_coordinates_find_their_places() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["election", "update", "event"])
-def test_two_hundred_take_part(name: str) -> None:
+def test_a_scenario_runs_with_two_hundred_nodes(name: str) -> None:
     assert len({each["node"] for each in records(name, nodes=200) if each["node"]}) == 200
 
 
@@ -202,7 +202,7 @@ def test_a_line_that_is_no_record_is_named(line: str, why: str) -> None:
         read_records(["", line])
 
 
-def test_records_of_others_are_told_as_far_as_they_go() -> None:
+def test_unknown_records_get_a_generic_explanation() -> None:
     told = {"time": 1.0, "node": "n1", "to": "n2", "kind": "message"}
 
     assert explain({**told, "type": "Hello"}) == "n1 sends n2 a message: Hello."
@@ -228,7 +228,7 @@ def test_a_page_is_ascii_and_no_text_within_ends_its_data() -> None:
     assert "<i>" not in made
 
 
-def test_there_is_no_page_of_nothing() -> None:
+def test_a_page_without_records_is_rejected() -> None:
     with pytest.raises(ValueError, match="nothing to play"):
         page([Film("x", stages=[Stage()])])
 
@@ -294,7 +294,7 @@ def test_a_simulation_that_passes_leaves_no_page(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_failure_before_anything_happened_is_told_too(tmp_path: Path) -> None:
+def test_a_failure_before_any_record_is_also_reported(tmp_path: Path) -> None:
     with pytest.raises(AssertionError), filmed(Cluster(seed=1), tmp_path / "failure.html"):
         raise AssertionError("at once")
 
@@ -348,7 +348,7 @@ def test_records_have_names_in_place_of_servers_ids_and_no_keys(tmp_path: Path) 
     assert '"leader":"n1"' in text
 
 
-def test_nodes_record_what_they_say_and_learn(tmp_path: Path) -> None:
+def test_nodes_record_their_messages_and_events(tmp_path: Path) -> None:
     paths = [tmp_path / "n1.jsonl", tmp_path / "web.jsonl"]
 
     async def story() -> None:

@@ -1,4 +1,4 @@
-"""A call that waits for long says in the log what it waits for."""
+"""A call that waits for a long time logs the reason."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def test_a_call_without_any_server_says_that_it_knows_none(
 
 
 @pytest.mark.slow
-def test_who_waits_for_a_lock_or_for_members_says_so(
+def test_waiting_for_a_lock_or_for_members_is_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def story() -> None:

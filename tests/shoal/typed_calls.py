@@ -40,7 +40,7 @@ if TYPE_CHECKING:
                 assert_type(answer.payload, bytes)
 
     def of_its_twin() -> None:
-        """The blocking twin has the types of the original."""
+        """The blocking wrapper has the same types as the asyncio class."""
         shoal.sync.Member("a", bind=7946)  # type: ignore[arg-type]
         with shoal.sync.Member("a", join=["b"]) as member:
             assert_type(member.members, tuple[shoal.Peer, ...])

@@ -216,5 +216,5 @@ async def _settle(pending: PendingRequest[T], work: Coroutine[Any, Any, bytes]) 
         pending.settle(await work)
     except ShoalError as error:
         pending.settle(error)
-    except Exception as error:  # noqa: BLE001 - a fault of ours: the caller must not wait for ever
+    except Exception as error:  # noqa: BLE001 - after a bug, the caller must not wait forever
         pending.end(None, error)

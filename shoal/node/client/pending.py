@@ -65,7 +65,7 @@ class PendingRequest(Generic[T]):
         self._result: T | None = None
         self._failure: BaseException | None = None
 
-    # --- for who answers
+    # --- completing the request
 
     def settle(self, outcome: Outcome) -> None:
         """Set the outcome, unless the request is already done."""

@@ -1,7 +1,7 @@
 """The encoding of watches, blocking queries and their responses.
 
-    wait     a read that is answered when its answer may have changed, as Consul's blocking queries
-    watch    every change of a selection from a place in the history on, in order
+    wait     a blocking query, as in Consul: a read that returns once its result may have changed
+    watch    every change to a key range after a position in the history, in order
 
 A server keeps no state between requests. Each request contains its starting position and gets one
 response with the changes since then, so any server can continue a watch.
