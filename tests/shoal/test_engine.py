@@ -194,7 +194,11 @@ def test_a_timeout_fires_despite_rounding() -> None:
 )
 def test_help_shows_every_argument_with_its_default_and_a_description(kind: type) -> None:
     described = getdoc(kind) or ""
-    parameters = signature(kind).parameters
+    parameters = {
+        name: each
+        for name, each in signature(kind).parameters.items()
+        if each.kind is not each.VAR_KEYWORD  # former names of arguments
+    }
 
     assert next(iter(parameters)) == "name"
     assert parameters["bind"].default == "127.0.0.1:7946"
