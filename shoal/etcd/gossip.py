@@ -122,7 +122,7 @@ class _Asking:
         try:
             (size,) = await reader.readexactly(1)
             if size not in SIZES:
-                raise OSError("its answer is no key")
+                raise OSError("its response is not a valid key")
             return await reader.readexactly(size)
         finally:
             writer.transport.abort()

@@ -98,7 +98,9 @@ def expand(text: str, places: Callable[[], Places] = machine) -> str:
         try:
             found = _run(template[1], places())
         except TypeError:
-            raise ValueError(f"{template[0]}: a function needs another number of words") from None
+            raise ValueError(
+                f"{template[0]}: wrong number of arguments to a template function"
+            ) from None
         except ValueError as error:
             raise ValueError(f"{template[0]}: {error}") from None
         if not found:

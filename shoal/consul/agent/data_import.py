@@ -68,4 +68,4 @@ def _each(folder: Path, register: Callable[[dict[str, Any]], None]) -> None:
         except (ConsulError, KeyError, OSError, TypeError, ValueError) as error:
             LOGGER.warning("%s is not taken over: %s: %s", file, type(error).__name__, error)
         else:
-            LOGGER.info("%s of the original Consul was taken over", file)
+            LOGGER.info("%s was imported from HashiCorp Consul", file)

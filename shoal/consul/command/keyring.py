@@ -50,7 +50,7 @@ COMMAND: Final = Command(
     options=(
         Option("install", "Install a further key at all members.", "key"),
         Option("list", "List the keys, and how many members have each."),
-        Option("local-only", "With -list: only those of the agent's own datacenter."),
+        Option("local-only", "With -list: only the keys of the local datacenter."),
         Option("relay-factor", "Accepted, but without effect.", "number"),
         Option("remove", "Remove a key that is not in use.", "key"),
         Option("use", "Encrypt with this installed key from now on.", "key"),

@@ -282,7 +282,7 @@ COMMAND: Final = Command(
         Option("name", "The session's name.", "string"),
         Option("pass-stdin", "Let the command read our input."),
         Option("shell", "Whether a shell runs the command; it does by default."),
-        Option("timeout", "How long to wait for the lock; for ever by default.", "duration"),
+        Option("timeout", "How long to wait for the lock; forever by default.", "duration"),
         Option("try", "The former name of -timeout.", "duration"),
         Option("verbose", "Accepted, but without effect."),
     ),

@@ -26,7 +26,7 @@ COMMANDS: Final = {
     "event": "Fires an event to all agents",
     "exec": "Runs a command on many nodes",
     "force-leave": "Declares that a failed member has left",
-    "info": "Prints figures of an agent",
+    "info": "Prints statistics of an agent",
     "join": "Has an agent join a cluster",
     "keygen": "Creates a key for gossip",
     "keyring": "Changes the keys of gossip",

@@ -46,5 +46,5 @@ COMMAND: Final = Command(
     run=rtt,
     about="Estimates the round trip between two nodes; the second is the agent's by default.",
     takes="NODE [NODE]",
-    options=(Option("wan", "The names are those of servers: NAME.DATACENTER."),),
+    options=(Option("wan", "The arguments are server names: NAME.DATACENTER."),),
 )

@@ -63,7 +63,7 @@ def deregister(line: Line) -> int:
 COMMANDS: Final = {
     "deregister": Command(
         run=deregister,
-        about="Deregisters the services of files, or that of -id.",
+        about="Deregisters the services defined in files, or by -id.",
         takes="[FILE ...]",
         options=(Option("id", "The service.", "id"),),
     ),

@@ -155,7 +155,7 @@ COMMANDS: Final = {
         takes="NODE",
         options=(Option("prune", "Remove it from the list of members."),),
     ),
-    "info": Command(run=info, about="Prints figures of the agent."),
+    "info": Command(run=info, about="Prints the agent's statistics."),
     "join": Command(
         run=join,
         about="Has the agent join a cluster, by the address of any member.",

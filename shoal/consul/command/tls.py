@@ -239,7 +239,7 @@ COMMANDS: Final = {
             Option("additional-ipaddress", "An address; may be given several times.", "address"),
             Option("ca", "The CA; DOMAIN-agent-ca.pem by default.", "file"),
             Option("cli", "For commands."),
-            Option("client", "For an agent that is no server."),
+            Option("client", "For a client agent."),
             Option("days", f"How long it is valid; {_CERT_DAYS} days by default.", "number"),
             Option("dc", "The datacenter; dc1 by default.", "name"),
             Option("key", "The CA's key; DOMAIN-agent-ca-key.pem by default.", "file"),

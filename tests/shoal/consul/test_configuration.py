@@ -178,7 +178,10 @@ def test_options_win_over_files_and_later_files_over_earlier_ones(tmp_path: Path
         ('{"addresses": {"http": "unix:///run/c"}}', "http_addr: Unix sockets are not supported"),
         ('{"dns_config": {"node_ttl": "soon"}}', "dns_config.node_ttl: time: invalid duration"),
         ('{"bind_addr": "{{ GetFoo }}"}', "{{ GetFoo }}: GetFoo is not known here"),
-        ('{"bind_addr": "{{ GetInterfaceIP }}"}', "a function needs another number of words"),
+        (
+            '{"bind_addr": "{{ GetInterfaceIP }}"}',
+            "wrong number of arguments to a template function",
+        ),
         ('{"bind_addr": "{{ GetAllInterfaces }}"}', 'it has to end with | attr "address"'),
         (
             r'{"bind_addr": "{{ GetInterfaceIP \"none\" }}"}',

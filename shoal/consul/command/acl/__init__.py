@@ -45,10 +45,10 @@ _RULES: Final = (
     Option("valid-datacenter", "Only valid there; may be given several times.", "name"),
 )
 _LINKS: Final = (
-    Option("node-identity", "The rights of a node's agent.", "node:datacenter"),
+    Option("node-identity", "Grants a node agent's permissions.", "node:datacenter"),
     Option("policy-id", "A policy; may be given several times.", "id"),
     Option("policy-name", "A policy by its name; may be given several times.", "name"),
-    Option("service-identity", "The rights of a service.", "service[:datacenters]"),
+    Option("service-identity", "Grants a service's permissions.", "service[:datacenters]"),
 )
 _ROLES: Final = (
     Option("role-id", "A role; may be given several times.", "id"),
@@ -78,7 +78,7 @@ def _command(run: Callable[[Line], int], about: str, *options: Option, takes: st
 
 
 COMMANDS: Final = {
-    "bootstrap": _command(bootstrap, "Creates the first token, which has all rights."),
+    "bootstrap": _command(bootstrap, "Creates the first token, which has all permissions."),
     "set-agent-token": _command(
         set_agent_token,
         "Sets one of the agent's own tokens: default, agent, master or replication.",
@@ -123,7 +123,7 @@ COMMANDS: Final = {
         Option("replace", "Remove policies, roles and identities even if none is named."),
         Option("upgrade-legacy", "Remove the rules of a token of Consul before 1.4."),
     ),
-    "token clone": _command(token_clone, "Creates a token with the same rights.", _ID, _ABOUT),
+    "token clone": _command(token_clone, "Creates a token with the same permissions.", _ID, _ABOUT),
     "token delete": _command(deleter("token"), "Deletes a token.", _ID),
     "token list": _command(lister("token"), "Lists the tokens."),
     "policy create": _command(
@@ -162,7 +162,7 @@ COMMANDS: Final = {
     ),
     "auth-method list": _command(lister("auth-method"), "Lists the auth methods."),
     "binding-rule create": _command(
-        rule_create, "Creates a binding rule: which rights a login brings.", _ABOUT, *_RULE
+        rule_create, "Creates a binding rule: the permissions that a login grants.", _ABOUT, *_RULE
     ),
     "binding-rule read": _command(reader("binding-rule"), "Shows a binding rule.", _ID),
     "binding-rule update": _command(
