@@ -1,1 +1,1 @@
-"""The agent: its parts, its configuration, and its way to the state."""
+"""The agent: its components, its configuration, and its access to the replicated state."""

@@ -1,4 +1,4 @@
-"""The rights of tokens at an agent: a server looks them up, a client asks a server and caches."""
+"""Resolves tokens to permissions: servers read their replica, clients query a server and cache."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ TOKENS_MAX: Final = 4096
 
 @cache
 def of_agent_master(node: str) -> Access:
-    """Return the rights of the token that holds at one agent only, even while no server answers."""
+    """Return the permissions of the agent master token, which is valid even without a server."""
     rules = Rule("agent", node, WRITE), Rule("node", "", READ, prefix=True)
     return rights.TokenAccess(
         Authorizer([Policy("master", rules)], allow=False), lists_need_right=False
@@ -31,13 +31,14 @@ def of_agent_master(node: str) -> Access:
 
 
 class AccessCache:
-    """The rights of the tokens that one agent has seen.
+    """A cache of the permissions of the tokens that one agent has seen.
 
     Args:
         link: The connection to the state.
-        down_policy: What holds while no server answers: "allow" permits all, "deny" nothing, and
-            with anything else the cached rights stay valid.
-        default_policy: The ACL default policy, which applies at a server that has no leader yet.
+        down_policy: The policy while no server responds: "allow" permits everything, "deny"
+            permits nothing, and any other value keeps the cached permissions valid.
+        default_policy: The ACL default policy, which applies on a server that has no leader
+            yet.
     """
 
     def __init__(self, link: StateClient, down_policy: str, default_policy: str = "deny") -> None:
@@ -47,10 +48,10 @@ class AccessCache:
         self._known: dict[str, tuple[float, Access]] = {}
 
     async def of(self, secret: str, *, afresh: bool = False) -> Access:
-        """Return the rights of a token, given its secret; with `afresh` not by the cache.
+        """Return the permissions of a token, given its secret; `afresh` bypasses the cache.
 
         Raises:
-            ConsulError: The token is unknown, or no server answers.
+            ConsulError: The token is unknown, or no server responds.
         """
         here = await self._local(secret)
         if here is not None:

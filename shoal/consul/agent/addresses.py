@@ -1,6 +1,6 @@
-"""Addresses in the configuration that depend on the machine: `{{ GetInterfaceIP "eth0" }}`.
+"""Address templates in the configuration, such as `{{ GetInterfaceIP "eth0" }}`.
 
-A template names some of the machine's addresses, filters them and joins what is left.
+A template selects some of the host's addresses, filters them and joins the result.
 
 Source: github.com/hashicorp/go-sockaddr/template.
 """
@@ -24,12 +24,12 @@ _TEMPLATE: Final = re.compile(r"\{\{(.*?)\}\}")
 
 @frozen
 class Place:
-    """An address of the machine.
+    """An IP address of the host.
 
     Attributes:
-        name: The name of its interface.
+        name: The name of the network interface.
         address: The IP address.
-        size: The bits of its network's prefix.
+        size: The length of the network prefix, in bits.
     """
 
     name: str
@@ -38,11 +38,11 @@ class Place:
 
     @property
     def is_forwardable(self) -> bool:
-        """Whether others can reach it through routers."""
+        """Whether the address is routable."""
         return not (self.address.is_loopback or self.address.is_link_local)
 
     def attribute(self, name: str) -> str:
-        """Return what `attr` and `join` ask for.
+        """Return the attribute that the template function `attr` or `join` names.
 
         Raises:
             ValueError: The name is unknown.
@@ -59,7 +59,7 @@ class Place:
         return known[name]
 
     def order(self, name: str) -> Any:
-        """Return what addresses are sorted by."""
+        """Return the sort key for an attribute."""
         if name == "address":
             return self.address.version, int(self.address)
         return -self.size if name == "size" else self.attribute(name)
@@ -69,7 +69,7 @@ Places: TypeAlias = list[Place]
 
 
 def machine() -> Places:
-    """Return the addresses of this machine."""
+    """Return the addresses of this host."""
     return [
         Place(
             adapter.name,
@@ -111,10 +111,11 @@ def expand(text: str, places: Callable[[], Places] = machine) -> str:
 
 
 def read_hosts(name: str, text: str, *, several: bool) -> str:
-    """Return the addresses of a setting, with a space between two.
+    """Return the addresses of a setting, separated by spaces.
 
     Raises:
-        ValueError: There are several where one is wanted, or one is no IP address.
+        ValueError: There are several addresses where only one is allowed, or a value is not
+            an IP address.
     """
     hosts = [host.strip("[]") for host in expand(text).split()]
     if len(hosts) > 1 and not several:
@@ -143,19 +144,19 @@ def _run(template: str, every: Places) -> str:
 
 
 def _first(places: Places) -> str:
-    """Return one address, if possible of version 4."""
+    """Return the first address, preferring IPv4."""
     return next((str(place.address) for place in _sort(places, "type")), "")
 
 
 def _default(places: Places) -> Places:
-    """Return the addresses of the interface that leads to other networks."""
+    """Return the addresses of the interface with the default route."""
     own = own_host(socket.AF_INET, ())
     names = {place.name for place in places if str(place.address) == own}
     return [place for place in places if place.name in names]
 
 
 def _private(places: Places) -> Places:
-    """Return the private addresses that others can reach, those of the default interface first."""
+    """Return the routable private addresses, starting with the default interface."""
     first = _default(places)
     rest = [place for place in places if place not in first]
     return [each for each in first + rest if each.is_forwardable and each.address.is_private]
@@ -170,7 +171,7 @@ def _named(places: Places, name: str) -> Places:
 
 
 def _fits(place: Place, kind: str, wanted: str) -> bool:
-    """Return whether an address fits a filter."""
+    """Return whether an address matches a filter."""
     if kind == "network":
         return place.address in ip_network(wanted, strict=False)
     if kind == "rfc":  # 1918 and 6890 are the only ones that people use here
@@ -186,7 +187,7 @@ def _fits(place: Place, kind: str, wanted: str) -> bool:
 
 
 def _sort(places: Places, keys: str) -> Places:
-    """Sort by attributes with commas between them; a minus turns the order."""
+    """Sort by comma-separated attributes; a minus sign reverses the order."""
     for key in reversed(keys.split(",")):
         name = key.strip().lstrip("+-")
         if name != "default":

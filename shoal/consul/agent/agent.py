@@ -1,9 +1,11 @@
-"""An agent: its node, its state, and the methods that its interfaces use.
+"""An agent: its node, its state, and the methods that the HTTP and DNS interfaces use.
 
-All of it shares one event loop. `shoal.Node` has a thread for its protocols, as an application may
-hold up its own loop. Here only our own requests could, and they read the state itself: from another
-thread each would pay for two handovers, and a long one would still stop the protocols, or read what
-they change meanwhile. So whatever takes long does its work in turns: see `web.response.in_turns`.
+The whole agent runs on one event loop. `shoal.Node` runs its protocols in a background
+thread because an application may block its own loop. Here only the agent's requests could
+block the loop, and they read the state directly. From another thread, each request would
+cost two thread switches, and a long one would still stall the protocols or read data while
+it changes. Long operations therefore yield to the event loop regularly: see
+`web.response.in_turns`.
 """
 
 from __future__ import annotations
@@ -85,34 +87,34 @@ _SCRIPTS: Final = "Scripts are disabled on this agent from remote calls; to enab
 
 
 class Agent:
-    """One agent, for `async with`.
+    """One agent, used as an async context manager.
 
     Args:
-        settings: Its configuration.
-        read_again: Reads the configuration again for `reload`, which does nothing without it.
+        settings: The configuration.
+        read_again: Rereads the configuration for `reload`, which does nothing without it.
 
     Attributes:
-        settings: Its configuration.
-        id: The node's id.
-        node: Its member of the cluster, with the state on a server.
+        settings: The configuration.
+        id: The node ID.
+        node: The agent's cluster member, which holds a replica of the state on a server.
         link: The connection to the state, for the agent's own reads and writes.
         datacenters: The known datacenters.
-        sync: Registers its services and checks in the catalog.
-        local: Its services and checks.
-        checks: Runs its checks.
-        events: The events of the datacenter.
-        began: The time of its start, on the monotonic clock.
-        telemetry: What it counts and measures.
+        sync: Registers the local services and checks in the catalog.
+        local: The local services and checks.
+        checks: Runs the checks.
+        events: The user events of the datacenter.
+        began: The start time, on the monotonic clock.
+        telemetry: The agent's counters and timers.
         rng: The source of randomness.
-        http_address: The address of HTTP, once it is served: see `ServingAgent`.
-        https_address: The same for HTTPS.
-        dns_address: The same for DNS.
+        http_address: The HTTP address, once HTTP is served: see `ServingAgent`.
+        https_address: The HTTPS address, once HTTPS is served.
+        dns_address: The DNS address, once DNS is served.
         wan_port: The port for gossip with other datacenters.
         tokens: The agent's own tokens: "default", "agent", "agent_master", "replication".
-        replication: On a server of a secondary datacenter, copies the tokens of the primary one.
+        replication: On a server of a secondary datacenter, replicates the primary's tokens.
         ready: Set when the cluster has a leader for the first time.
-        settled: Set when our node is in the catalog, healthy if we lead.
-        over: Set when the agent has to end.
+        settled: Set when this node is in the catalog and, if it is the leader, healthy.
+        over: Set when the agent has to stop.
     """
 
     def __init__(
@@ -227,7 +229,7 @@ class Agent:
         await self._serve()
 
     def _register(self, settings: Settings) -> None:
-        """Register the services and checks of earlier runs, and those of files."""
+        """Register the services and checks saved by earlier runs or defined in files."""
         persisted = None if settings.data_dir is None else PersistedState(settings.data_dir)
         if persisted is not None:
             if settings.acl_token_persistence:
@@ -241,7 +243,7 @@ class Agent:
             )
 
     async def _serve(self) -> None:
-        """Open the interfaces; `ServingAgent` has some."""
+        """Open the client interfaces; overridden by `ServingAgent`."""
 
     async def _work(self) -> None:
         """Run the agent's permanent tasks."""
@@ -264,7 +266,7 @@ class Agent:
             tasks.create_task(report_place(self.node, self.link, self.own_token, self.rng))
 
     def _watch(self) -> None:
-        """Start the configured watches, and end the earlier ones."""
+        """Start the configured watches, and stop the previous ones."""
         if self._watching is not None:
             self._watching.cancel()
         self._watched_by = self.own_token()
@@ -276,7 +278,7 @@ class Agent:
         )
 
     def _in_background(self, work: Callable[[], Awaitable[None]]) -> asyncio.Task[None]:
-        """Run a task until the agent ends; log its errors, and restart it after them."""
+        """Run a task until the agent stops; if the task fails, log the error and restart it."""
 
         async def go_on() -> None:
             while True:
@@ -317,10 +319,10 @@ class Agent:
         *args: P.args,
         **options: P.kwargs,
     ) -> T:
-        """Run a function of `state` that changes it, and return its result.
+        """Run a write function of `state`, and return its result.
 
         Raises:
-            ConsulError: The function refused.
+            ConsulError: The function rejected the request.
         """
         link = await self.datacenters.link(request.datacenter)
         await self._is_ready()
@@ -339,10 +341,10 @@ class Agent:
         *args: P.args,
         **options: P.kwargs,
     ) -> Reply:
-        """Run a function of `state` that reads it, by the request's options.
+        """Run a read function of `state` with the request's options, and return its result.
 
         Raises:
-            ConsulError: The function refused.
+            ConsulError: The function rejected the request.
         """
         reading = request.reading()
         try:
@@ -373,10 +375,10 @@ class Agent:
     # --- tokens
 
     def set_token(self, name: str, secret: str) -> None:
-        """Change one of the agent's own tokens, also for its next start if the settings say so.
+        """Change one of the agent's own tokens, and persist it if token persistence is enabled.
 
         Raises:
-            ConsulError: It can't be saved.
+            ConsulError: The token cannot be saved.
         """
         if self.settings.acl_token_persistence and self.settings.data_dir is not None:
             PersistedState(self.settings.data_dir).save_token(name, secret)
@@ -392,20 +394,22 @@ class Agent:
         return self.tokens.get("agent", "") or self.tokens.get("default", "")
 
     def token_of(self, check: LocalCheck) -> str:
-        """Return the secret of the token by which a check was registered.
+        """Return the secret of the token that registered a check.
 
-        The agent's own may see more than whoever registers checks by HTTP.
+        The agent's own token may have more permissions than the client that registered the
+        check over HTTP.
         """
         own = self.own_token() if check.is_from_file else self.tokens.get("default", "")
         return check.token or own
 
     async def access(self, request: Request, *, afresh: bool = False) -> Access:
-        """Return the rights of a request at this agent.
+        """Return the permissions of a request at this agent.
 
-        A client may know them for half a minute already: who has waited asks `afresh`.
+        A client agent may have cached the permissions for half a minute. After a blocking
+        wait, pass `afresh` to bypass the cache.
 
         Raises:
-            ConsulError: Its token is unknown.
+            ConsulError: The request's token is unknown.
         """
         return request.checks.watched(await self._rights(request, afresh=afresh))
 
@@ -425,10 +429,10 @@ class Agent:
             return await self._access.of(secret, afresh=afresh)
 
     async def log_in(self, method: str, token: str, meta: dict[str, str]) -> Record:
-        """Return a new token for one that an auth method trusts; a server decides.
+        """Exchange an auth method's bearer token for a new Consul token, through a server.
 
         Raises:
-            ConsulError: It refuses, or there is none.
+            ConsulError: The server rejects the login, or no server is available.
         """
         await self._is_ready()
         if self._logins is not None:
@@ -443,7 +447,7 @@ class Agent:
         return answer
 
     def bootstrap_reset(self) -> int:
-        """Return the index in the file by which an operator allows a second `acl bootstrap`."""
+        """Return the index in the reset file, with which an operator allows a new ACL bootstrap."""
         if self.settings.data_dir is None:
             return 0
         try:
@@ -459,7 +463,7 @@ class Agent:
         return self.sync.local
 
     def check_scripts(self, checks: Iterable[Definition]) -> None:
-        """Refuse script checks that are registered by HTTP, unless they are allowed.
+        """Reject script checks that are registered over HTTP, unless they are enabled.
 
         Raises:
             ConsulError: One of `checks` is a script, and that is not allowed.
@@ -473,7 +477,7 @@ class Agent:
         """Join the cluster of another agent.
 
         Raises:
-            ConsulError: It can't be reached.
+            ConsulError: The other agent is unreachable.
         """
         if not address:
             raise ConsulError(500, several("Failed to resolve : lookup : no such host"))
@@ -488,7 +492,7 @@ class Agent:
                 raise ConsulError(500, reason) from None
 
     def force_leave(self, name: str, *, prune: bool) -> None:
-        """Declare that a failed member has left; with `prune` forget it.
+        """Mark a failed member as left; with `prune`, remove it from the member list.
 
         Raises:
             ConsulError: There is no member with that name.
@@ -498,7 +502,7 @@ class Agent:
         self.node.force_leave(name, prune=prune)
 
     async def leave(self) -> None:
-        """Leave the cluster; then the process ends."""
+        """Leave the cluster; the process then exits."""
         await self.node.leave()
         self.over.set()
 
@@ -508,10 +512,10 @@ class Agent:
         return {node["Node"]: node["Meta"] for node in reply.value}
 
     def reload(self) -> None:
-        """Read the configuration again.
+        """Reload the configuration.
 
         Raises:
-            ConfigurationError: It is wrong; then nothing has changed.
+            ConfigurationError: The configuration is invalid; nothing has changed.
         """
         self._apply_reload(self.settings if self._read_again is None else self._read_again())
 

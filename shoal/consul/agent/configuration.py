@@ -1,6 +1,7 @@
-"""The configuration: `Settings` from files and the command line, with Consul's names and errors.
+"""Builds `Settings` from files and the command line, with Consul's names and error messages.
 
-The command line wins over files, later files over earlier ones; lists and objects add up.
+The command line overrides files, and later files override earlier ones. Lists and objects
+are merged.
 """
 
 from __future__ import annotations
@@ -72,7 +73,7 @@ def read_command_line(arguments: Sequence[str]) -> Settings:
     """Return the settings of a command line and the files that it names.
 
     Raises:
-        ConfigurationError: There is an error in them.
+        ConfigurationError: A flag or a file is invalid.
     """
     try:
         flags, rest = parse_flags(arguments, _FLAGS, _SWITCHES)
@@ -100,7 +101,7 @@ def read_command_line(arguments: Sequence[str]) -> Settings:
 
 
 def _read_flags(given: Sequence[tuple[str, str]]) -> dict[str, Any]:
-    """Return the settings of flags, by the names of `Settings`."""
+    """Return the settings that flags specify, keyed by the attribute names of `Settings`."""
     values: dict[str, Any] = {}
     for name, text in given:
         key = _BY_FLAG[name]
@@ -122,7 +123,7 @@ def _read_fragment(text: str) -> dict[str, Any]:
 
 
 def _read_content(path: Path | str, content: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
-    """Yield the settings in a file, by the names of `Settings`."""
+    """Yield the settings in a file, with the attribute names of `Settings`."""
     found: dict[str, Any] = {}
     try:
         for written, value in content.items():
@@ -144,7 +145,7 @@ def _read_content(path: Path | str, content: Mapping[str, Any]) -> Iterator[tupl
 
 
 def _read_value(written: str, value: Any) -> Iterator[tuple[str, Any]]:
-    """Yield the settings of one key; capitals in its name make no difference."""
+    """Yield the settings of one configuration key, which is case-insensitive."""
     name = written.lower()
     if (key := _BY_KEY.get(name)) is not None:
         if isinstance(value, Mapping):
@@ -183,10 +184,10 @@ def _definitions(name: str, value: Any) -> tuple[dict[str, Any], ...]:
 
 
 def _checked(values: dict[str, Any]) -> Settings:
-    """Return the settings after checking them together.
+    """Return the settings after validating them as a whole.
 
     Raises:
-        ConfigurationError: They don't fit together.
+        ConfigurationError: The settings conflict.
     """
     is_bootstrap = values.pop("bootstrap", False)
     if encrypt := values.get("encrypt"):
@@ -205,7 +206,7 @@ def _checked(values: dict[str, Any]) -> Settings:
 
 
 def _misfits(settings: Settings, *, is_bootstrap: bool) -> Iterator[str]:
-    """Yield what does not fit together, in the words of the original."""
+    """Yield Consul's error messages for conflicting settings."""
     if not re.fullmatch(r"[a-z0-9_-]+", settings.datacenter):
         reason = "datacenter can only contain lowercase alphanumeric, - or _ characters."
         yield f'{reason} received: "{settings.datacenter}"'
@@ -223,7 +224,7 @@ def _misfits(settings: Settings, *, is_bootstrap: bool) -> Iterator[str]:
 
 
 def _broken_promises(settings: Settings) -> Iterator[str]:
-    """Yield the settings for encrypted connections that would not be: the key of gossip does it."""
+    """Yield errors for unsupported encryption settings, unless a gossip key is configured."""
     for name in PROMISES.intersection(settings.without_effect):
         if not settings.encrypt:
             reason = "servers hand out no certificates here: set 'encrypt', which encrypts all"
@@ -231,7 +232,7 @@ def _broken_promises(settings: Settings) -> Iterator[str]:
 
 
 def _problems(settings: Settings) -> Iterator[str]:
-    """Yield what is out of range, in the words of the original."""
+    """Yield Consul's error messages for values that are out of range."""
     for key in KEYS:
         if (
             key.key.startswith("ports.")
@@ -250,7 +251,7 @@ def _problems(settings: Settings) -> Iterator[str]:
 
 
 def _with_limits(settings: Settings) -> Settings:
-    """Return the settings with limits that servers can keep."""
+    """Return the settings with limits reduced to what servers support."""
     value, request = settings.kv_max_value_size, settings.txn_max_req_len
     lowered = tuple(
         f"limits.{name} beyond {REQUEST_BYTES_MAX:,} bytes"
@@ -266,10 +267,10 @@ def _with_limits(settings: Settings) -> Settings:
 
 
 def _with_addresses(settings: Settings) -> Settings:
-    """Return the settings with the addresses that templates mean on this machine.
+    """Return the settings with address templates expanded for this host.
 
     Raises:
-        ConfigurationError: One can't be used.
+        ConfigurationError: An address is invalid.
     """
     changed: dict[str, Any] = {}
     clouds = []
@@ -280,7 +281,7 @@ def _with_addresses(settings: Settings) -> Settings:
         for name in _SEEDS:
             seeds = [expand(seed) for seed in getattr(settings, name)]
             clouds += [f"{name} by {seed.split()[0]}" for seed in seeds if "provider=" in seed]
-            # An empty one is a variable that was not set, as in `-retry-join=$SEED`.
+            # An empty address comes from an unset variable, as in `-retry-join=$SEED`.
             given = (seed for seed in seeds if seed.strip() and "provider=" not in seed)
             changed[name] = tuple(given)
             for seed in changed[name]:
@@ -293,7 +294,7 @@ def _with_addresses(settings: Settings) -> Settings:
 
 
 def _check_key(text: str) -> None:
-    """Refuse a wrong key for gossip."""
+    """Reject an invalid gossip encryption key."""
     try:
         size = len(base64.b64decode(text, validate=True))
     except (binascii.Error, ValueError):

@@ -1,4 +1,4 @@
-"""Reports an agent's network coordinate, so that answers can be sorted by distance."""
+"""Reports an agent's network coordinate, so that results can be sorted by distance."""
 
 from __future__ import annotations
 

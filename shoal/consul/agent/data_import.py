@@ -1,7 +1,8 @@
-"""What HashiCorp's Consul has left in an agent's data directory: services and checks.
+"""Imports the services and checks that HashiCorp Consul saved in an agent's data directory.
 
-They were registered by HTTP there, and are registered here as if they came again. Their files get
-another ending, so that a later start does not bring back what was deregistered since.
+Each one is registered as if a client had sent it over HTTP again. Its file then gets a new
+extension, so that a later start does not restore a service or check that was deregistered
+since.
 
 Source: Consul agent/agent.go (persistService, persistCheck, persistCheckState).
 """
@@ -27,7 +28,7 @@ DONE: Final = ".taken-over"
 
 
 def import_registrations(directory: Path, local: LocalState, *, allow_scripts: bool) -> None:
-    """Register the services and checks that the original has saved in a directory."""
+    """Register the services and checks that HashiCorp Consul saved in a directory."""
 
     def service(content: dict[str, Any]) -> None:
         given = content["Service"]
@@ -53,13 +54,13 @@ def import_registrations(directory: Path, local: LocalState, *, allow_scripts: b
 
 
 def _read(shape: Shape, given: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields that a shape knows and that are set."""
+    """Return the fields that are set and that the shape defines."""
     known = {name: value for name, value in given.items() if value and name in shape.fields}
     return shape(known, shape.name)
 
 
 def _each(folder: Path, register: Callable[[dict[str, Any]], None]) -> None:
-    """Register the content of each file; ours end with `.json`, the original's have no ending."""
+    """Register the content of each Consul file; unlike Shoal's files, these have no extension."""
     files = [file for file in folder.glob("*") if file.is_file() and not file.suffix]
     for file in sorted(files):
         try:

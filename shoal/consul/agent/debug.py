@@ -1,6 +1,6 @@
-"""`DebugConfig` of `/v1/agent/self`: the configuration by the names that programs read.
+"""`DebugConfig` of `/v1/agent/self`: the configuration under Consul's runtime field names.
 
-Source: Consul's `agent/config/runtime.go`, as version 1.7.3 answers it.
+Source: Consul's `agent/config/runtime.go`, as version 1.7.3 returns it.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ _ABSENT: Final = {
 
 
 def debug_config(agent: Agent) -> dict[str, Any]:
-    """Return the present configuration, without its secrets."""
+    """Return the current configuration, without secrets."""
     settings = agent.settings
     known = asdict(settings, recurse=False)
     shown = {name: _plain(known[setting]) for name, setting in _NAMES.items()}
@@ -131,12 +131,12 @@ def debug_config(agent: Agent) -> dict[str, Any]:
 
 
 def _urls(address: tuple[str, int], *schemes: str) -> list[str]:
-    """Return an address as Consul writes it, or nothing for a port that is closed."""
+    """Return an address in Consul's format, or nothing for a disabled port."""
     return [f"{scheme}://{format_address(address)}" for scheme in schemes if address[1]]
 
 
 def _plain(value: Any) -> Any:
-    """Return a setting for JSON; definitions may have tokens, of ours or of checked services."""
+    """Return a setting for JSON, without the tokens that definitions may contain."""
     if isinstance(value, Mapping):
         return {
             name: _HIDDEN if content and name.lower() in _SECRET else _plain(content)

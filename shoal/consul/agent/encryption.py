@@ -1,4 +1,4 @@
-"""What encrypts the connections between agents: the key of gossip, or the configured certificates.
+"""TLS between agents, with certificates derived from the gossip key or loaded from files.
 
 Source: Consul tlsutil/config.go, for what the settings `verify_...` mean.
 """
@@ -22,13 +22,14 @@ Keys: TypeAlias = Callable[[], Sequence[bytes]]
 class AgentCertificates:
     """The certificates of one agent.
 
-    Certificates from files are for agents that ask for them, by the name of a server. The others
-    get those of the key, so that both kinds work together while the files are rolled out.
+    Certificates from files are presented to agents that request them by server name. Other
+    agents get the certificates derived from the gossip key, so that both kinds interoperate
+    while the files are rolled out.
 
     Args:
         settings: The agent's settings.
-        keys: The keys of gossip, of all its pools; none if it is not encrypted.
-        datacenter: That of the servers to connect to.
+        keys: The gossip keys of all the agent's pools; empty if gossip is not encrypted.
+        datacenter: The datacenter of the servers to connect to.
     """
 
     def __init__(self, settings: Settings, keys: Keys, datacenter: str) -> None:
@@ -41,16 +42,16 @@ class AgentCertificates:
 
     @property
     def allows_plain(self) -> bool:
-        """Whether anybody may connect without encryption, as an agent without a key allows."""
+        """Whether unencrypted connections are accepted, as they may be without a gossip key."""
         return not self._keys() and not self._verifies_incoming
 
     def accepting(self) -> TlsStream:
-        """Return what encrypts a connection that another agent opens."""
+        """Return the TLS context for an incoming connection from another agent."""
         self.update()
         return TlsStream(self._accepting, accepts=True)
 
     def connecting(self) -> TlsStream | None:
-        """Return what encrypts a connection to a server; None for a plain one."""
+        """Return the TLS context for a connection to a server; None for an unencrypted one."""
         self.update()
         if self._settings.verify_outgoing:
             return TlsStream(self._connecting, accepts=False, name=self._name)
@@ -59,10 +60,10 @@ class AgentCertificates:
     # --- internals
 
     def update(self) -> None:
-        """Make new contexts if a key or a file has changed.
+        """Create new TLS contexts if a key or a file has changed.
 
         Raises:
-            OSError, ssl.SSLError: A file can't be read, the first time.
+            OSError, ssl.SSLError: A file cannot be read on the first call.
         """
         keys = tuple(self._keys())
         try:
@@ -74,7 +75,7 @@ class AgentCertificates:
         except (OSError, ssl.SSLError):
             if self._made_for is None:
                 raise
-            # The files are being replaced: the next connection looks again.
+            # The files are being replaced: the next connection checks again.
 
     def _files(self) -> list[Path]:
         settings = self._settings
@@ -139,13 +140,11 @@ def agent_certificates(
     Args:
         settings: The agent's settings.
         keys: As for `AgentCertificates`.
-        datacenter: The same; by default its own.
+        datacenter: The datacenter of the servers to connect to; the agent's own by default.
 
     Raises:
-        ConfigurationError: A file is missing, or is not a certificate or key.
-
-    Raises:
-        ConfigurationError: A setting asks for a check of certificates without the files for it.
+        ConfigurationError: A file is missing or is not a certificate or key, or a setting
+            requires certificate verification and the necessary files are not configured.
     """
     has_authority = settings.ca_file is not None or settings.ca_path is not None
     verifies = settings.verify_incoming or settings.verify_incoming_rpc

@@ -1,4 +1,4 @@
-"""Errors of agents, in the words of Consul."""
+"""Agent error messages, worded as in Consul."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 
 class ConfigurationError(Exception):
-    """The configuration is wrong; the text is Consul's."""
+    """The configuration is invalid; the message is Consul's."""
 
 
 def several(*errors: str) -> str:

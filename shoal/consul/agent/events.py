@@ -1,4 +1,4 @@
-"""The events of a datacenter: fired by HTTP, spread by gossip, kept for a while.
+"""User events: fired over HTTP, spread by gossip, and kept in a bounded buffer.
 
 Source: Consul agent/user_event.go.
 """
@@ -68,7 +68,7 @@ class Events:
         """Send an event to all agents.
 
         Raises:
-            ConsulError: It is too large.
+            ConsulError: The event is too large.
         """
         payload = encode_event(event)
         try:
@@ -80,11 +80,11 @@ class Events:
             raise ConsulError(500, f"1 error occurred:\n\t* {text}\n\n") from None
 
     def received(self, name: str) -> list[dict[str, Any]]:
-        """Return the received events with a name, or all for "", the oldest first."""
+        """Return the received events with the given name (all events for ""), oldest first."""
         return [event for event in self._received if name in {"", event["Name"]}]
 
     async def news(self, within: float) -> None:
-        """Wait for the next event, for `within` seconds at most."""
+        """Wait for the next event, for at most `within` seconds."""
         try:
             async with asyncio.timeout(within):
                 await self._news.wait()
@@ -132,7 +132,8 @@ def encode_event(event: dict[str, Any]) -> bytes:
 def decode_event(event: UserEventReceived) -> dict[str, Any] | None:
     """Return a received event, or None if it is malformed."""
     try:
-        # Agents of the original send the payload as a text, even if its bytes are not UTF-8.
+        # HashiCorp Consul agents send the payload as a string, even if it is not valid
+        # UTF-8.
         fields = msgpack.unpackb(
             event.payload, strict_map_key=False, max_map_len=32, unicode_errors="surrogateescape"
         )

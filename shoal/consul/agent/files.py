@@ -1,6 +1,7 @@
-"""Configuration files: JSON and HCL, read into the same objects.
+"""Reads JSON and HCL configuration files into the same structure.
 
-HCL's blocks are lists of objects. Where only one object is possible, those of a list are joined.
+HCL blocks are lists of objects. Where only one object is allowed, the objects of a list are
+merged.
 
 Source: Consul agent/config/config.go (Parse), lib/patch_hcl.go.
 """
@@ -38,14 +39,15 @@ _DEPTH_MAX: Final = 64
 
 
 def read_files(paths: Iterable[Path], format_: str = "") -> Iterator[tuple[Path, dict[str, Any]]]:
-    """Yield the contents of files, and of the files in folders in the order of their names.
+    """Yield the contents of files, and of the files in directories in alphabetical order.
 
     Args:
-        paths: The files and folders. Of a folder, only files with a known ending are read.
-        format_: "hcl" or "json" if all have that format, whatever they are called.
+        paths: The files and directories. In a directory, only files with a known extension
+            are read.
+        format_: "hcl" or "json" to force that format, regardless of the file names.
 
     Raises:
-        ConfigurationError: One can't be read.
+        ConfigurationError: A file cannot be read.
     """
     for path in paths:
         if not path.is_dir():
@@ -61,10 +63,11 @@ def read_file(path: Path, format_: str = "") -> dict[str, Any]:
 
     Args:
         path: The file.
-        format_: "hcl" or "json"; "" for that of its ending, where all but `.hcl` is JSON.
+        format_: "hcl" or "json"; "" selects HCL for the extension `.hcl` and JSON
+            otherwise.
 
     Raises:
-        ConfigurationError: It can't be read, or is malformed.
+        ConfigurationError: The file cannot be read, or is malformed.
     """
     try:
         text = read_text_file(path)
@@ -125,18 +128,18 @@ def _plain(value: Value) -> Any:
 
 
 def _add(found: dict[str, Any], name: str, value: Any) -> None:
-    """Set a value; a list that is there already goes on."""
+    """Set a value; an existing list is extended."""
     known = found.get(name)
     both_lists = isinstance(known, list) and isinstance(value, list)
     found[name] = known + value if both_lists else value
 
 
 def _joined(value: Any, path: str) -> Any:
-    """Return a value with one object where only one is possible, and with whole numbers as such.
+    """Return a value with objects merged where only one is allowed, and whole floats as integers.
 
     Args:
         value: The value.
-        path: The names that lead to it, in small letters.
+        path: The keys that lead to the value, in lower case.
     """
     if isinstance(value, float) and value.is_integer():
         return int(value)
@@ -157,7 +160,7 @@ def _joined(value: Any, path: str) -> Any:
 
 
 def _fields(content: Mapping[str, Any], path: str = "") -> dict[str, Any]:
-    """Return the fields that are set: null stands for nothing, as in the original."""
+    """Return the fields that are set; as in Consul, null means unset."""
     return {
         name: _joined(value, f"{path}.{name}".lower().removeprefix("."))
         for name, value in content.items()

@@ -1,4 +1,4 @@
-"""Command lines as Go's programs read them: `-flag value`, `-flag=value`, `--flag`."""
+"""Parses command lines as Go programs do: `-flag value`, `-flag=value`, `--flag`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Set as AbstractSet
 
 
 class FlagError(Exception):
-    """A command line is wrong; the text is Go's."""
+    """A command line is invalid; the message is Go's."""
 
 
 def parse_flags(

@@ -1,4 +1,4 @@
-"""The agents in the catalog: the leader keeps their state there as gossip knows it."""
+"""Reconciles the catalog with gossip: the leader records each agent's membership status."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ class CatalogKeeper:
         self._link = link
         self._token = token
         self._datacenter = datacenter
-        # The last written state of each member, since we lead.
+        # The last status written for each member since this server became the leader.
         self._written: dict[str, Any] = {}
         # Members that claim the node id of another one.
         self._twins: set[str] = set()
 
     def forget(self) -> None:
-        """Write all members again at the next `look`: another server may have led meanwhile."""
+        """Make the next `look` rewrite all members, as another server may have been the leader."""
         self._written.clear()
         self._twins.clear()
 
@@ -64,14 +64,16 @@ class CatalogKeeper:
                 LOGGER.warning("%s: not in the catalog: %s", peer.name, error.text)
                 if error.text == NO_LEADER:
                     return
-                # Refused, for example a name that another node has: tried again after `forget`.
+                # Rejected, for example because another node has the name: retried after
+                # `forget`.
             self._written[peer.name] = state
 
     def _owner_of_id(self, peer: Peer) -> str:
-        """Return the other living member that a member's node id belongs to, or "".
+        """Return the name of another live member that owns a member's node ID, or "".
 
-        A node with a known id is renamed, and loses its services: that is for a member that has
-        come back under another name, not for one that names the id of somebody else.
+        Registering a known ID under a new name renames the node and removes its services.
+        That is intended for a member that returns under another name, not for one that
+        claims a live member's ID.
         """
         replica, id_ = self._node.replica_here, peer.tags.get("id", "").lower()
         assert replica is not None, "only servers lead"

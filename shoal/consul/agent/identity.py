@@ -11,11 +11,11 @@ from shoal.serf.files import replace
 
 
 def node_id(directory: Path | None, given: str = "") -> str:
-    """Return the id in a directory; a new one if there is none, or no directory.
+    """Return the node ID saved in a directory, or a new ID if there is none or no directory.
 
     Args:
-        directory: The agent's directory.
-        given: The id in the configuration, which counts instead.
+        directory: The agent's data directory.
+        given: The ID in the configuration, which takes precedence.
 
     Raises:
         ConfigurationError: The given ID, or the one in the directory, is not a UUID.

@@ -1,4 +1,4 @@
-"""The log of this process, also for `consul monitor`."""
+"""The process log, which `consul monitor` also streams."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Formatter(logging.Formatter):
     """Writes lines as Consul does: TIME [LEVEL]  NAME: text."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return a line."""
+        """Return a formatted log line."""
         second = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created))
         level = "WARN" if record.levelno == logging.WARNING else record.levelname
         name = record.name.removeprefix("shoal.").removeprefix("consul.") or "agent"
@@ -50,7 +50,7 @@ def set_level(name: str) -> None:
 
 
 def _listen(level: int) -> None:
-    """Set the logger's level to the lowest of `level` and those of the followers."""
+    """Set the logger's level to the lowest of `level` and the followers' levels."""
     followers = [handler for handler in _LOGGER.handlers if isinstance(handler, _Follower)]
     for follower in followers:
         follower.without = level
@@ -74,7 +74,7 @@ class _Follower(logging.Handler):
         self.lines: asyncio.Queue[str] = asyncio.Queue(LINES_MAX)
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Keep a line, from any thread."""
+        """Buffer a line; safe to call from any thread."""
         self._loop.call_soon_threadsafe(self._put, self.format(record))
 
     def _put(self, line: str) -> None:

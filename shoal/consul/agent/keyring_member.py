@@ -1,4 +1,4 @@
-"""A member that can change the keys of its whole pool, and saves its own for a restart."""
+"""A member that can change the gossip keys of its pool, and persists its own keyring."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class KeyringMember(MemberCore):
         }
 
     async def gossip_keys(self, change: KeyChange | None, key: bytes) -> KeysAnswered:
-        """Have all members change a key, or list their keys if `change` is None."""
+        """Request that all members change a key, or list their keys if `change` is None."""
         if change is not None and len(key) not in _KEY_SIZES:
             return self._refuse_key(_WRONG_KEY[change])
         if change is None:
@@ -83,7 +83,7 @@ class KeyringMember(MemberCore):
             del self._key_operations[number]
 
     def _refuse_key(self, text: str) -> KeysAnswered:
-        """Return the answers of the members to an invalid key: the same from all."""
+        """Return the responses to an invalid key: the same error from every member."""
         names = [peer.name for peer in self.known if peer.status is Status.ALIVE]
         count, said = len(names), tuple((name, text) for name in names if text)
         return KeysAnswered(0, "", count, count, len(said), said, (), ())

@@ -1,6 +1,6 @@
-"""The keys of gossip in all pools: one pool in each datacenter, and one of all servers.
+"""Gossip key operations across all pools: each datacenter's LAN pool, and the WAN pool.
 
-They are changed together, since one key is configured for both kinds of pool.
+The pools' keys change together, because one key is configured for both kinds of pool.
 """
 
 from __future__ import annotations
@@ -21,12 +21,14 @@ from shoal.node.wire.messages import RequestKind
 
 @frozen
 class PoolAnswered:
-    """The answers of the members of one pool.
+    """The responses of the members of one pool.
 
     Attributes:
-        datacenter: The pool's datacenter; for the pool of all servers, that of the server we asked.
-        is_wide: Whether it is the pool of all datacenters' servers.
-        answered: The answers.
+        datacenter: The pool's datacenter; for the WAN pool, the queried server's
+            datacenter.
+        is_wide: Whether this is the WAN pool, which contains the servers of all
+            datacenters.
+        answered: The responses.
     """
 
     datacenter: str
@@ -42,18 +44,18 @@ async def in_pools(
     change: KeyChange | None,
     key: bytes,
 ) -> list[PoolAnswered]:
-    """Have members change a key, or list their keys if `change` is None.
+    """Request that members change a key, or list their keys if `change` is None.
 
     Args:
-        home: Our datacenter.
-        node: Our node.
-        pool: The pool of all datacenters' servers, to include it and the other datacenters.
-        token: The secret by which other datacenters check the rights.
-        change: The change.
-        key: The key.
+        home: The local datacenter.
+        node: The local node.
+        pool: The WAN pool, to include it and the other datacenters.
+        token: The token secret with which other datacenters check permissions.
+        change: The operation.
+        key: The gossip key.
 
     Raises:
-        ConsulError: A datacenter doesn't answer.
+        ConsulError: A datacenter does not respond.
     """
     if pool is None:
         return [PoolAnswered(home, False, await node.gossip_keys(change, key))]
@@ -75,10 +77,10 @@ async def in_pools(
 async def by_server(
     requests: StoreClient, token: str, change: KeyChange | None, key: bytes, *, everywhere: bool
 ) -> list[PoolAnswered]:
-    """Have a server do the same, in its datacenter's pool or in all.
+    """Request that a server run a key operation, in its datacenter's pool or in all pools.
 
     Raises:
-        ConsulError: It doesn't answer.
+        ConsulError: The server does not respond.
     """
     asked = ("keys", token, None if change is None else change.value, key, everywhere)
     try:
@@ -92,5 +94,5 @@ async def by_server(
 
 
 def encode_answers(answers: list[PoolAnswered]) -> bytes:
-    """Return answers as `by_server` reads them."""
+    """Encode responses in the format that `by_server` reads."""
     return bytes(msgpack.packb([astuple(answer) for answer in answers]))

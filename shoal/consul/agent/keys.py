@@ -1,6 +1,6 @@
-"""The settings that have an effect, with their keys in files and their flags.
+"""The supported settings, with their configuration keys and flags.
 
-`unsupported` has the others that Consul knows. All further names are refused.
+`unsupported` lists Consul's other settings. Any other name is rejected.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from shoal.parsing.values import read_count, read_flag, read_seconds, read_text,
 
 
 def number(value: Any) -> int:
-    """Read a whole number; truth values are none here."""
+    """Read an integer; booleans are rejected."""
     if isinstance(value, bool):
         raise TypeError("not a number")
     return read_count(value)
@@ -37,7 +37,7 @@ def networks(value: Any) -> tuple[str, ...]:
 
 
 def pairs(value: Any) -> dict[str, str]:
-    """Read an object of texts, or one `key:value` of the command line."""
+    """Read an object with string values, or one `key:value` from the command line."""
     if isinstance(value, str):
         name, _, content = value.partition(":")
         return {name: content}
@@ -61,14 +61,14 @@ def tokens(value: Any) -> dict[str, str]:
 
 
 def fields(value: Any) -> Any:
-    """Read an object whose fields are checked later; their names may have capitals."""
+    """Read an object whose fields are validated later; field names may contain capitals."""
     if not isinstance(value, Mapping):
         raise TypeError("not an object")
     return {name.lower(): content for name, content in value.items()}
 
 
 def small(value: Any) -> str:
-    """Read a text, and make its letters small."""
+    """Read a string, and convert it to lower case."""
     return read_text(value).lower()
 
 
@@ -85,12 +85,12 @@ def one_of(*words: str) -> Callable[[Any], str]:
 
 
 def ciphers(value: Any) -> tuple[str, ...]:
-    """Read cipher suites, with commas between them."""
+    """Read comma-separated cipher suites."""
     return tuple(filter(None, (name.strip() for name in read_text(value).split(","))))
 
 
 def positive(value: Any) -> int:
-    """Read a number from 1 on."""
+    """Read an integer that is at least 1."""
     read = number(value)
     if read < 1:
         raise ValueError("must be positive")
@@ -108,7 +108,7 @@ def own_token(name: str) -> Callable[[Any], dict[str, str]]:
 
 
 def tagged(name: str) -> Callable[[Any], dict[str, str]]:
-    """Return a function that reads one of the node's other addresses."""
+    """Return a function that reads one of the node's tagged addresses."""
 
     def address(value: Any) -> dict[str, str]:
         return {name: read_text(value)}
@@ -117,12 +117,12 @@ def tagged(name: str) -> Callable[[Any], dict[str, str]]:
 
 
 def is_true(value: Any) -> bool:
-    """Read true; all else is false, as in files from when the setting had no effect."""
+    """Read true; any other value is false, because earlier releases ignored the setting."""
     return str(value).lower() in {"true", "t", "1"}
 
 
 def is_given(value: Any) -> bool:
-    """Read a text that is empty for false, and anything else for true."""
+    """Read a string as a boolean: empty is false, anything else is true."""
     return bool(read_text(value))
 
 
@@ -157,7 +157,7 @@ class Key:
 
     @property
     def takes(self) -> str:
-        """What the help says that the flag takes; "" if it takes no value."""
+        """The flag's value type, as shown in the help; "" if the flag takes no value."""
         name = self.read.__name__.removeprefix("read_")
         return _TAKES.get(name, name)
 

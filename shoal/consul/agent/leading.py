@@ -1,4 +1,4 @@
-"""The duties of the leading server, besides the writes.
+"""The leader's background duties.
 
 Source: Consul agent/consul/leader.go.
 """
@@ -39,7 +39,7 @@ _HERE: Final = Reading(consistency="stale")
 
 
 class Leadership:
-    """The duties of one server while it leads.
+    """The duties of one server while it is the leader.
 
     Args:
         settings: The agent's settings.
@@ -67,7 +67,7 @@ class Leadership:
         return "" if replica is None else replica.secret
 
     async def run(self) -> None:
-        """Do the duties whenever we lead, until cancelled."""
+        """Perform the duties whenever this server is the leader, until cancelled."""
         loop = asyncio.get_running_loop()
         is_established, repeat_at, store = False, 0.0, None
         while True:
@@ -95,7 +95,8 @@ class Leadership:
                 self.established.set()
             await asyncio.sleep(LOOK_FIRST)
             if self.established.is_set():
-                # At once after a change: an agent's health is to be known before its services.
+                # Immediately after a change: an agent's health must be recorded before its
+                # services.
                 with suppress(TimeoutError):
                     async with asyncio.timeout(LOOK):
                         await change.wait()
@@ -116,10 +117,10 @@ class Leadership:
         self._was_blocked = is_blocked
 
     def _all_cover_records(self) -> bool:
-        """Return whether all servers check the right to each record.
+        """Return whether all servers check permissions for each individual record.
 
-        Those of earlier releases don't. As every server must decide alike about an entry of the
-        log, nobody does before the last one is upgraded.
+        Servers of earlier releases do not. Every server must apply a log entry identically,
+        so no server enables the check until the last one is upgraded.
         """
         consensus = self._node.consensus_now()
         able = {server_id(peer.tags) for peer in self._node.known if COVERS_RECORDS in peer.tags}
@@ -133,7 +134,7 @@ class Leadership:
                 await self._link.write(self.secret(), autopilot.removed, raft_id)
 
     async def tidy(self) -> None:
-        """Delete useless data now and then, until cancelled."""
+        """Delete obsolete data periodically, until cancelled."""
         while True:
             await asyncio.sleep(REPEAT)
             if self._node.leads:
@@ -154,7 +155,7 @@ class Leadership:
         self._staged = staged
 
     async def _establish(self) -> None:
-        """Write the settings of access control into the state."""
+        """Write the ACL settings to the state."""
         settings, replica = self._settings, self._node.replica_here
         assert replica is not None, "only servers lead"
         covers_records = replica.covers_records or self._all_cover_records()
@@ -178,9 +179,9 @@ class Leadership:
         await self._allow_values(settings.kv_max_value_size)
 
     async def _allow_values(self, largest: int) -> None:
-        """Raise the store's limit of values to that of the settings.
+        """Raise the store's maximum value size to the configured one.
 
-        By a command of the store, which servers of an earlier release execute as well.
+        This uses a store command, which servers of an earlier release also apply.
         """
         replica = self._node.replica_here
         assert replica is not None

@@ -26,7 +26,7 @@ Key: TypeAlias = tuple[str, str]
 
 @define
 class LocalService:
-    """A service of ours.
+    """A service that is registered at this agent.
 
     Attributes:
         record: The record for the catalog.
@@ -41,7 +41,7 @@ class LocalService:
 
 @define
 class LocalCheck:
-    """A check of ours.
+    """A check that is registered at this agent.
 
     Attributes:
         record: The record for the catalog.
@@ -78,7 +78,7 @@ class Runners(Protocol):
     """Runs checks."""
 
     def start(self, check: LocalCheck) -> None:
-        """Run a check from now on, in place of one with the same id."""
+        """Start a check, replacing any running check with the same ID."""
 
     def stop(self, check_id: str) -> None:
         """Stop a check; an unknown one is ignored."""
@@ -91,11 +91,11 @@ class PersistedState(Protocol):
         """Save a registration.
 
         Raises:
-            ConsulError: The disk refuses; then nothing has changed.
+            ConsulError: The disk write failed; nothing has changed.
         """
 
     def save_result(self, check: LocalCheck) -> None:
-        """Save the result of a TTL check, if the disk allows it."""
+        """Save the result of a TTL check; disk errors are not raised."""
 
     def delete_service(self, id_: str) -> None:
         """Delete a saved service; an unknown one is ignored."""
@@ -109,16 +109,16 @@ class LocalState:
 
     Args:
         node: The name of the agent's node.
-        on_change: Called after each change that the catalog needs.
+        on_change: Called after each change that must reach the catalog.
 
     Attributes:
         node: The name of the agent's node.
-        services: By id.
-        checks: By id.
+        services: The services by ID.
+        checks: The checks by ID.
         runners: Runs the checks; None if they are not run.
-        persisted: Saves what is registered by HTTP; None if it is not saved.
-        keeps_output: Whether the outputs of checks are kept.
-        changed: What was changed or removed since somebody has emptied it.
+        persisted: Saves HTTP registrations; None if they are not saved.
+        keeps_output: Whether check output is kept.
+        changed: The services and checks changed or removed since this was last cleared.
     """
 
     def __init__(self, node: str, on_change: Callable[[], None]) -> None:
@@ -235,9 +235,10 @@ class LocalState:
             self.persisted.save_result(check)  # the time until which it is valid has changed, too
 
     def maintain(self, service_id: str, reason: str, token: str = "", *, enabled: bool) -> None:
-        """Begin or end the maintenance of a service, or of the node if `service_id` is "".
+        """Enable or disable maintenance mode for a service, or for the node if `service_id` is "".
 
-        `token` is the secret of the token that registers it in the catalog.
+        `token` is the secret of the token that registers the maintenance check in the
+        catalog.
         """
         what = "service" if service_id else "node"
         check_id = SERVICE_MAINTENANCE + service_id if service_id else NODE_MAINTENANCE
@@ -256,7 +257,7 @@ class LocalState:
     def _make(
         self, check_id: str, name: str, definition: Definition, service: LocalService | None
     ) -> Definition:
-        """Return the record of a check. The last result of a known one is still valid."""
+        """Return the record of a check; an existing check keeps its last result."""
         known = self.checks.get(check_id)
         return {
             "Node": self.node,

@@ -1,7 +1,7 @@
 """An agent's metrics, by the names that Consul's dashboards and alerts use.
 
-Names have dots, as in Consul's JSON; in the text for Prometheus they are underscores. Times are in
-milliseconds.
+Names contain dots, as in Consul's JSON; the Prometheus format uses underscores instead.
+Durations are in milliseconds.
 
 Source: Consul's documentation of its telemetry, and the metrics of Consul 1.7.3.
 """
@@ -44,7 +44,7 @@ async def as_text(agent: Agent) -> str:
 
 
 async def as_json(agent: Agent) -> dict[str, Any]:
-    """Return the metrics in Consul's own format; counters are those since the agent's start."""
+    """Return the metrics in Consul's JSON format; counters are totals since the agent started."""
     gauges, counters = [], []
     age = max(1.0, time.monotonic() - agent.began)
     for family in await _figures(agent):
@@ -70,7 +70,7 @@ async def as_json(agent: Agent) -> dict[str, Any]:
 
 
 def _summed_up(values: list[float]) -> dict[str, float]:
-    """Return the figures of values in order."""
+    """Return summary statistics of sorted values."""
     total = sum(values)
     return {
         "Count": len(values),
@@ -87,7 +87,7 @@ def _summed_up(values: list[float]) -> dict[str, float]:
 
 
 def _times(agent: Agent) -> Observed:
-    """Return all distributions; those of queues and followers get a new value now."""
+    """Return all distributions, after sampling the queue and follower metrics."""
     telemetry, node = agent.telemetry, agent.node
     figures = node.machine.events.statistics()
     for queue in ("Event", "Intent", "Query"):
@@ -114,11 +114,11 @@ def _has_argument(route: str) -> bool:
     return route.endswith("/") or "*" in route
 
 
-# --- figures
+# --- gauges and counters
 
 
 async def _figures(agent: Agent) -> list[Family]:
-    """Return all gauges and counters, besides those of the process."""
+    """Return all gauges and counters, except the process metrics."""
     figures = [*_gossip(agent), *_runtime(agent)]
     if agent.node.replica_here is not None:
         figures += [*_raft(agent), *_state(agent), *await _autopilot(agent)]
@@ -127,7 +127,7 @@ async def _figures(agent: Agent) -> list[Family]:
 
 
 def _gossip(agent: Agent) -> Iterator[Family]:
-    """Yield the figures of the datacenter's members, as our node sees them."""
+    """Yield the membership metrics of the datacenter, from this node's view."""
     machine = agent.node.machine
     gossip, events = machine.membership.stats, machine.events.stats
     roles = [member.tags.get("role") for member in agent.node.members]
@@ -166,7 +166,7 @@ def _raft(agent: Agent) -> Iterator[Family]:
 
 
 def _state(agent: Agent) -> Iterator[Family]:
-    """Yield how much is in the state of the datacenter."""
+    """Yield the record counts of the datacenter's state."""
     replica = agent.node.replica_here
     assert replica is not None
     store, here = replica.store, agent.settings.datacenter
@@ -179,7 +179,7 @@ def _state(agent: Agent) -> Iterator[Family]:
 
 
 async def _autopilot(agent: Agent) -> list[Family]:
-    """Return the health of the servers; only the leader tells it, as in Consul."""
+    """Return the server health metrics; as in Consul, only the leader reports them."""
     healthy = tolerance = nan
     if agent.node.leads:
         known = await consensus(agent)
@@ -207,7 +207,7 @@ def _runtime(agent: Agent) -> Iterator[Family]:
 
 
 def _memory() -> tuple[int, int]:
-    """Return the bytes of the address space and those in memory; 0 where only Linux tells."""
+    """Return the virtual and resident memory in bytes; 0 for a value that only Linux provides."""
     try:
         size, resident = Path("/proc/self/statm").read_text().split()[:2]
     except OSError:
@@ -216,7 +216,7 @@ def _memory() -> tuple[int, int]:
 
 
 def _process(agent: Agent) -> Iterator[Family]:
-    """Yield what all clients of Prometheus tell of their process."""
+    """Yield the standard process metrics of Prometheus clients."""
     usage, (size, resident) = resource.getrusage(resource.RUSAGE_SELF), _memory()
     seconds = usage.ru_utime + usage.ru_stime
     began = time.time() - (time.monotonic() - agent.began)

@@ -1,4 +1,4 @@
-"""An agent's node: a node whose servers keep Consul's state."""
+"""An agent's node; on a server, it holds a replica of Consul's state."""
 
 from __future__ import annotations
 
@@ -43,11 +43,12 @@ _OUR_TAGS: Final = frozenset({TAG, COVERS_RECORDS, ENCRYPTS})
 
 
 class ConsulNode(KeyringMember, NodeCore):
-    """A member of the cluster, with a copy of the state if it is a server.
+    """A cluster member, with a replica of the state if it is a server.
 
     Attributes:
-        relay: On a server, answers clients' requests for other datacenters.
-        broken: Set when it has ended by itself: its disk failed, or another has its name.
+        relay: On a server, handles clients' requests for other datacenters.
+        broken: Set when the node stops unexpectedly, after a disk failure or a name
+            conflict.
     """
 
     replica = ConsulReplica
@@ -72,7 +73,7 @@ class ConsulNode(KeyringMember, NodeCore):
         self.broken = asyncio.Event()
 
     def _make(self, bound: Address, now: float) -> NodeMachine:
-        """Return the machine; its tags have the port of the store."""
+        """Return the state machine; its tags contain the store's port."""
         if self._listener is not None:
             self._tags["port"] = str(self._listener.getsockname()[1])
         machine = super()._make(bound, now)
@@ -106,18 +107,18 @@ class ConsulNode(KeyringMember, NodeCore):
 
     @property
     def replica_here(self) -> ConsulReplica | None:
-        """Our own copy of the state, None for a client."""
+        """The local replica of the state; None on a client."""
         store = self.machine.store
         return None if store is None else cast("ConsulReplica", store.replica)
 
     @property
     def timings(self) -> Timings | None:
-        """How long our server's disk and writes took, None for a client."""
+        """The latencies of this server's disk and writes; None on a client."""
         return None if self._service is None else self._service.timings
 
     @property
     def leads(self) -> bool:
-        """Whether our server leads."""
+        """Whether this server is the leader."""
         store = self.machine.store
         return store is not None and store.raft.role is Role.LEADER
 
@@ -133,18 +134,18 @@ class ConsulNode(KeyringMember, NodeCore):
         return False
 
     def force_leave(self, name: str, *, prune: bool) -> None:
-        """Declare that a failed member has left; with `prune` forget it."""
+        """Mark a failed member as left; with `prune`, remove it from the member list."""
         self._call(self.machine.force_leave, name, prune=prune)
 
     def contact(self) -> tuple[int, bool]:
-        """Return the milliseconds since the last message of a leader, and whether there is one."""
+        """Return the milliseconds since the last leader contact, and whether a leader is known."""
         store = self.machine.store
         assert store is not None
         silence = asyncio.get_running_loop().time() - store.raft.leader_heard_at
         return 0 if self.leads else max(0, int(silence * 1000)), store.raft.leader is not None
 
     def consensus_now(self) -> Record:
-        """Return the state of our server's Raft."""
+        """Return this server's Raft status."""
         store = self.machine.store
         assert store is not None
         configuration = store.raft.configuration

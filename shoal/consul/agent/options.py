@@ -74,10 +74,10 @@ def lan_seed(settings: Settings, address: str) -> str:
 
 
 def gossip_host(settings: Settings) -> str:
-    """Return the address of gossip, which servers use for each other's requests as well.
+    """Return the gossip address, which servers also use for requests to each other.
 
     Raises:
-        ConfigurationError: Another one is wanted for gossip alone.
+        ConfigurationError: The settings specify a separate address for gossip.
     """
     if settings.serf_lan_addr not in {"", settings.bind_addr}:
         reason = "gossip listens where all else does: set 'bind_addr' to that address"
@@ -143,7 +143,7 @@ def consensus(settings: Settings) -> raft.Config:
 
 
 def acl_gate(settings: Settings) -> AclGate:
-    """Return the gate for a server's ACL settings."""
+    """Return the `AclGate` for a server's ACL settings."""
     denies = settings.acl_default_policy == "deny"
     return AclGate(settings.acl_enabled, denies, settings.acl_key_list_policy)
 

@@ -1,8 +1,8 @@
-"""The files in an agent's data directory with what was registered by HTTP.
+"""Persists HTTP registrations as files in the agent's data directory.
 
-Each service and check has its own file, so that a write costs the same however many there are. The
-state of a TTL check is saved with the time until which it is valid, even if a configuration file
-defines the check.
+Each service and check has its own file, so the cost of a write does not depend on their
+number. The status of a TTL check is saved with its expiry time, even if a configuration
+file defines the check.
 """
 
 from __future__ import annotations
@@ -43,10 +43,10 @@ class PersistedState:
     # --- calls of `LocalState`
 
     def save(self, service: LocalService | None, checks: Sequence[LocalCheck]) -> None:
-        """Save a registration, all or nothing.
+        """Save a registration atomically.
 
         Raises:
-            ConsulError: The disk refuses; then nothing has changed.
+            ConsulError: The disk write failed; nothing has changed.
         """
         contents = {_file(self._checks, check.id): _content(check) for check in checks}
         if service is not None:
@@ -60,7 +60,7 @@ class PersistedState:
     def save_result(self, check: LocalCheck) -> None:
         """Save the result of a TTL check.
 
-        The result counts even if the disk is full; the older one on the disk ends by itself.
+        The result takes effect even if the disk is full; the older result on disk expires.
         """
         try:
             _write({_file(self._checks, check.id): _content(check)})
@@ -79,7 +79,7 @@ class PersistedState:
         """Save one of the agent's own tokens.
 
         Raises:
-            ConsulError: The disk refuses.
+            ConsulError: The disk write failed.
         """
         try:
             _write({_file(self._tokens, name): {"Name": name, "Secret": secret}})
@@ -95,16 +95,17 @@ class PersistedState:
         }
 
     def restore(self, local: LocalState, *, allow_scripts: bool) -> None:
-        """Register the saved services and checks; files may define them anew afterwards.
+        """Register the saved services and checks; configuration files may then redefine them.
 
-        Scripts that came by HTTP are forgotten if that is no longer allowed.
+        Script checks that were registered over HTTP are dropped if they are no longer
+        enabled.
         """
         for content in _read(self._services, "Record", "Token"):
             service = LocalService(content["Record"], content["Token"])
             local.services[service.record["ID"]] = service
         for content in _read(self._checks, "Record", "Definition", "Token"):
             is_from_file = content.get("IsFromFile", False)
-            # The node may have got another name since.
+            # The node may have been renamed since.
             record = content["Record"] | {"Node": local.node}
             if content["Definition"].get("ScriptArgs") and not (allow_scripts or is_from_file):
                 LOGGER.warning("the script check %r is forgotten: %s", record["CheckID"], _SCRIPTS)
@@ -142,10 +143,10 @@ def _file(folder: Path, id_: str) -> Path:
 
 
 def _write(contents: Mapping[Path, dict[str, Any]]) -> None:
-    """Replace the contents of files, all or none.
+    """Replace the contents of several files, all or none.
 
-    It doesn't wait for the disk: after a loss of power the last changes may be missing, and
-    programs register again anyway.
+    The files are not synced to disk. A power failure may lose the last changes, but
+    applications register again anyway.
     """
     written = {file.with_suffix(".new"): file for file in contents}
     try:

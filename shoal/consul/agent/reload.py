@@ -41,7 +41,7 @@ _SCRIPTS: Final = "Scripts are disabled on this agent; to enable, configure"
 
 
 def renewed(settings: Settings, read: Settings) -> Settings:
-    """Return an agent's settings with those of `RELOADED` from the files that were read again."""
+    """Return an agent's settings, with the `RELOADED` settings taken from the reread files."""
     return attrs.evolve(settings, **{name: getattr(read, name) for name in RELOADED})
 
 
@@ -61,9 +61,10 @@ def restart_warning(running: Settings, read: Settings) -> str:
 def changed_tokens(
     before: Settings, settings: Settings, present: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return the agent's own tokens that differ in the files; others may be set by HTTP since.
+    """Return the agent's own tokens that changed in the files.
 
-    One that is no longer in the files is "", unless HTTP has replaced it.
+    Other tokens are omitted, because they may have been set over HTTP. A token that was
+    removed from the files is "", unless an HTTP request has replaced it.
     """
     known, read = before.acl_tokens, settings.acl_tokens
     changed = {name: token for name, token in read.items() if known.get(name) != token}
@@ -72,12 +73,12 @@ def changed_tokens(
 
 
 def register_files(local: LocalState, settings: Settings) -> None:
-    """Register the services and checks of the settings, and remove those of earlier files.
+    """Register the configured services and checks, and remove the previously configured ones.
 
-    Those that were registered by HTTP stay.
+    Services and checks that were registered over HTTP are kept.
 
     Raises:
-        ConfigurationError: A definition is wrong; then nothing has changed.
+        ConfigurationError: A definition is invalid; nothing has changed.
     """
     services = [_service(settings, definition) for definition in settings.services]
     checks = [_check(settings, definition) for definition in settings.checks]

@@ -1,6 +1,7 @@
-"""Runs the jobs of `consul exec`, if that is allowed.
+"""Runs the jobs of `consul exec`, if remote execution is enabled.
 
-An event names a session and a prefix; the keys with this prefix have the job, and get its output.
+An event names a session and a prefix. The keys under the prefix contain the job and receive
+its output.
 
 Source: Consul agent/remote_exec.go.
 """
@@ -65,7 +66,7 @@ class RemoteExec:
             task.add_done_callback(self._jobs.discard)
 
     async def close(self) -> None:
-        """End all jobs."""
+        """Stop all jobs."""
         jobs = [*self._jobs]
         for task in jobs:
             task.cancel()
@@ -116,7 +117,7 @@ class RemoteExec:
                     await kill(process)
 
     async def _pass_on(self, process: asyncio.subprocess.Process, place: str, session: str) -> None:
-        """Write the output as it comes: when a key is full, or after some time."""
+        """Write the output incrementally: when it fills a key, or after a delay."""
         assert process.stdout is not None
         loop = asyncio.get_running_loop()
         number, is_open = 0, True

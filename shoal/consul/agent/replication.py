@@ -1,6 +1,7 @@
-"""In a secondary datacenter: the leader copies the tokens, policies and roles of the primary one.
+"""ACL replication: a secondary datacenter's leader copies the primary's ACL records.
 
-It needs a token there that may write tokens, as there are secrets in what it copies.
+The records are tokens, policies and roles. They contain secrets, so the replication token
+needs permission to write tokens in the primary datacenter.
 """
 
 from __future__ import annotations
@@ -37,17 +38,17 @@ _HERE: Final = Reading(consistency="stale")
 
 @define
 class Replication:
-    """The copying of one server, while it leads.
+    """ACL replication on one server, while that server is the leader.
 
     Attributes:
         primary: The primary datacenter.
         node: The server's node.
-        link: The connection to the state here.
-        datacenters: The way to the state there.
-        tokens: The agent's own tokens; "replication" is used there.
-        index: The index there of the last copy; 0 before the first.
-        succeeded: When the last copy was made, as text.
-        failed: When the last error was, as text.
+        link: The connection to the local datacenter's state.
+        datacenters: Provides the connection to the primary datacenter's state.
+        tokens: The agent's own tokens; "replication" is used in the primary datacenter.
+        index: The last replicated index of the primary datacenter; 0 before the first.
+        succeeded: The time of the last successful replication, as a string.
+        failed: The time of the last error, as a string.
     """
 
     primary: str
@@ -80,7 +81,7 @@ class Replication:
                 await asyncio.sleep(PAUSE)
 
     async def _copy(self, secret: str) -> None:
-        """Wait for a change there, and make it here."""
+        """Wait for a change in the primary datacenter, and apply it locally."""
         token = self.tokens.get("replication", "")
         if not token:
             raise ConsulError(403, "acl.tokens.replication is not set")
@@ -118,7 +119,7 @@ def _now() -> str:
 
 
 def _batches(records: list[Any]) -> Iterator[list[Any]]:
-    """Yield the records in parts, none of which is too large for an entry."""
+    """Yield the records in batches that each fit in one log entry."""
     batch: list[Any] = []
     size = 0
     for record in records:

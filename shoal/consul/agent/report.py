@@ -1,4 +1,4 @@
-"""Reports about an agent and its machine, for people and dashboards."""
+"""Reports about an agent and its host, for operators and dashboards."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 async def statistics(agent: Agent) -> dict[str, dict[str, str]]:
-    """Return the figures of `consul info`, as text by their sections."""
+    """Return the statistics of `consul info` as strings, grouped by section."""
     checks = [kind_of(check.definition) for check in agent.local.checks.values()]
     figures = {
         "agent": {
@@ -98,7 +98,7 @@ def _word(value: object) -> str:
 
 
 def host() -> dict[str, Any]:
-    """Return figures of the machine."""
+    """Return information about the host."""
     disk = shutil.disk_usage("/")
     pages, size = os.sysconf("SC_PHYS_PAGES"), os.sysconf("SC_PAGE_SIZE")
     return {

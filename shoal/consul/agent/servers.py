@@ -21,13 +21,13 @@ class Server:
     """One server.
 
     Attributes:
-        id: The node's id.
-        name: The node's name.
-        address: The address of its port for servers.
-        raft_id: Its id in Raft's configuration.
-        leads: Whether it leads.
-        votes: Whether it has a vote.
-        is_alive: Whether gossip considers it alive.
+        id: The node ID.
+        name: The node name.
+        address: The address of the server port.
+        raft_id: The server's ID in the Raft configuration.
+        leads: Whether the server is the leader.
+        votes: Whether the server is a voter.
+        is_alive: Whether gossip considers the server alive.
     """
 
     id: str
@@ -41,11 +41,11 @@ class Server:
 
 @frozen
 class Consensus:
-    """The state of Raft, as one server knows it.
+    """The Raft status, from one server's view.
 
     Attributes:
-        servers: All voters and learners, in the order of names.
-        term: The present term.
+        servers: All voters and learners, sorted by name.
+        term: The current term.
         index: The index of the last committed entry.
     """
 

@@ -12,7 +12,7 @@ from shoal.consul.web.server import HttpServer
 
 
 class ServingAgent(Agent):
-    """An agent that programs and commands can ask."""
+    """An agent that serves HTTP and DNS requests."""
 
     def __init__(
         self, settings: Settings, read_again: Callable[[], Settings] | None = None

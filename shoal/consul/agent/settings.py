@@ -20,10 +20,10 @@ class Settings:
     Attributes:
         node_name: Unique in the datacenter.
         datacenter: The name of its datacenter.
-        primary_datacenter: That which keeps the tokens, policies and roles; "" for our own.
+        primary_datacenter: The authoritative datacenter for ACLs; "" for the local one.
         server: Whether it is a server, with a copy of the state.
         dev_mode: Whether it is for development: a single server that stores nothing.
-        bootstrap_expect: How many servers found the cluster; 0 if it only joins one.
+        bootstrap_expect: The number of servers needed to bootstrap; 0 to only join a cluster.
         data_dir: The directory of its data; None only in `dev_mode`.
         bind_addr: The address to listen at for other agents.
         advertise_addr: The address to announce to other agents; "" for `bind_addr`.
@@ -33,8 +33,8 @@ class Settings:
         serf_wan_allowed: The networks whose servers may take part in gossip between datacenters.
         client_addr: The address of HTTP and DNS, or several with spaces between them.
         http_addr: The address of HTTP; "" for `client_addr`.
-        https_addr: The same for HTTPS.
-        dns_addr: The same for DNS.
+        https_addr: The address of HTTPS; "" for `client_addr`.
+        dns_addr: The address of DNS; "" for `client_addr`.
         http_port: The port of HTTP. For each port, -1 turns it off and 0 stands for a free port.
         https_port: The port of HTTPS.
         dns_port: The port of DNS.
@@ -44,50 +44,50 @@ class Settings:
         join: Addresses of agents to join at the start.
         retry_join: Addresses of agents to join, tried again until it works.
         retry_interval: Seconds between two attempts to join.
-        retry_max: The most attempts to join; 0 for any number.
+        retry_max: The maximum number of join attempts; 0 for any number.
         join_wan: Addresses of servers of other datacenters to join at the start.
         retry_join_wan: Addresses of such servers, tried again until it works.
         encrypt: The key of gossip, in base64.
         disable_keyring_file: Whether changed keys are not saved for a restart.
-        node_id: The node's id; "" for one of its own.
+        node_id: The node's id; "" to generate one.
         node_meta: The node's metadata in the catalog.
-        tagged_addresses: The node's other addresses there: "lan", "wan", ...
-        pid_file: A file for the number of the agent's process.
-        log_level: The least level of log lines to print.
+        tagged_addresses: The node's other addresses in the catalog: "lan", "wan", ...
+        pid_file: A file for the agent's process ID.
+        log_level: The minimum level of log lines to print.
         log_file: A file that also receives the log, or a directory for one; "" for none.
         log_rotate_bytes: The size at which a new log file is started; 0 for no limit.
         log_rotate_duration: Seconds after which a new log file is started; 0 for no limit.
         log_rotate_max_files: How many old log files to keep; 0 for all, -1 for none.
         leave_on_terminate: Whether SIGTERM makes it leave; None: only clients leave.
         skip_leave_on_interrupt: Whether SIGINT does not make it leave; None: only clients leave.
-        raft_multiplier: The factor for Raft's times.
+        raft_multiplier: The factor for Raft's timeouts.
         rpc_hold_timeout: Seconds that a request waits for a leader.
         leave_drain_time: Seconds for which a leaving server still answers.
-        http_max_conns_per_client: The most connections from one address; 0 for any number.
-        kv_max_value_size: The most bytes of a value; at most `REQUEST_BYTES_MAX`.
-        txn_max_req_len: The most bytes of a transaction's request; see `request_size_max`.
+        http_max_conns_per_client: The maximum connections from one address; 0 for any number.
+        kv_max_value_size: The maximum size of a value in bytes; at most `REQUEST_BYTES_MAX`.
+        txn_max_req_len: The maximum bytes of a transaction request; see `request_size_max`.
         enable_script_checks: Whether script checks may be registered by HTTP.
         enable_local_script_checks: Whether script checks may be in files.
         disable_remote_exec: Whether to ignore jobs of `consul exec`.
         discard_check_output: Whether the outputs of checks are thrown away.
-        check_output_max_size: The most bytes of an output that are kept.
+        check_output_max_size: The maximum size of a check's stored output, in bytes.
         check_update_interval: Seconds after which a check's new output is written to the catalog
             if its status is the same.
-        session_ttl_min: The least TTL of a session, in seconds.
-        domain: The end of Consul's names in DNS.
-        alt_domain: Another end of Consul's names.
+        session_ttl_min: The minimum TTL of a session, in seconds.
+        domain: The DNS domain of Consul's names.
+        alt_domain: An alternative DNS domain.
         recursors: DNS servers for all other names.
         dns_config: As in Consul's files.
-        autopilot: The first settings of autopilot, as in Consul's files.
+        autopilot: The initial autopilot settings, as in Consul's files.
         acl_enabled: Whether access is controlled.
         acl_default_policy: The rule where no other applies: "allow" or "deny".
-        acl_key_list_policy: Whether listing keys needs the right `list`.
+        acl_key_list_policy: Whether listing keys needs the `list` permission.
         acl_token_persistence: Whether own tokens that are set by HTTP outlive a restart.
         acl_tokens: Our own tokens: "master", "agent", "default", "replication", "agent_master".
         http_block_endpoints: Paths that are refused.
-        http_max_header_bytes: The most bytes of a request's line or of one of its headers.
+        http_max_header_bytes: The maximum bytes of the request line or of one header.
         allow_write_http_from: The networks whose clients may change something; () for all.
-        http_response_headers: Further headers of all answers.
+        http_response_headers: Additional headers for all responses.
         acl_down_policy: The rule of clients while no server answers: "allow", "deny", or
             "extend-cache" for what they know.
         translate_wan_addrs: Whether answers about other datacenters have their WAN addresses.
@@ -100,12 +100,12 @@ class Settings:
         verify_incoming_https: Whether clients of HTTPS need a certificate.
         verify_incoming_rpc: Whether clients of the servers' port need a certificate.
         verify_outgoing: Whether servers need a certificate.
-        verify_server_hostname: Whether that has to be a server's certificate.
+        verify_server_hostname: Whether a server's certificate must have a server's name.
         tls_min_version: The lowest version of TLS: "tls10", "tls11", "tls12" or "tls13".
         tls_cipher_suites: The allowed cipher suites of TLS 1.2 and below; () for the usual ones.
         services: The services of configuration files, to register at the start.
         checks: The checks of configuration files.
-        prometheus_retention_time: Whether Prometheus may ask, as in Consul: 0 for no.
+        prometheus_retention_time: As in Consul, 0 disables the Prometheus format.
         watches: The watches of configuration files, with the commands to run.
         without_effect: The names of given settings that have no effect here.
     """
@@ -201,12 +201,12 @@ class Settings:
 
     @property
     def primary(self) -> str:
-        """The datacenter that keeps the tokens, policies and roles."""
+        """The datacenter that is authoritative for tokens, policies and roles."""
         return self.primary_datacenter or self.datacenter
 
     @property
     def request_size_max(self) -> int:
-        """The most bytes of a transaction's request: the higher of both limits counts.
+        """The maximum size of a transaction request in bytes: the higher of the two limits.
 
         Source: Consul's documentation of `limits.kv_max_value_size`.
         """

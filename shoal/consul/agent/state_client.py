@@ -1,7 +1,7 @@
 """The connection from an agent to the state: reads, writes and blocking queries.
 
-A server reads its own copy, after the leader has confirmed that it is not behind; a client asks a
-server. All writes go to the leader's log, and are applied once.
+A server reads its own replica after the leader has confirmed that the replica is up to
+date; a client queries a server. Every write goes to the leader's log and is applied once.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ _ESTABLISH: Final = name_of(tokens.establish)
 
 
 class Place(Protocol):
-    """The place of a state: our own datacenter, or another."""
+    """The location of a state: the local datacenter or a remote one."""
 
     @property
     def requests(self) -> StoreClient:
@@ -59,19 +59,20 @@ class Place(Protocol):
 
     @property
     def replica_here(self) -> ConsulReplica | None:
-        """Our own copy of the state, if we have one."""
+        """The local replica of the state, if there is one."""
 
     def contact(self) -> tuple[int, bool]:
-        """Return the milliseconds since the last message of a leader, and whether there is one."""
+        """Return the milliseconds since the last leader contact, and whether a leader is known."""
 
 
 class StateClient:
     """Reads and writes a state for one agent.
 
     Args:
-        node: The place of the state.
-        telemetry: Where requests and their times are counted.
-        hold_timeout: Seconds that a request waits for the server's ACL settings to take effect.
+        node: The location of the state.
+        telemetry: Records the number and duration of requests.
+        hold_timeout: Seconds that a request waits for the server's ACL settings to take
+            effect.
     """
 
     def __init__(
@@ -81,7 +82,7 @@ class StateClient:
         self._node = node
         self._telemetry = telemetry or Telemetry()
         self._rng = Random(SystemRandom().getrandbits(64))
-        # Reads that wait for the leader's confirmation, requested once a turn of the loop.
+        # Reads that wait for the leader's confirmation, requested once per loop iteration.
         self._unconfirmed: list[asyncio.Future[None]] = []
         self._asking: set[asyncio.Task[None]] = set()
 
@@ -92,10 +93,10 @@ class StateClient:
         *args: P.args,
         **options: P.kwargs,
     ) -> T:
-        """Run a function of `state` where the log is applied, and return its result.
+        """Run a write function of `state` through the Raft log, and return its result.
 
         Raises:
-            ConsulError: The function refused, or there is no leader.
+            ConsulError: The function rejected the request, or there is no leader.
         """
         assert not options, "a call has positional arguments only"
         name, began = name_of(function), perf_counter()
@@ -131,14 +132,14 @@ class StateClient:
         """Run a function that reads the state; for a blocking query wait for a change first.
 
         Raises:
-            ConsulError: The function refused, or there is no leader.
+            ConsulError: The function rejected the request, or there is no leader.
         """
         assert not options, "a call has positional arguments only"
         loop = asyncio.get_running_loop()
         until = loop.time() + reading.wait * (1 + self._rng.uniform(0, _JITTER))
         before = 0
         while True:
-            # With the present time: the token may have expired since the last read.
+            # Use the current time: the token may have expired since the last read.
             call, began = Call(name_of(function), args, token, time.time()), perf_counter()
             try:
                 reply = await self._read_once(call, reading)
@@ -153,7 +154,7 @@ class StateClient:
             await self._wait(reply.found, left)
 
     async def access(self, token: str) -> Access | None:
-        """Return the rights of a token by our own copy of the state; None without a copy.
+        """Return a token's permissions from the local replica; None if there is no replica.
 
         Raises:
             ConsulError: The token is unknown, or the server's ACL settings are not in effect.
@@ -209,9 +210,9 @@ class StateClient:
         return reply
 
     async def _confirm(self) -> None:
-        """Wait until our copy has everything that was acknowledged before this call.
+        """Wait until the local replica has every write acknowledged before this call.
 
-        All calls in one turn of the loop share one request to the leader.
+        All calls in one event-loop iteration share one request to the leader.
 
         Raises:
             ShoalError: There is no leader.
@@ -226,7 +227,7 @@ class StateClient:
         await sure
 
     async def _ask_leader(self) -> None:
-        """Wait until our copy is as new as the leader's, and end the waits of all calls."""
+        """Wait until the local replica has caught up with the leader, then wake all waiters."""
         waiting, self._unconfirmed = self._unconfirmed, []
         try:
             await self._node.requests.read(b"")

@@ -51,13 +51,13 @@ class Sync:
         datacenter: The agent's datacenter.
         link: The connection to the state.
         token: Returns the agent's own token.
-        default: Returns the token of requests without one: "" for none.
-        patience: Seconds for which a check's new output may wait while its status is the same.
-        rng: Makes agents do regular work at different times.
+        default: Returns the default token for requests, or "" if there is none.
+        patience: Seconds to defer a check's new output while its status is unchanged.
+        rng: Staggers the periodic work of different agents.
 
     Attributes:
         local: The agent's services and checks.
-        first: Set once the catalog has everything for the first time.
+        first: Set when the first synchronisation with the catalog is complete.
     """
 
     def __init__(
@@ -82,11 +82,11 @@ class Sync:
         self.first = asyncio.Event()
         self._waiting: set[asyncio.Future[None]] = set()
         self.local = LocalState(node["Node"], self._note)
-        # The records that the catalog has from us, by kind and id.
+        # The records that this agent has written to the catalog, by kind and ID.
         self._registered: dict[Key, Definition] = {}
-        # The tokens that registered them, in case our own may not deregister them.
+        # The tokens that registered them, in case the agent's token cannot deregister them.
         self._tokens: dict[Key, str] = {}
-        # Whether the catalog has refused a record in this round.
+        # Whether the catalog has rejected a record in this round.
         self._is_refused = False
         # When the new output of a check is due, by the check's id.
         self._late: dict[str, float] = {}
@@ -126,21 +126,21 @@ class Sync:
         self._note()
 
     def try_again(self) -> None:
-        """Write again what was refused, after a change of our own token."""
+        """Retry the rejected writes, after the agent's token has changed."""
         self._compare_at = 0.0
         self._note()
 
     async def catch_up(self) -> None:
-        """Wait a moment until the catalog has what was registered just now.
+        """Wait briefly for the latest registrations to reach the catalog.
 
-        So a client that registers a service finds it with its next request.
+        A client that registers a service then finds it with its next request.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(_MOMENT):
                 await self._caught_up.wait()
 
     async def news(self, within: float) -> None:
-        """Wait for a change of the services and checks, for `within` seconds at most."""
+        """Wait for a change to the services and checks, for at most `within` seconds."""
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.add(future)
         try:
@@ -167,7 +167,7 @@ class Sync:
     def _held(
         self, node: Definition, services: list[Definition], checks: list[Definition]
     ) -> Iterator[tuple[Key, Definition]]:
-        """Yield the records of the catalog that are the same as ours, and those that we lack."""
+        """Yield the catalog records that match the local ones, or that do not exist locally."""
         if all(node[field] == self._node[request] for field, request in _NODE_FIELDS):
             yield _NODE, self._node
         for theirs in services:
@@ -190,10 +190,10 @@ class Sync:
     async def update(self) -> None:
         """Write all changes to the catalog.
 
-        After an error the next comparison finds what is still to do.
+        After an error, the next comparison finds the remaining changes.
 
         Raises:
-            ConsulError: It refuses, or there is no leader.
+            ConsulError: The catalog rejects a change, or there is no leader.
         """
         if self._registered.get(_NODE) != self._node:
             node = self._node  # it may change while it is written, and so may a check
@@ -213,7 +213,7 @@ class Sync:
     # --- internals
 
     async def _update_check(self, id_: str) -> None:
-        """Write a check to the catalog, unless that has it or it may wait."""
+        """Write a check to the catalog, unless it is up to date or the write can be deferred."""
         check = self.local.checks.get(id_)
         if check is None or self._knows("Check", id_, check.record):
             self._late.pop(id_, None)  # it has gone, or its output is the old one again
@@ -251,7 +251,7 @@ class Sync:
                 future.set_result(None)
 
     async def _deregister_old(self, services: Iterable[str], checks: Iterable[str]) -> None:
-        """Deregister what we no longer have of these; a service includes its checks."""
+        """Deregister those records that no longer exist locally; a service includes its checks."""
         held: dict[str, list[str]] = {}
         for id_ in checks:
             if (known := self._registered.get(("Check", id_))) is not None:
@@ -282,7 +282,7 @@ class Sync:
         except ConsulError as error:
             if error.status != 403:
                 raise
-            # The next comparison tries again; meanwhile go on with the other records.
+            # The next comparison retries; continue with the other records.
             LOGGER.warning("%s: %s stays in the catalog: permission denied", node, id_)
         del self._registered[kind, id_]
 
@@ -302,10 +302,10 @@ class Sync:
             self._tokens["Check", check_id] = service.token
 
     async def _register(self, token: str, what: Definition) -> None:
-        """Register a record of our node; the node's own record is changed only by itself.
+        """Register a service or check of this node; only a node registration changes the node.
 
-        What came without a token was allowed by the default one, while the agent's own need have no
-        right to services.
+        A registration without a token was authorised by the default token. The agent's own
+        token may have no permissions for services.
         """
         request = {"Node": self._node["Node"], "SkipNodeUpdate": True} | what
         tokens = (token,) if token else (self._token(), self._default())
@@ -317,16 +317,16 @@ class Sync:
         except ConsulError as error:
             if error.text == NO_LEADER or (what is self._node and error.status != 403):
                 raise
-            # The next comparison tries again; meanwhile go on with the other records.
+            # The next comparison retries; continue with the other records.
             LOGGER.warning("%s: a registration was refused: %s", self._node["Node"], error.text)
             self._is_refused |= error.status != 403
 
 
 async def _by_any(tokens: Iterable[str], write: Callable[[str], Awaitable[bool]]) -> None:
-    """Write by the first of some tokens that may do it.
+    """Write with the first of the given tokens that has permission.
 
     Raises:
-        ConsulError: None may, or there is another reason.
+        ConsulError: No token has permission, or the write failed for another reason.
     """
     *others, last = dict.fromkeys(tokens)
     for token in others:
@@ -341,5 +341,5 @@ async def _by_any(tokens: Iterable[str], write: Callable[[str], Awaitable[bool]]
 
 
 def _is_part(record: Definition, whole: Definition) -> bool:
-    """Return whether all fields of a record are the same in another."""
+    """Return whether every field of one record has the same value in another."""
     return all(whole.get(name) == value for name, value in record.items())

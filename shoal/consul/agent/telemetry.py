@@ -1,4 +1,4 @@
-"""What an agent counts and measures while it works, under Consul's names and in its units.
+"""An agent's counters and timers, with Consul's names and units.
 
 Source: Consul's documentation of its telemetry, and the metrics of Consul 1.7.3.
 """
@@ -83,10 +83,10 @@ _CALLS: Final = {
 
 
 class Telemetry(Recorder):
-    """The counters and times of one agent.
+    """The counters and timers of one agent.
 
     Attributes:
-        requests: The times of answers by HTTP, by the method and the path of the endpoint.
+        requests: HTTP response times, by method and endpoint path.
     """
 
     def __init__(self) -> None:
@@ -120,7 +120,7 @@ class Telemetry(Recorder):
             gc.callbacks.remove(collecting)
 
     def called(self, call: str, began: float, *, reads: bool = False) -> None:
-        """Note a request to the state that began at a time of `perf_counter`."""
+        """Record a request to the state that began at the given `perf_counter` time."""
         self.count("consul.client.rpc")
         self.count("consul.rpc.query" if reads else "consul.rpc.request")
         name = _CALLS.get(call) or (None if reads else _CALLS.get(call.partition(".")[0]))
@@ -128,7 +128,7 @@ class Telemetry(Recorder):
             self.observe(name, since(began))
 
     def answered(self, method: str, route: str, began: float) -> None:
-        """Note an answer by HTTP to a request that began at a time of `perf_counter`."""
+        """Record the response to an HTTP request that began at the given `perf_counter` time."""
         times = self.requests.get((method, route))
         if times is None:
             times = self.requests[method, route] = Distribution()

@@ -1,7 +1,8 @@
-"""The settings of Consul that this agent lacks.
+"""The Consul settings that this agent does not implement.
 
-They have no effect, and the log names those that are given. One that promises a protection is
-refused unless something else gives it: who asks for it must not believe to have it.
+These settings have no effect, and the log names each one that is set. A security setting is
+rejected unless something else provides the same protection, so that operators do not rely
+on protection that is missing.
 
 Source: Consul 1.10, website/content/docs/agent/options.mdx; `consul agent -help` of 1.7.3.
 """

@@ -1,7 +1,7 @@
-"""The watches of configuration files: commands that run, or requests, after each change.
+"""Watches in configuration files, which run a command or send a request after each change.
 
-Each runs `shoal consul watch` in its own process, until the agent ends, or a reload changes the
-watches.
+Each watch runs `shoal consul watch` in a separate process, until the agent stops or a
+reload changes the watches.
 """
 
 from __future__ import annotations
@@ -143,7 +143,7 @@ async def _follow(options: Sequence[str], environment: Mapping[str, str]) -> Non
 
 
 def main() -> int:
-    """Run one watch in this process, and end with the agent, even if that is killed."""
+    """Run one watch in this process, and exit when the agent exits or is killed."""
 
     def end_with_the_agent() -> None:
         sys.stdin.buffer.read()
@@ -158,7 +158,7 @@ def main() -> int:
 
 
 def send(request: Mapping[str, Any], text: str, index: int) -> None:
-    """Send the new state where a watch wants it."""
+    """Send the new state to a watch's HTTP handler."""
     own = {"Content-Type": ["application/json"], "X-Consul-Index": [str(index)]}
     definition = {
         "HTTP": request["path"],

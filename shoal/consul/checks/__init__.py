@@ -1,6 +1,6 @@
 """The health checks of an agent.
 
-`runner` runs them regularly, and has the checks by TTL and alias. Each other module is one kind:
-`script`, `http`, `tcp`, `grpc`, `docker`. Its `run` returns a `Result` for a definition, also if
-the check fails.
+`runner` runs the checks periodically, and implements TTL and alias checks. Each other
+module implements one kind of check: `script`, `http`, `tcp`, `grpc`, `docker`. The module's
+`run` returns a `Result` for a definition, even if the check fails.
 """

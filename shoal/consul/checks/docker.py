@@ -1,4 +1,4 @@
-"""Checks by a program in a container, through Docker's API."""
+"""Docker checks: run a program in a container through Docker's API."""
 
 from __future__ import annotations
 

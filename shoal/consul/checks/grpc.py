@@ -1,7 +1,7 @@
-"""Checks by gRPC's health protocol: SERVING is passing.
+"""gRPC checks, which use the gRPC health protocol: SERVING is passing.
 
-A request of gRPC is one of HTTP/2, which `h2` speaks: `grpcio` can't skip the verification of a
-certificate, and needs a thread for each check.
+The request is sent as plain HTTP/2 with `h2`, because `grpcio` cannot skip certificate
+verification and needs a thread for each check.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _CODES: Final = (
 
 
 class _Failed(Exception):
-    """There is no answer; the text says why, in gRPC's words."""
+    """There is no response; the message gives the reason as gRPC words it."""
 
     def __init__(self, code: str, text: str) -> None:
         super().__init__(f"rpc error: code = {code} desc = {text}")
@@ -52,12 +52,12 @@ class _Failed(Exception):
 
 @define
 class _Answer:
-    """The answer so far.
+    """The response received so far.
 
     Attributes:
         body: The message with its prefix.
-        headers: The headers, and those after the body.
-        is_over: Whether it is complete.
+        headers: The headers and trailers.
+        is_over: Whether the response is complete.
     """
 
     body: bytes = b""
@@ -84,7 +84,7 @@ async def run(definition: dict[str, Any]) -> Result:
 
 
 async def _ask(definition: dict[str, Any], place: str, service: bytes) -> bytes:
-    """Return the message that a server answers with."""
+    """Return the server's response message."""
     host, _, port = place.rpartition(":")
     host, options = host.strip("[]"), dict[str, Any]()
     if definition.get("GRPCUseTLS"):
@@ -117,7 +117,7 @@ async def _ask(definition: dict[str, Any], place: str, service: bytes) -> bytes:
 
 
 def _take(answer: _Answer, event: Event) -> None:
-    """Add what a server sent to its answer."""
+    """Add received data to the response."""
     match event:
         case ResponseReceived(headers=headers) | TrailersReceived(headers=headers):
             read = {name: bytes(value).decode(errors="replace") for name, value in headers}

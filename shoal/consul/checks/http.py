@@ -1,7 +1,7 @@
-"""Checks by an HTTP request: 2xx is passing, 429 a warning.
+"""HTTP checks: 2xx is passing, 429 is a warning.
 
-It uses `h11` and plain connections, as an agent may have thousands of checks, and each connection
-is used only once.
+This module uses `h11` on plain connections, because an agent may have thousands of checks
+and each connection is used only once.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _GZIP: Final = 16 + zlib.MAX_WBITS
 
 
 class _Failed(Exception):
-    """There was no answer; the text says why."""
+    """There was no response; the message gives the reason."""
 
 
 @frozen
@@ -90,14 +90,14 @@ def _server_of(url: str) -> tuple[str, str | None, int]:
 
 
 def _public(headers: dict[str, list[str]]) -> dict[str, list[str]]:
-    """Return the headers that another server may get, too."""
+    """Return the headers that are safe to send to another server after a redirect."""
     return {name: values for name, values in headers.items() if name.lower() not in _PRIVATE}
 
 
 async def _ask(
     definition: dict[str, Any], method: str, url: str, body: bytes, tail: Tail
 ) -> _Answer:
-    """Send one request and collect the answer's body, unless it is a redirect."""
+    """Send one request and collect the response body, unless it is a redirect."""
     place = urlsplit(url)
     port = place.port or _PORTS.get(place.scheme, 0)
     if not port or not place.hostname:
@@ -127,7 +127,7 @@ async def _ask(
 
 
 async def _read(connection: h11.Connection, reader: asyncio.StreamReader, tail: Tail) -> _Answer:
-    """Return an answer, with its body in `tail`."""
+    """Return a response, with its body in `tail`."""
     answer = _Answer(0, "", "")
     unpack: Any = None
     while True:

@@ -70,14 +70,14 @@ class Checks:
     """Runs an agent's checks.
 
     Args:
-        local: The registered checks, which get the results.
+        local: The registered checks, which receive the results.
         link: The connection to the state, for aliases of other nodes.
-        token: Returns the token by whose rights a check may look at other nodes.
-        news: Waits for a change in `local`, for the given seconds at most.
+        token: Returns the token with which a check reads other nodes.
+        news: Waits for a change in `local`, for at most the given number of seconds.
         rng: Spreads the first runs over the first interval.
 
     Attributes:
-        output_max: The most bytes of an output that are kept.
+        output_max: The maximum size of the stored output, in bytes.
     """
 
     def __init__(
@@ -100,7 +100,7 @@ class Checks:
     # --- start and stop
 
     def start(self, check: LocalCheck) -> None:
-        """Run a check from now on, in place of one with the same id."""
+        """Start a check, replacing any running check with the same ID."""
         self.stop(check.id)
         self._note(check.id, check.record["Status"])
         reported = asyncio.Event()
@@ -139,7 +139,7 @@ class Checks:
             await asyncio.sleep(PAUSE)
 
     async def _run_by_kind(self, check: LocalCheck, reported: asyncio.Event) -> None:
-        """Run a check again and again, by its kind."""
+        """Run a check repeatedly, according to its kind."""
         kind = check.record["Type"]
         if kind == "ttl":
             await self._expire(check, reported)
@@ -229,7 +229,7 @@ class Checks:
         self._local.update_check(check_id, result.status, result.output)
 
     def _note(self, check_id: str, status: str) -> None:
-        """Remember since when a check has been critical."""
+        """Record when a check became critical."""
         if status == CRITICAL:
             self._critical_since.setdefault(check_id, time.monotonic())
         else:

@@ -1,4 +1,4 @@
-"""Checks by a program: its exit code is the status, as with monitoring plugins."""
+"""Script checks: the program's exit code is the status, as with Nagios plugins."""
 
 from __future__ import annotations
 
@@ -40,10 +40,10 @@ async def run(definition: dict[str, Any]) -> Result:
 async def execute(command: Sequence[str], tail: Tail) -> int:
     """Run a program and collect its output; return its exit code.
 
-    It is killed with its children if we are cancelled.
+    On cancellation, the program and its children are killed.
 
     Raises:
-        OSError: It can't be started.
+        OSError: The program cannot be started.
     """
     process = await asyncio.create_subprocess_exec(
         *command,

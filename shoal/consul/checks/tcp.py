@@ -1,4 +1,4 @@
-"""Checks by a TCP connection: passing if it is accepted."""
+"""TCP checks: passing if the connection is accepted."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def tls(definition: dict[str, Any], host: str, protocols: Sequence[str] = ()) ->
 
 
 def why(error: Exception) -> str:
-    """Return why there is no connection, in Go's words, which people search logs for."""
+    """Return the reason for a failed connection in Go's wording, which operators search for."""
     if isinstance(error, TimeoutError):
         return "i/o timeout"
     if isinstance(error, ConnectionRefusedError):

@@ -46,7 +46,8 @@ def run(arguments: Sequence[str]) -> int:
         settings = read_command_line(arguments)
         log_to_file(settings)
         log = log_to_output(settings.log_level)
-        # Most objects of an agent live long: collect garbage seldom, and never in the modules.
+        # Most objects are long-lived: collect garbage rarely, and skip the imported
+        # modules.
         gc.collect()
         gc.freeze()
         gc.set_threshold(10_000, 100, 50)
@@ -54,7 +55,7 @@ def run(arguments: Sequence[str]) -> int:
         with process_id(settings.pid_file):
             return asyncio.run(_live(settings, arguments, log))
     except (ConfigurationError, ShoalError, OSError) as error:
-        # A member names its own arguments.
+        # The member's error message uses the argument names of `Member`.
         text = (
             str(error).replace("by bind=", "by -bind").replace("use directory=", "use -data-dir ")
         )
@@ -64,7 +65,7 @@ def run(arguments: Sequence[str]) -> int:
 
 @contextmanager
 def process_id(file: Path | None) -> Iterator[None]:
-    """Keep the number of this process in a file, for those who send it signals."""
+    """Keep this process's ID in a PID file, for programs that send it signals."""
     if file is not None:
         file.write_text(str(os.getpid()))
     try:
@@ -93,7 +94,7 @@ def _described() -> Command:
 
 
 def allow_many_files() -> None:
-    """Allow as many open files as the system permits: each blocking query needs a connection."""
+    """Raise the file descriptor limit to the maximum: each blocking query needs a connection."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     with suppress(ValueError, OSError):  # macOS reports a limit that it then refuses
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
@@ -192,7 +193,7 @@ def _has_to_leave(settings: Settings, caught: signal.Signals) -> bool:
 
 
 def introduce(agent: ServingAgent) -> str:
-    """Return the introduction that an agent prints at its start."""
+    """Return the banner that an agent prints at startup."""
     settings = agent.settings
     host, port = agent.node.address
     is_server = settings.server

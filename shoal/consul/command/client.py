@@ -1,4 +1,4 @@
-"""The HTTP client of the commands; its errors have Consul's words."""
+"""The HTTP client of the commands, with Consul's error messages."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from urllib.parse import quote, unquote, urlencode
 
 
 class RequestError(Exception):
-    """The agent can't be reached, or refuses the request."""
+    """The agent is unreachable, or rejects the request."""
 
 
 class Target(NamedTuple):
@@ -27,12 +27,13 @@ class Target(NamedTuple):
         address: `HOST:PORT`, or `http://USER:PASSWORD@HOST:PORT/PREFIX`, or `unix:///PATH`.
         token: The secret of the token to use.
         ca_file: The CA of the agent's certificate.
-        cert_file: Our own certificate.
-        key_file: The key of our certificate.
-        ca_path: A folder with such CAs.
-        verifies: Whether that certificate is checked at all.
-        login: `USER:PASSWORD` for a proxy before the agent; "" for none.
-        server_name: The name that the agent's certificate must have; "" for its host.
+        cert_file: The client certificate.
+        key_file: The private key of the client certificate.
+        ca_path: A directory of CA certificates.
+        verifies: Whether the agent's certificate is verified.
+        login: `USER:PASSWORD` for a proxy in front of the agent; "" for none.
+        server_name: The name that the agent's certificate must have; "" for the agent's
+            host.
     """
 
     address: str = "127.0.0.1:8500"
@@ -47,11 +48,11 @@ class Target(NamedTuple):
 
 
 class Reply:
-    """An agent's answer.
+    """An agent's response.
 
     Attributes:
-        status: The status of HTTP.
-        headers: The headers by their names.
+        status: The HTTP status code.
+        headers: The headers by name.
         body: The body.
     """
 
@@ -62,7 +63,7 @@ class Reply:
 
     @property
     def json(self) -> Any:
-        """The body's value; None if there was nothing to find."""
+        """The decoded body; None if nothing was found."""
         return json.loads(self.body) if self.status == 200 else None
 
     @property
@@ -104,18 +105,18 @@ class Client:
         timeout: float | None = 60.0,
         may_lack: bool = False,
     ) -> Reply:
-        """Return the answer to a request.
+        """Send a request and return the response.
 
         Args:
-            method: The method of HTTP.
+            method: The HTTP method.
             path: The path of the endpoint, not quoted.
             body: The body of the request.
             options: The query parameters.
-            timeout: Seconds to wait; None for ever.
-            may_lack: Whether to return a 404 as an answer, and not as an error.
+            timeout: Seconds to wait; None waits forever.
+            may_lack: Whether to return a 404 response instead of raising an error.
 
         Raises:
-            RequestError: There is no answer, or the agent refuses.
+            RequestError: There is no response, or the agent rejects the request.
         """
         with self._send(method, path, body, timeout, options or {}) as response:
             answer = Reply(response.status, dict(response.getheaders()), self._rest(response))
@@ -129,13 +130,13 @@ class Client:
         return self.ask("GET", path, None, options).json
 
     def put(self, path: str, value: Any = None, **options: str) -> Any:
-        """Send a value as JSON; return the answer's value, or None if it is empty."""
+        """Send a value as JSON; return the decoded response, or None if it is empty."""
         body = None if value is None else json.dumps(value).encode()
         answer = self.ask("PUT", path, body, options)
         return answer.json if answer.body.strip() else None
 
     def lines(self, path: str, **options: str) -> Iterator[str]:
-        """Yield the lines of an answer as they come, until it ends."""
+        """Yield the lines of a streaming response as they arrive."""
         with self._send("GET", path, None, None, options) as response:
             if response.status != 200:
                 text = response.read().decode(errors="replace")
@@ -178,7 +179,7 @@ class Client:
                 yield response
 
     def _reason(self, error: Exception) -> str:
-        """Return why there is no answer."""
+        """Return the reason why a request got no response."""
         if isinstance(error, TimeoutError):
             return "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
         if isinstance(error, ConnectionRefusedError):
@@ -221,7 +222,7 @@ class Client:
 
 
 class _Local(HTTPConnection):
-    """A connection to an agent that listens at a path."""
+    """A connection to an agent that listens on a Unix socket."""
 
     def __init__(self, path: str, timeout: float | None) -> None:
         super().__init__("localhost", timeout=timeout)

@@ -1,4 +1,4 @@
-"""`shoal consul debug`: an archive of what an agent tells about itself, for those who help."""
+"""`shoal consul debug`: collects an agent's diagnostic data in an archive."""
 
 from __future__ import annotations
 
@@ -68,10 +68,10 @@ def debug(line: Line) -> int:
 
 
 def _checked(wanted: Sequence[str], duration: float, interval: float) -> list[str]:
-    """Return what to capture.
+    """Return the capture targets.
 
     Raises:
-        ValueError: It is unknown, or the times make no sense.
+        ValueError: A target is unknown, or the duration or interval is invalid.
     """
     for name, given, least in (
         ("duration", duration, DURATION_MIN),
@@ -90,7 +90,7 @@ def _checked(wanted: Sequence[str], duration: float, interval: float) -> list[st
 def _capture(
     line: Line, folder: Path, targets: Sequence[str], duration: float, interval: float
 ) -> None:
-    """Read everything once, and what changes until the time is over."""
+    """Capture the static data once, and the dynamic data until the duration has elapsed."""
     until = time.monotonic() + duration
     for name, path in _ONCE.items():
         if name in targets and (found := _ask(line, path)) is not None:
@@ -124,7 +124,7 @@ def _follow_log(line: Line, folder: Path, over: threading.Event) -> None:
 
 
 def _ask(line: Line, path: str) -> Any:
-    """Return an answer; None after an error, as the rest may help as well."""
+    """Return a response, or None after an error, because a partial capture is still useful."""
     path, _, option = path.partition("?")
     try:
         return line.client.get(path, **dict([option.split("=")] if option else []))

@@ -21,12 +21,12 @@ def _path(key: str) -> str:
 
 
 def _key(line: Line, *, may_lack: bool = False) -> str:
-    """Return the key of a command line: none begins with a slash, though people write it so."""
+    """Return the key argument without a leading slash, which users often add."""
     return "" if may_lack and not line.rest else line.one("KEY").removeprefix("/")
 
 
 def _read_data(text: str, *, what: str = "Error! Failed to read") -> bytes:
-    """Return the data of an argument: its text, a file for `@FILE`, or the input for `-`."""
+    """Return an argument's data: the string itself, a file for `@FILE`, or stdin for `-`."""
     if text == "-":
         return sys.stdin.buffer.read()
     if not text.startswith("@"):
@@ -171,7 +171,7 @@ def export(line: Line) -> int:
 
 
 def import_(line: Line) -> int:
-    """Write the keys that `export` printed, or that HTTP answered: names in capitals, and null."""
+    """Write keys from `export` output, or from an HTTP response (capitalised fields, nulls)."""
     data = _read_data(line.one("DATA"), what="Error! Failed to read")
     prefix = line.get("prefix").strip("/")
     try:

@@ -1,4 +1,4 @@
-"""Command lines: the arguments and options of a command, their reading, and the help."""
+"""Command definitions, command-line parsing and help output."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from shoal.parsing.text import read_text_file
 
 
 class CommandError(Exception):
-    """A command has failed; the text says why.
+    """A command has failed; the message gives the reason.
 
     Attributes:
         shows_usage: Whether to print the usage, as the command line was wrong.
@@ -44,14 +44,14 @@ class Command(NamedTuple):
     """A command, or a subcommand.
 
     Attributes:
-        run: Runs it and returns the exit code.
-        about: Its description, in a sentence or two.
+        run: Runs the command and returns the exit code.
+        about: The description, in a sentence or two.
         takes: The arguments after the options, for the usage.
-        options: Its own options.
-        asks: Whether it uses an agent, and so has `HTTP_OPTIONS`.
-        reads: Whether it also has `READ_OPTIONS`.
-        stopped: The exit code when a signal stops it; None if it is over in a moment anyway.
-        failed: What to say before the agent's reason if it refuses.
+        options: The command's own options.
+        asks: Whether the command contacts an agent, and so has `HTTP_OPTIONS`.
+        reads: Whether the command also has `READ_OPTIONS`.
+        stopped: The exit code when a signal stops the command; None for short commands.
+        failed: The prefix of the error message if the agent rejects the request.
     """
 
     run: Callable[[Line], int]

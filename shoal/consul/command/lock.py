@@ -1,7 +1,8 @@
-"""`shoal consul lock`: runs a command while it holds a lock, or one of several places.
+"""`shoal consul lock`: runs a command while holding a lock or a semaphore slot.
 
-A lock is the key PREFIX/.lock, locked by a session. With -n it has that many places: each contender
-has its own key under the prefix, and PREFIX/.lock lists the sessions that have a place.
+A lock is the key PREFIX/.lock, acquired by a session. With -n it is a semaphore with that
+many slots: each contender has its own key under the prefix, and PREFIX/.lock lists the
+sessions that hold a slot.
 """
 
 from __future__ import annotations
@@ -40,17 +41,17 @@ _FAILED: Final = 2
 
 
 class Lost(Exception):
-    """The lock was not free in time."""
+    """The lock was not acquired before the timeout."""
 
 
 class Lock:
-    """One place at a lock.
+    """A lock, or one slot of a semaphore.
 
     Args:
         client: The client for the agent.
         prefix: The prefix of the lock's keys.
-        session: The id of the session that locks them.
-        limit: How many places the lock has.
+        session: The ID of the session that acquires the keys.
+        limit: The number of slots.
     """
 
     def __init__(self, client: Client, prefix: str, session: str, limit: int) -> None:
@@ -61,10 +62,10 @@ class Lock:
         self._limit = limit
 
     def acquire(self, until: float) -> None:
-        """Wait for a place.
+        """Wait for a slot and acquire it.
 
         Raises:
-            Lost: There is none in time.
+            Lost: No slot became free before the timeout.
         """
         if self._limit > 1:
             own = f"/v1/kv/{self._prefix}/{self._session}"
@@ -79,14 +80,14 @@ class Lock:
             index = self._wait(index, min(left, _WAIT))
 
     def is_held(self, within: float = 0.0) -> bool:
-        """Return whether we still have the place, after waiting `within` seconds for a change."""
+        """Return whether the slot is still held, after waiting `within` seconds for a change."""
         entry, index = self._entry(0, 0, _PATIENCE)
         if within and self._holds(entry):
             entry, _ = self._entry(index, within, within + _PATIENCE)
         return self._holds(entry)
 
     def release(self) -> None:
-        """Free the place, and delete the lock's keys if no other session uses it."""
+        """Release the slot, and delete the lock's keys if no other session uses the lock."""
         if self._limit > 1:
             self._change(lambda holders: holders.pop(self._session, None))
             self._client.ask("DELETE", f"/v1/kv/{self._prefix}/{self._session}")
@@ -112,7 +113,7 @@ class Lock:
         return self._session in self._change(enter)
 
     def _change(self, change: Any) -> dict[str, bool]:
-        """Change the holders of places; return them, or {} if another client was faster."""
+        """Update the slot holders; return them, or {} if another client updated them first."""
         entry, _ = self._entry(0, 0)
         holders = self._holders(entry)
         change(holders)
@@ -125,7 +126,7 @@ class Lock:
         return bool(self._client.ask("PUT", path, value, options | {"flags": str(flags)}).json)
 
     def _contenders(self) -> set[str]:
-        """Return the living sessions that want a place."""
+        """Return the live sessions that contend for a slot."""
         answer = self._client.ask(
             "GET", f"/v1/kv/{self._prefix}/", None, {"recurse": ""}, may_lack=True
         )

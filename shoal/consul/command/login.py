@@ -1,4 +1,4 @@
-"""`shoal consul login`: a token of Consul for one that an auth method trusts."""
+"""`shoal consul login`: exchanges an auth method's bearer token for a Consul token."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """The entry point of `shoal consul`: it finds and runs the command.
 
-A command has a line in `COMMANDS`. It is in the table of `simple`, or has a module of its name in
-this folder: with `COMMAND`, or with `ABOUT` and `COMMANDS` for its subcommands, such as `kv get`.
-`agent` has its own `run`.
+Each command has an entry in `COMMANDS`. It is defined either in the table in `simple` or in
+a module of the same name in this package. Such a module defines `COMMAND`, or `ABOUT` and
+`COMMANDS` for subcommands such as `kv get`. `agent` has its own `run`.
 """
 
 from __future__ import annotations

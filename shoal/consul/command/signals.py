@@ -1,4 +1,4 @@
-"""The signals that end a command: it cleans up first, and its exit code tells supervisors."""
+"""Signal handling for commands: clean up, then exit with a code that supervisors can check."""
 
 from __future__ import annotations
 
@@ -16,10 +16,11 @@ _STOPPING: Final = frozenset({signal.SIGINT, signal.SIGTERM})
 
 @contextmanager
 def ended_by_signals(code: int) -> Iterator[None]:
-    """Have signals end a block as errors do, so that it can clean up.
+    """Turn signals into exceptions during the block, so that the block can clean up.
 
     Args:
-        code: The exit code of a command that was stopped: systemd takes any but 0 for a failure.
+        code: The exit code of a stopped command; systemd treats any code but 0 as a
+            failure.
     """
     if threading.current_thread() is not threading.main_thread():
         yield  # only the main thread can handle signals

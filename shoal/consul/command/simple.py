@@ -1,4 +1,4 @@
-"""The simple commands: most send one request, and print the answer."""
+"""The simple commands: most send one request and print the response."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def force_leave(line: Line) -> int:
 
 
 def info(line: Line) -> int:
-    """Print an agent's figures."""
+    """Print an agent's statistics."""
     stats = line.client.get("/v1/agent/self")["Stats"]
     for section in sorted(stats):
         print(f"{section}:")
@@ -55,7 +55,7 @@ def info(line: Line) -> int:
 
 
 def join(line: Line) -> int:
-    """Have an agent join others."""
+    """Make an agent join other agents."""
     if not line.rest:
         raise CommandError("At least one address to join must be specified.", shows_usage=True)
     joined = 0
@@ -79,7 +79,7 @@ def keygen(_: Line) -> int:
 
 
 def leave(line: Line) -> int:
-    """Have an agent leave."""
+    """Make an agent leave the cluster."""
     if line.rest:
         raise CommandError(f"Too many arguments (expected 0, got {len(line.rest)})")
     line.client.put("/v1/agent/leave")
@@ -104,7 +104,7 @@ def monitor(line: Line) -> int:
 
 
 def reload(line: Line) -> int:
-    """Have an agent read its configuration again."""
+    """Make an agent reload its configuration."""
     line.client.put("/v1/agent/reload")
     print("Configuration reload triggered")
     return 0

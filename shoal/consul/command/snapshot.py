@@ -40,7 +40,7 @@ def save(line: Line) -> int:
 
 
 def restore(line: Line) -> int:
-    """Restore a snapshot from a file; of one of HashiCorp's Consul take over what we can."""
+    """Restore a snapshot from a file, or import what is supported of a HashiCorp Consul one."""
     data = _read(_file(line))
     with suppress(BadArchive):  # the agent says what is wrong with it
         if is_original(state := unpack(data)[1]):

@@ -1,6 +1,6 @@
-"""Brings what a snapshot of HashiCorp's Consul has into a cluster, by its HTTP interface.
+"""Imports a HashiCorp Consul snapshot into a cluster through the HTTP API.
 
-What is there already, by name or by id, is replaced; nothing is deleted.
+Existing records with the same name or ID are replaced; nothing is deleted.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ _CHECK: Final = ("CheckID", "Name", "Status", "Notes", "Output", "ServiceID")
 
 
 def take_over(client: Client, records: Mapping[str, list[Record]]) -> Iterator[str]:
-    """Write the records of a snapshot; yield a line about each kind.
+    """Write the records of a snapshot; yield a summary line for each record type.
 
     Raises:
-        RequestError: The agent refuses one. It can be tried again.
+        RequestError: The agent rejects a record. The import can be retried.
     """
     if records["tokens"] or len(records["policies"]) > 1:
         try:
@@ -55,7 +55,7 @@ def take_over(client: Client, records: Mapping[str, list[Record]]) -> Iterator[s
 
 
 def _rights(client: Client, records: Mapping[str, list[Record]]) -> Iterator[str]:
-    """Write policies, roles and tokens; links go by name, as the ids of the others are new here."""
+    """Write policies, roles and tokens; links use names, because policies and roles get new IDs."""
     policies = [record for record in records["policies"] if record["ID"] != _MANAGEMENT]
     names = {record["ID"]: record["Name"] for record in records["policies"] + records["roles"]}
 
@@ -110,10 +110,10 @@ def _queries(client: Client, records: Sequence[Record]) -> int:
 
 
 def _nodes(client: Client, records: Sequence[Record]) -> int:
-    """Register nodes with their services, in the last known state; return the number of nodes.
+    """Register nodes and their services with the last known status; return the node count.
 
-    An agent that moves over takes its node. So no id stands in its way, and a node whose agent is
-    here already is left alone. Servers of the original are left out.
+    A migrated agent later claims its node, so node IDs are omitted, and a node whose agent
+    has already joined is left unchanged. HashiCorp Consul's servers are skipped.
     """
     here = {member["Name"] for member in client.get("/v1/agent/members")}
     gone = {part["Node"] for part in records if (part["Service"] or {}).get("ID") == "consul"}

@@ -1,6 +1,6 @@
-"""`shoal consul tls`: a CA of one's own, and certificates for agents and clients.
+"""`shoal consul tls`: creates a private CA, and certificates for agents and clients.
 
-The files have the original's names and formats: P-256 keys and certificates as PEM.
+The files have Consul's names and formats: P-256 keys and certificates in PEM.
 """
 
 from __future__ import annotations
@@ -112,7 +112,7 @@ def _name(text: str) -> x509.Name:
 def _builder(
     line: Line, subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, days: int
 ) -> x509.CertificateBuilder:
-    """Return a certificate with what all have in common."""
+    """Return a certificate builder with the fields that all certificates share."""
     now = datetime.now(UTC)
     try:
         until = now + timedelta(days=line.number("days", days))
@@ -146,7 +146,7 @@ def _addresses(line: Line, *, has_own: bool) -> list[x509.IPAddress]:
 
 
 def _issuer(ca: x509.Certificate) -> x509.AuthorityKeyIdentifier:
-    """Return the mark of the CA's key, by which others find the CA."""
+    """Return the authority key identifier, which verifiers use to find the CA."""
     try:
         own = ca.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
     except x509.ExtensionNotFound:
@@ -155,7 +155,7 @@ def _issuer(ca: x509.Certificate) -> x509.AuthorityKeyIdentifier:
 
 
 def _check_names(ca: x509.Certificate, names: Sequence[str]) -> None:
-    """Refuse names that the CA must not sign: nobody would accept the certificate."""
+    """Reject names that violate the CA's name constraints: the certificate would be invalid."""
     try:
         known = ca.extensions.get_extension_for_class(x509.NameConstraints).value
     except x509.ExtensionNotFound:

@@ -31,7 +31,7 @@ _KINDS: Final = {
 
 
 def watch(line: Line, handle: Handler | None = None) -> int:
-    """Run a command after each change; without a command, print the present state.
+    """Run a command after each change; without a command, print the current state.
 
     Args:
         line: The command line.

@@ -1,6 +1,7 @@
-"""Questions and answers as bytes. Answers are cut to the size that the client accepts.
+"""Encodes and decodes DNS messages. Responses are truncated to the client's size limit.
 
-`dnspython` reads questions. Answers are written here, as `dnspython` took most of an answer's time.
+`dnspython` parses queries. This module encodes responses itself, because encoding with
+`dnspython` took most of the response time.
 """
 
 from __future__ import annotations
@@ -77,7 +78,7 @@ def read_question(data: bytes) -> Question | None:
 
 
 def refuse(data: bytes) -> bytes | None:
-    """Return the refusal of what `read_question` doesn't read; None if it gets no answer at all."""
+    """Return the error response to a message that `read_question` rejects; None to drop it."""
     if len(data) < _HEADER:
         return None
     id_, flags = struct.unpack_from("!HH", data)
@@ -108,7 +109,7 @@ def write_answer(
         additional=[*filter(_is_writable, answer.additional)],
     )
     compress = not config.disable_compression
-    # An alias is worth nothing without the addresses at its end.
+    # A CNAME is useless without the addresses of its target.
     is_chain = any(record.type == "CNAME" for record in answer.records)
     is_short = is_chain or len(answer.records) <= config.udp_answer_limit
     if is_tcp or size > _UDP_SIZE or is_short:
@@ -122,7 +123,7 @@ def write_answer(
         cut = _fitting(question, cut, size, compress=False)
     if config.enable_truncate or is_chain:
         flags |= dns.flags.TC
-    # Consul leaves the options out of cut answers.
+    # Consul omits the OPT record from truncated responses.
     return _render(question, cut, flags, b"", compress=compress)
 
 
@@ -165,7 +166,7 @@ def _options(question: Question, answer: Answer) -> bytes:
 
 
 class _Writer:
-    """Writes a message; with `compress` a repeated name is a pointer to its first place."""
+    """Writes a message; with `compress`, a repeated name is a pointer to its first occurrence."""
 
     def __init__(self, *, compress: bool) -> None:
         self.out = bytearray()
@@ -173,7 +174,7 @@ class _Writer:
         self._places: dict[str, int] = {}
 
     def name(self, name: str, *, compress: bool = True) -> None:
-        """Write a name, and remember the places of its parts for later pointers."""
+        """Write a name, and record the offsets of its labels for later pointers."""
         out, places = self.out, self._places
         while name:
             key = name.lower()

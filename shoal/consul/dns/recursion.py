@@ -1,4 +1,4 @@
-"""Questions about other domains: other servers are asked, one after the other."""
+"""Forwards questions about other domains to the recursors, one after the other."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _PORT = 53
 
 
 class Recursion:
-    """Asks other servers.
+    """Queries the upstream DNS servers.
 
     Args:
         servers: Their addresses, with or without ports.
@@ -47,7 +47,7 @@ class Recursion:
         return None
 
     async def look_up(self, name: str, kind: str) -> list[Record]:
-        """Return the records with the addresses of a name, and the aliases on the way.
+        """Return the address records of a name, and the CNAME records that lead to them.
 
         Args:
             name: The name.

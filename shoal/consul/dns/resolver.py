@@ -151,7 +151,7 @@ class Resolver:
         return evolve(answer, for_subnet=True)
 
     async def _reverse(self, name: str, address: str) -> Answer | None:
-        """Return the name for an address; None if other servers have to be asked."""
+        """Return the name for an address; None if the question must go to the recursors."""
         owner = await self._recall("", names.owner, address) if address else None
         if owner is None:
             return None
@@ -160,7 +160,7 @@ class Resolver:
         return Answer(records=[Record(name, "PTR", 0, (target,))])
 
     async def _servers(self, kind: str) -> Answer:
-        """Return the servers of our domain."""
+        """Return the name servers of the Consul domain."""
         servers = await self._recall("", health.service, catalog.CONSUL, [], {}, "")
         chosen = self._agent.rng.sample(servers, min(len(servers), _SERVERS_MAX))
         return servers_answer(self.config, kind, int(time.time()), chosen)
@@ -195,10 +195,10 @@ class Resolver:
         *args: P.args,
         **options: P.kwargs,
     ) -> Any:
-        """Read the state of our datacenter or another.
+        """Read the state of the local or a remote datacenter.
 
         Raises:
-            ConsulError: The datacenter can't be reached, or refuses.
+            ConsulError: The datacenter is unreachable, or rejects the request.
         """
         request = self._request(datacenter)
         reply = await self._agent.read(request, function, *args, **options)
@@ -214,7 +214,7 @@ class Resolver:
         """Read the state, with a cache: questions are far more frequent than changes.
 
         Raises:
-            ConsulError: The datacenter can't be reached, or refuses.
+            ConsulError: The datacenter is unreachable, or rejects the request.
         """
         replica = self._agent.node.replica_here
         here = datacenter in {"", self._agent.settings.datacenter}
@@ -229,7 +229,7 @@ class Resolver:
         return self._found[key]
 
     def _request(self, datacenter: str) -> Request:
-        """Return the request that HTTP would have for the same read."""
+        """Return the equivalent HTTP request for a read."""
         options = {"stale": [""]} if self.config.allow_stale else {}
         if datacenter:
             options["dc"] = [datacenter]

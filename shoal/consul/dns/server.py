@@ -1,4 +1,4 @@
-"""The sockets of DNS, for UDP and TCP."""
+"""The DNS server's UDP and TCP sockets."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class DnsServer(asyncio.DatagramProtocol):
         self._agent = agent
         self._resolver = Resolver(agent)
         self._open: set[asyncio.Task[None]] = set()
-        # Who has asked last is the last one.
+        # Ordered by last query, with the most recent last.
         self._connections: dict[asyncio.Task[None], None] = {}
         self._datagrams: asyncio.DatagramTransport
         self._streams: asyncio.Server
@@ -67,7 +67,7 @@ class DnsServer(asyncio.DatagramProtocol):
         return address
 
     def renew(self) -> None:
-        """Apply the agent's present settings."""
+        """Apply the agent's current settings."""
         self._resolver = Resolver(self._agent)
 
     async def close(self) -> None:

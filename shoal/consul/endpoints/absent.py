@@ -1,4 +1,4 @@
-"""Answers for the parts of Consul that we lack: the service mesh and gateways."""
+"""Responses for the Consul features that Shoal lacks: the service mesh and gateways."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ async def nothing_healthy(agent: Agent, request: Request) -> Response:
 
 
 async def unknown(agent: Agent, request: Request) -> Response:  # noqa: ARG001
-    """Return 404, as for an unknown path: a client must not believe that its write was done."""
+    """Return 404, as for an unknown path, so that a client does not assume its write succeeded."""
     return empty(404)
 
 
@@ -40,7 +40,7 @@ route("GET", "/v1/catalog/gateway-services/")(nothing_healthy)
 
 @route("GET", "/v1/config/")
 async def configuration(agent: Agent, request: Request) -> Response:
-    """Return an empty list of one kind of entries; refuse a request for a single entry."""
+    """Return an empty list of configuration entries; reject a request for a single entry."""
     kind, slash, name = request.rest.partition("/")
     if slash:
         raise ConsulError(404, f'Config entry not found for "{kind}" / "{name}"')
@@ -49,7 +49,7 @@ async def configuration(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/connect/")
 async def connect(agent: Agent, request: Request) -> Response:  # noqa: ARG001
-    """Refuse: there is no service mesh."""
+    """Reject the request: there is no service mesh."""
     raise ConsulError(500, "Connect must be enabled in order to use this endpoint", REFUSED)
 
 

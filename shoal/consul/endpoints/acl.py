@@ -86,7 +86,7 @@ Endpoint = Callable[["Agent", Request], Awaitable[Response]]
 
 
 def with_acl(endpoint: Endpoint) -> Endpoint:
-    """Refuse all requests to an endpoint while access control is disabled."""
+    """Reject all requests to an endpoint while ACLs are disabled."""
 
     @wraps(endpoint)
     async def answer(agent: Agent, request: Request) -> Response:
@@ -98,7 +98,7 @@ def with_acl(endpoint: Endpoint) -> Endpoint:
 
 
 def present(reply: Reply) -> Response:
-    """Return the value that was read; refuse the request if it is None."""
+    """Return the value that was read; reject the request if the value is None."""
     if reply.value is None:
         raise ConsulError(403, "ACL not found", reply.headers)
     return json_of(reply.value, headers=reply.headers)
@@ -114,7 +114,7 @@ def _named(request: Request, what: str) -> str:
 
 
 def _same(request: Request, body: dict[str, Any], field: str, what: str) -> str:
-    """Return the id in the path; refuse a body with a different one."""
+    """Return the ID in the path; reject a body with a different ID."""
     id_ = _named(request, what)
     if body.get(field, id_) not in {"", id_}:
         refuse(400, f"Bad request: {what.capitalize()} ID in URL and payload do not match")
@@ -298,13 +298,13 @@ async def create_token(agent: Agent, request: Request) -> Response:
 
 
 def _check_method(body: dict[str, Any]) -> None:
-    """Refuse a token that claims to come from a login."""
+    """Reject a token that claims to come from a login."""
     if body.get("AuthMethod"):
         refuse(500, "AuthMethod field is disallowed outside of Login")
 
 
 def _check_places(body: dict[str, Any]) -> None:
-    """Refuse a local token with a service identity for certain datacenters."""
+    """Reject a local token with a service identity that is limited to certain datacenters."""
     for identity in body.get("ServiceIdentities", ()) if body.get("Local") else ():
         if identity.get("Datacenters"):
             name = identity.get("ServiceName", "")
@@ -333,7 +333,7 @@ async def token(agent: Agent, request: Request) -> Response:
 @route("PUT", "/v1/acl/token/")
 @with_acl
 async def update_token(agent: Agent, request: Request) -> Response:
-    """Replace a token's rights; with `/clone` create a copy of it."""
+    """Replace a token's permissions; with `/clone`, create a copy of the token."""
     body = _decode(request, _TOKEN, "Token")
     if request.rest.endswith("/clone"):
         source = request.rest.removesuffix("/clone")
@@ -352,7 +352,7 @@ async def update_token(agent: Agent, request: Request) -> Response:
 @route("DELETE", "/v1/acl/token/")
 @with_acl
 async def delete_token(agent: Agent, request: Request) -> Response:
-    """Delete a token, but not that of the request: it may be the last management token."""
+    """Delete a token, except the request's own token, which may be the last management token."""
     accessor, access = _named(request, "token"), await agent.access(request)
     reply = await agent.read(request, tokens.own, agent.token(request))
     own = reply.value or {}
@@ -367,7 +367,7 @@ async def delete_token(agent: Agent, request: Request) -> Response:
 @route("POST", "/v1/acl/rules/translate")
 @with_acl
 async def translate_rules(agent: Agent, request: Request) -> Response:
-    """Translate rules of Consul before 1.4 into today's language."""
+    """Translate legacy rules (before Consul 1.4) into the current syntax."""
     access = await agent.access(request)
     if not access.allows("acl", "", READ):
         raise denied()

@@ -1,4 +1,4 @@
-"""`/v1/acl/create` and others: the tokens of Consul before 1.4."""
+"""`/v1/acl/create` and related endpoints: legacy tokens (before Consul 1.4)."""
 
 from __future__ import annotations
 

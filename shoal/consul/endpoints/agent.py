@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 
 async def need_agent(agent: Agent, request: Request, level: Level) -> None:
-    """Refuse a request whose token lacks a right to our agent."""
+    """Reject a request whose token lacks a permission for this agent."""
     access = await agent.access(request)
     if not access.allows("agent", agent.settings.node_name, level):
         raise denied()
@@ -47,7 +47,7 @@ async def need_agent(agent: Agent, request: Request, level: Level) -> None:
 
 @route("GET", "/v1/agent/self")
 async def self_(agent: Agent, request: Request) -> Response:
-    """Return the agent's configuration, its member record and its figures."""
+    """Return the agent's configuration, its member record and its statistics."""
     await need_agent(agent, request, READ)
     settings = agent.settings
     config = {
@@ -124,7 +124,7 @@ async def reload(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/agent/maintenance")
 async def maintenance(agent: Agent, request: Request) -> Response:
-    """Put the node into maintenance mode, or end that."""
+    """Enable or disable maintenance mode for the node."""
     is_enabled = read_enable(request)
     access = await agent.access(request)
     if not access.allows("node", agent.settings.node_name, WRITE):
@@ -167,7 +167,7 @@ def read_enable(request: Request) -> bool:
 
 @route("GET", "/v1/agent/host")
 async def host(agent: Agent, request: Request) -> Response:
-    """Return figures of the machine."""
+    """Return information about the host."""
     access = await agent.access(request)
     if not access.allows("operator", "", READ):
         raise denied()
@@ -219,5 +219,5 @@ async def token(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/agent/connect/ca/roots")
 async def connect_roots(agent: Agent, request: Request) -> Response:  # noqa: ARG001
-    """Refuse: there is no service mesh."""
+    """Reject the request: there is no service mesh."""
     raise ConsulError(500, "Connect must be enabled in order to use this endpoint")

@@ -129,7 +129,7 @@ async def _report(agent: Agent, request: Request, status: str, output: str) -> R
 
 
 def cut_output(check: LocalCheck, output: str, most: int) -> str:
-    """Return an output; if it is too long, its beginning and its size."""
+    """Return a check's output; if it is too long, truncate it and append the original size."""
     limit = output_max(check.definition, most)
     size = len(output.encode())
     if size <= limit:
@@ -139,9 +139,10 @@ def cut_output(check: LocalCheck, output: str, most: int) -> str:
 
 
 async def need_replaced(agent: Agent, request: Request, ids: Iterable[str]) -> None:
-    """Refuse a token that may not write the present checks with some ids.
+    """Reject a token that may not write the existing checks with the given IDs.
 
-    Deviation: Consul lets whoever registers a service take the checks of others for it.
+    Deviation: Consul lets a client that registers a service take over other services'
+    checks.
     """
     for id_ in ids:
         if (check := agent.local.checks.get(id_)) is not None:
@@ -149,7 +150,7 @@ async def need_replaced(agent: Agent, request: Request, ids: Iterable[str]) -> N
 
 
 async def _need(agent: Agent, request: Request, service: str) -> None:
-    """Refuse a token that may not write the checks of a service, or with "" of the node."""
+    """Reject a token that may not write a service's checks, or the node's checks for ""."""
     access = await agent.access(request)
     if service:
         if not access.allows("service", service, WRITE):

@@ -48,14 +48,14 @@ async def register(agent: Agent, request: Request) -> Response:
 
 
 async def need_service(agent: Agent, request: Request, name: str) -> None:
-    """Refuse a token that may not write a service."""
+    """Reject a token that may not write a service."""
     access = await agent.access(request)
     if not access.allows("service", name, WRITE):
         raise denied(f"Missing service:write on {name}")
 
 
 async def may_change(agent: Agent, request: Request, id_: str) -> bool:
-    """Return whether a service is registered here; refuse a token that may not write it."""
+    """Return whether a service is registered here; reject a token that may not write it."""
     known = agent.local.services.get(id_)
     if known is not None:
         await need_service(agent, request, known.record["Service"])
@@ -79,7 +79,7 @@ async def deregister(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/agent/service/maintenance/")
 async def maintenance(agent: Agent, request: Request) -> Response:
-    """Put a service into maintenance mode, or end that."""
+    """Enable or disable maintenance mode for a service."""
     id_ = request.named("Missing service ID")
     is_enabled = read_enable(request)
     if not await may_change(agent, request, id_):
@@ -104,7 +104,7 @@ async def services(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/agent/service/")
 async def service(agent: Agent, request: Request) -> Response:
-    """Return a service; with `hash` wait until its hash differs from that."""
+    """Return a service; with `hash`, wait until the service's hash differs from that value."""
     loop = asyncio.get_running_loop()
     until = loop.time() + request.reading().wait
     has_waited = False
@@ -152,7 +152,7 @@ def describe(agent: Agent, record: Definition) -> dict[str, Any]:
 
 @route("GET", "/v1/agent/health/service/id/")
 async def health_by_id(agent: Agent, request: Request) -> Response:
-    """Return the health of an instance; the status of HTTP follows it."""
+    """Return the health of an instance; the HTTP status code reflects it."""
     access = await agent.access(request)
     if not request.rest:
         refuse(500, "Bad request: Missing serviceID")
@@ -169,7 +169,7 @@ async def health_by_id(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/agent/health/service/name/")
 async def health_by_name(agent: Agent, request: Request) -> Response:
-    """Return the health of a service's instances; the status of HTTP follows the worst."""
+    """Return the health of a service's instances; the HTTP status code reflects the worst."""
     access = await agent.access(request)
     if not request.rest:
         refuse(500, "Bad request: Missing service Name")

@@ -160,7 +160,7 @@ async def delete_rule(agent: Agent, request: Request) -> Response:
 @route("POST", "/v1/acl/login", is_public=True)
 @with_acl
 async def login(agent: Agent, request: Request) -> Response:
-    """Return a token of Consul for that of somebody whom an auth method trusts."""
+    """Exchange an auth method's bearer token for a Consul token."""
     body = request.decode(_LOGIN, "Bad request: Failed to decode request body: ")
     if not agent.datacenters.is_here(request.datacenter):
         refuse(500, "Log in at an agent of that datacenter")

@@ -33,7 +33,7 @@ async def register(agent: Agent, request: Request) -> Response:
 
 
 def _check_meta(body: dict[str, Any]) -> None:
-    """Refuse a service with wrong `Meta`."""
+    """Reject a service with invalid `Meta`."""
     service = body.get("Service", {})
     id_ = service.get("ID") or service.get("Service", "")
     what = f"Service Meta for node {body.get('Node', '')} and serviceID {id_}"

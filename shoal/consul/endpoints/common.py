@@ -28,10 +28,10 @@ async def change(
     *args: P.args,
     **options: P.kwargs,
 ) -> T:
-    """Change tokens, policies or roles where they are kept, which may be another datacenter.
+    """Change tokens, policies or roles in the authoritative datacenter, which may be remote.
 
     Raises:
-        ConsulError: The function refused.
+        ConsulError: The function rejected the request.
     """
     try:
         return await agent.write(request, function, *args, **options)
@@ -42,10 +42,11 @@ async def change(
 
 
 async def access_there(agent: Agent, request: Request) -> Access:
-    """Return the rights of a request in the datacenter that it is for: policies may differ.
+    """Return a request's permissions in its target datacenter, where policies may differ.
 
     Raises:
-        ConsulError: Its token is unknown there, or the datacenter can't be reached.
+        ConsulError: The token is unknown in that datacenter, or the datacenter is
+            unreachable.
     """
     if agent.datacenters.is_here(request.datacenter):
         return await agent.access(request)
@@ -54,17 +55,17 @@ async def access_there(agent: Agent, request: Request) -> Access:
 
 
 async def need_write(agent: Agent, request: Request) -> None:
-    """Refuse a request without the right to change access control, before anything is asked."""
+    """Reject a request without ACL write permission, before anything else is done."""
     access = await agent.access(request)
     if not access.allows("acl", "", WRITE):
         raise denied()
 
 
 async def check_rules(agent: Agent, request: Request, text: str, *, legacy: bool = False) -> None:
-    """Refuse rules that grant nothing.
+    """Reject rules that grant nothing.
 
-    The state can't: of an entry in the log, servers of earlier releases must think the same. All
-    other faults it finds itself.
+    The state machine cannot do this check, because servers of earlier releases must apply
+    each log entry identically. The state machine detects all other errors in rules.
     """
     try:
         read_rules(text, legacy=legacy, is_new=True)
@@ -95,6 +96,6 @@ def node_meta(request: Request) -> dict[str, str]:
 
 
 def near(agent: Agent, request: Request) -> str:
-    """Return the node of `?near=`, by whose distance an answer is sorted."""
+    """Return the node in `?near=`; results are sorted by their distance from it."""
     name = request.get("near")
     return agent.settings.node_name if name == "_agent" else name

@@ -1,4 +1,4 @@
-"""`/v1/health/`: checks, and the instances of services with theirs."""
+"""`/v1/health/`: checks, and service instances with their checks."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ async def service(agent: Agent, request: Request) -> Response:
     reply = await agent.read(request, health.service, name, tags, meta, near(agent, request))
     headers = reply.all_headers
     if request.reading().index or request.has("cached"):
-        # Consul answers these from a stream of its servers, which never names a leader.
+        # Consul serves these through its streaming backend, which never reports a leader.
         headers["X-Consul-KnownLeader"] = "false"
     found = filtered(request, HEALTH_FIELDS, reply.value)
     if request.has("passing"):
@@ -74,7 +74,7 @@ def is_passing(instance: dict[str, Any]) -> bool:
 
 
 def _check_cache_control(request: Request) -> None:
-    """Refuse a request with `cached` whose `Cache-Control` has a wrong age."""
+    """Reject a `cached` request whose `Cache-Control` header has an invalid age."""
     control = request.headers.get("cache-control", "")
     for part in control.split(",") if request.has("cached") else ():
         name, _, value = part.strip().partition("=")

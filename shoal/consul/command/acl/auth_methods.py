@@ -39,7 +39,7 @@ _CONFIG: Final = {
 
 
 def _given(line: Line, options: dict[str, str]) -> Record:
-    """Return the fields whose options are there."""
+    """Return the fields whose options were given."""
     return {field: line.get(name) for field, name in options.items() if name in line.values}
 
 

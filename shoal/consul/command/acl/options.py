@@ -1,4 +1,4 @@
-"""What the options of `shoal consul acl` name."""
+"""Resolves the IDs, names and rules in the options of `shoal consul acl`."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ _KEYS: Final = ("ID", "Name", "ServiceName", "NodeName")
 
 
 def whole_id(line: Line, kind: str, given: str) -> str:
-    """Return the id that begins with what was given.
+    """Return the full ID for an ID prefix.
 
     Raises:
-        CommandError: There is none, or there are several.
+        CommandError: No ID matches, or several do.
     """
     if len(given) == _ID_SIZE:
         return given
@@ -73,7 +73,7 @@ def links_of(line: Line) -> Record:
 
 
 def merged(known: list[Record] | None, new: list[Record]) -> list[Record]:
-    """Return links or identities with new ones, which replace those of the same name."""
+    """Merge new links or identities into a list, replacing any with the same name."""
 
     def is_new(link: Record) -> bool:
         return any(name in each and each[name] == link.get(name) for each in new for name in _KEYS)
@@ -82,7 +82,7 @@ def merged(known: list[Record] | None, new: list[Record]) -> list[Record]:
 
 
 def read_value(value: str) -> str:
-    """Return the rules of an option: the text itself, a file for `@FILE`, or the input for `-`."""
+    """Return an option's value: the string itself, a file for `@FILE`, or stdin for `-`."""
     if value == "-":
         return sys.stdin.read()
     if not value.startswith("@"):
@@ -125,7 +125,7 @@ def id_of(line: Line, kind: str) -> str:
 
 
 def translated(rules: str) -> str:
-    """Return rules of Consul before 1.4 in today's language."""
+    """Translate legacy rules (before Consul 1.4) into the current syntax."""
     try:
         return translate(rules)
     except BadRules as error:

@@ -133,7 +133,7 @@ def describe_rule(rule: Record) -> str:
 
 
 def listed(describe: Describe) -> Describe:
-    """Return how to print an item of a list: its first line has its name or id alone."""
+    """Return a formatter for list items, whose first line contains only the name or ID."""
 
     def indent(record: Record) -> str:
         first, *rest = describe(record).split("\n")

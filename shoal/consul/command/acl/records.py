@@ -1,4 +1,4 @@
-"""What `shoal consul acl` does alike with all its records: it shows, lists and deletes them."""
+"""The subcommands that all record types of `shoal consul acl` share: read, list and delete."""
 
 from __future__ import annotations
 

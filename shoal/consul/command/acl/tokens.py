@@ -1,4 +1,4 @@
-"""`shoal consul acl token`, and the rules of old tokens."""
+"""`shoal consul acl token`, and the rules of legacy tokens."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def token_update(line: Line) -> int:
 
 
 def token_clone(line: Line) -> int:
-    """Create a token with the rights of another."""
+    """Create a token with the permissions of another token."""
     sent = {"Description": line.get("description")} if line.get("description") else {}
     made = line.client.put(f"/v1/acl/token/{id_of(line, 'token')}/clone", sent)
     return show(line, made, describe_token)
@@ -76,12 +76,12 @@ def set_agent_token(line: Line) -> int:
 
 
 def rules_of_token(line: Line, id_: str, *, is_secret: bool) -> str:
-    """Return the rules of an old token, in today's language.
+    """Return the rules of a legacy token, in the current syntax.
 
     Args:
         line: The command line.
-        id_: The token's id, or its secret.
-        is_secret: Whether it is the secret.
+        id_: The token's ID or secret.
+        is_secret: Whether `id_` is the secret.
     """
     if is_secret:  # it must not stand in a path, which may be logged
         token = Client(line.target()._replace(token=id_)).get("/v1/acl/token/self")
@@ -91,7 +91,7 @@ def rules_of_token(line: Line, id_: str, *, is_secret: bool) -> str:
 
 
 def translate_rules(line: Line) -> int:
-    """Print old rules in today's language."""
+    """Print legacy rules in the current syntax."""
     given = read_value(line.one("TRANSLATE"))
     is_secret = line.has("token-secret")
     if is_secret or line.has("token-accessor"):
