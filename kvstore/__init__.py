@@ -1,24 +1,26 @@
 """A replicated, ordered key-value tree with revisions, watches, sessions and transactions.
 
-`Store` is a state machine for a log that others agree on: no network, no clock, no disk, and
-neither outputs nor timers. Its contract:
+`Store` is a deterministic state machine for a replicated log. It has no network, clock, disk,
+outputs or timers. Its contract:
 
-1. `apply` is the one input. The same commands with the same indexes and times give the same
-   answers, changes, digests and snapshots, byte for byte, on every replica.
-2. Every command from a log gets an answer. A refusal says why, as data, and changed nothing. An
-   error is a mistake of the program, and changed nothing either: a field of a wrong type in a
-   command that it applies without an index, for example.
-3. Time is `now`, milliseconds that the proposer put into the log; nothing ends unless a `Tick`
-   says so, and `next_tick` returns when one is worth proposing.
-4. One index is the token for compare-and-set, the revision of the history, the mark to wait
-   from, the fencing token and the point of a snapshot. It never goes back.
-5. Reads are pure. `query` reads by the rights of an actor, the others by those of the program.
-6. Every limit that can change an answer is in `Config`, which is part of the state.
+1. `apply` is the only input. The same commands with the same indexes and times produce the same
+   results, changes, digests and snapshots, byte for byte, on every replica.
+2. Every command from a log produces a result. A command that fails returns a refusal, which
+   describes the cause as data, and changes no data. An exception indicates a bug in the calling
+   program, such as a field of the wrong type in a command applied without an index, and also
+   changes nothing.
+3. Time comes from `now`, the milliseconds that the proposer wrote into the log. Sessions and keys
+   expire only when a `Tick` is applied; `next_tick` is the time to propose one.
+4. The log index serves as the compare-and-set token, the revision in the history, the index of a
+   blocking query, the fencing token and the position of a snapshot. It never decreases.
+5. Reads have no side effects. `query` uses the permissions of an actor; the other read methods
+   bypass access control.
+6. Every limit that can change a result is in `Config`, which is part of the state.
 
-`Watches` is a machine of its own beside a store, local to a replica: publish each applied command
-to it, poll it, and call `handle_timeout` at `next_timeout`. `SnapshotWriter` and
-`SnapshotReader` turn a store into bytes while writes go on, and back. `kvstore.dialects` speaks as
-Consul, etcd and ZooKeeper do.
+`Watches` is a separate state machine, local to one replica: publish each applied command to it,
+poll it, and call `handle_timeout` at `next_timeout`. `SnapshotWriter` serialises a store while
+writes continue, and `SnapshotReader` restores it. `kvstore.dialects` provides the APIs of Consul,
+etcd and ZooKeeper.
 
 >>> from kvstore import Put, Store
 >>> store = Store()
@@ -280,7 +282,7 @@ __all__ = [
     "read_command",
 ]
 
-# Names are loaded when they are first used: who needs one module doesn't wait for all.
+# Names are loaded on first use, so that importing one module does not import all of them.
 _HOMES = {
     "acl.access": (
         "AclMode",

@@ -1,6 +1,6 @@
-"""One change of one key, inside as a tuple and outside as an event.
+"""A change to one key: a tuple internally, and an `Event` in the public API.
 
-The history is a list of changes. Like records they are exact tuples.
+The history is a list of changes. Like records, changes are plain tuples, not tuple subclasses.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ class Cause(IntEnum):
     RANGE = 5
 
 
-# One change of a key: (revision, key, the new record or None for a deletion, the record before or
-# None, cause, link). The link of a creation is the sequence of the key's last deletion; -1 if there
-# was none, if it is forgotten, and for all other changes.
+# One change of a key: (revision, key, the new record or None for a deletion, the previous record or
+# None, cause, link). The link of a creation is the sequence number of the key's last deletion. The
+# link is -1 if there was no deletion, if the deletion was compacted, and for all other changes.
 Change: TypeAlias = tuple[int, str, Record | None, Record | None, int, int]
 
 REVISION: Final = 0
@@ -47,10 +47,10 @@ class Event:
     Attributes:
         kind: "put" or "delete".
         key: The key.
-        revision: The index of the command that changed it.
+        revision: The index of the command that changed the key.
         entry: The entry after the change; None for a deletion.
-        previous: The entry before, if it was asked for and there was one.
-        cause: Why it changed.
+        previous: The entry before the change, if it was requested and the key existed.
+        cause: Why the key changed.
     """
 
     kind: Kind
@@ -66,7 +66,7 @@ def make_event(change: Change, *, previous: bool = False, keys_only: bool = Fals
 
     Args:
         change: The change.
-        previous: Whether to include the entry before.
+        previous: Whether to include the previous entry.
         keys_only: Whether to leave values out.
     """
     revision, key, new, old, cause, _ = change

@@ -1,25 +1,26 @@
-"""The commands: everything that may stand in a log, as plain values.
+"""The commands that a log can contain, as plain values.
 
-A command says what is wanted and nothing about when, where or by whom: the index, the time and
-the actor come beside it, to `Store.apply`. Nothing is checked here, because a log may hold what a
-program never built: a field of a wrong type, out of range or too large is refused by the store,
-as a result, on every replica alike.
+A command describes only the operation; its index, time and actor are separate arguments of
+`Store.apply`. The constructors validate nothing, because a log may contain commands that no correct
+program built. The store refuses a field that has the wrong type, is out of range or is too large,
+with the same result on every replica.
 
-Commands are immutable. Those that come by the hundred thousand are built by a plain constructor,
-at a third of the cost of a frozen one; nothing may assign to their fields either.
+Treat commands as immutable. The most frequent ones are not frozen classes, because a plain
+constructor costs a third as much; never assign to their fields.
 
-A new command takes these steps, and tests that go through all commands fail where one is missing:
+To add a command, add the following. Tests that iterate over all commands fail if a step is missing.
 
-1. its class here, in `Command`, and in `Operation` if transactions may hold it;
-2. a function in `kvstore.applying` that answers it, named in `OPERATIONS` (transactions.py) or in
+1. its class here, in `Command`, and in `Operation` if transactions may contain it;
+2. a function in `kvstore.applying` that executes it, listed in `OPERATIONS` (transactions.py) or in
    `_HANDLERS` (store.py);
-3. its number and its fields in `kvstore.codec.command_forms`, and those of a new answer in
+3. its number and its fields in `kvstore.codec.command_forms`, and any new result type in
    `result_forms`;
-4. the right that it needs in `_RIGHTS` of `kvstore.acl.access`;
-5. the same rules once more, slow and simple, in `kvstore.testing.naive_store`.
+4. its required permission in `_RIGHTS` of `kvstore.acl.access`;
+5. a simple reference implementation in `kvstore.testing.naive_store`.
 
-Selections are the same everywhere: either `prefix` (plain text, "" selects everything) or
-`start`, a key, and `end`, the first key beyond, or None for no end.
+Every command selects keys in the same way: either with `prefix` (a plain string; "" selects
+everything), or with the range from `start` (inclusive) to `end` (exclusive; None for no upper
+bound).
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class Keep(Enum):
 
 
 KEEP: Final = Keep.KEEP
-"""Leaves a field of an entry as it is; a new entry gets the field's default."""
+"""Leaves a field of an entry unchanged; a new entry gets the field's default."""
 
 OnEnd: TypeAlias = Literal["release", "delete"]
 SequenceMode: TypeAlias = Literal["counter", "revision"]
@@ -52,22 +53,23 @@ SortTarget: TypeAlias = Literal["key", "version", "create", "mod", "value"]
 
 @attrs.define(eq=False, repr=False)
 class Put(Plain):
-    """Write a key: create it or replace what it holds.
+    """Create a key or replace its value.
 
-    A write that changes nothing is answered with the entry as it is: it makes no revision, and no
-    watch reports it. A write never takes or frees a lock.
+    A write that changes nothing returns the existing entry, creates no revision and triggers no
+    watch. A write never acquires or releases a lock.
 
     Attributes:
         key: The key.
         value: Its new value.
         flags: Opaque number, 0 to 2**64 - 1, or KEEP.
-        cas: Only if the key's `mod_revision` is this; 0 means only if the key is absent.
-        if_version: Only if the key's `version` is this; 0 means only if the key is absent.
-        owner: The session whose end deletes the key, None for none, or KEEP.
-        ttl: Milliseconds after which the key is deleted unless it is written or touched again,
-            None for never, or KEEP, which begins the same span anew.
+        cas: Write only if the key's `mod_revision` equals this; 0 requires the key to be absent.
+        if_version: Write only if the key's `version` equals this; 0 requires the key to be absent.
+        owner: The session that owns the key, None for no owner, or KEEP. The key is deleted when
+            its owner ends.
+        ttl: Milliseconds after which the key is deleted unless it is written or touched again. None
+            means no TTL; KEEP restarts the existing TTL.
         keep_value: Change everything but the value; refused if the key is absent.
-        force: Make a revision even if nothing changes.
+        force: Create a revision even if nothing changes.
         want_previous: Return the entry that was replaced.
 
     Answers `PutOk`, or refuses with `CasMismatch`, `VersionMismatch`, `NoSession`, `NotFound`,
@@ -88,20 +90,20 @@ class Put(Plain):
 
 @attrs.define(eq=False, repr=False)
 class Create(Plain):
-    """Write a key that must be absent, or one whose name ends in a number that was never used.
+    """Create a key that must not exist yet, or a key with a unique sequence number appended.
 
     Attributes:
-        key: The key, or its part before the number.
+        key: The key; with `sequence`, the part before the number.
         value: Its value.
         flags: Opaque number, 0 to 2**64 - 1.
-        owner: The session whose end deletes the key, or None.
+        owner: The session that owns the key, or None. The key is deleted when its owner ends.
         ttl: Milliseconds after which the key is deleted unless written or touched, or None.
-        sequence: "counter" appends the next number of the key's directory, which counts the
-            names it gave, and begins above those of directories that were deleted; "revision"
-            appends the index of the command in 20 digits.
-        width: Digits of the counter, zero-padded; greater numbers are longer. 1 to 20.
+        sequence: "counter" appends the next value of the counter of the key's directory. That
+            counter counts the sequential keys created there, and starts above the counters of
+            deleted directories. "revision" appends the index of the command as 20 digits.
+        width: Minimum number of digits of the counter, which is zero-padded; 1 to 20.
 
-    Answers `PutOk` with the final key, or refuses with `Exists` and as `Put` does.
+    Result: `PutOk` with the final key. Refusals: `Exists`, and the refusals of `Put`.
     """
 
     key: str
@@ -115,12 +117,12 @@ class Create(Plain):
 
 @attrs.define(eq=False, repr=False)
 class Delete(Plain):
-    """Delete a key; an absent one is deleted already.
+    """Delete a key. Deleting an absent key succeeds.
 
     Attributes:
         key: The key.
-        cas: Only if the key is absent or its `mod_revision` is this.
-        if_version: Only if the key is absent or its `version` is this.
+        cas: Delete only if the key's `mod_revision` equals this. An absent key passes.
+        if_version: Delete only if the key's `version` equals this. An absent key passes.
         want_previous: Return the entry that was deleted.
 
     Answers `DeleteOk`, or refuses with `CasMismatch`, `VersionMismatch`, `Denied`, `Malformed`.
@@ -140,7 +142,8 @@ class DeleteRange(Plain):
         prefix: The keys that begin with this; or use `start` and `end`.
         start: The first key.
         end: The first key beyond, or None.
-        limit: Delete this many at most; the answer has where to go on. None for all.
+        limit: Maximum number of keys to delete, or None for all. The result's `next` is the key at
+            which to continue.
         want_previous: Return the entries that were deleted.
 
     Answers `DeleteOk`, or refuses with `Denied`, `Malformed`.
@@ -155,10 +158,10 @@ class DeleteRange(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class Touch(Plain):
-    """Begin the ttl of keys anew, without a revision.
+    """Restart the TTL of keys, without creating a revision.
 
     Attributes:
-        keys: The keys; absent ones and those without a ttl are skipped.
+        keys: The keys; absent keys and keys without a TTL are skipped.
 
     Answers `TouchOk`, or refuses with `Denied`, `Malformed`.
     """
@@ -168,14 +171,14 @@ class Touch(Plain):
 
 @attrs.define(eq=False, repr=False)
 class Lock(Plain):
-    """Take the lock of a key for a session; the key is created if it is absent.
+    """Acquire the lock on a key for a session; the key is created if it is absent.
 
-    Locks are advisory: writes by others go through. Taking a lock that the session holds renews
-    the value only.
+    Locks are advisory: other clients can still write the key. If the session already holds the
+    lock, only the value and flags are updated.
 
     Attributes:
         key: The key.
-        session: The session that will hold it.
+        session: The session that acquires the lock.
         value: Its new value, or KEEP.
         flags: Its new flags, or KEEP.
 
@@ -191,11 +194,11 @@ class Lock(Plain):
 
 @attrs.define(eq=False, repr=False)
 class Unlock(Plain):
-    """Free the lock of a key; no lock-delay follows.
+    """Release the lock on a key. No lock delay applies.
 
     Attributes:
         key: The key.
-        session: The session that holds it.
+        session: The session that holds the lock.
         value: Its new value, or KEEP.
         flags: Its new flags, or KEEP.
         delete: Delete the key in the same step.
@@ -213,17 +216,18 @@ class Unlock(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class Check(Plain):
-    """Compare what a key is with what it should be. In transactions only.
+    """Compare a field of a key with an expected value. Valid only in a transaction.
 
-    Over a selection every key must pass. An absent key, and a selection without keys, has the
-    number 0, the session "" and no value: a comparison of its value never passes, not even "!=".
+    With a selection, every key must pass. For an absent key or an empty selection, numeric fields
+    are 0 and sessions are "". Such a key has no value, so every comparison of its value fails, even
+    "!=".
 
     Attributes:
         key: The key; or use a selection.
         target: What to compare: "exists" (a bool), "value" (bytes), "create", "mod", "version",
-            "flags" (numbers), "lock" (the session that holds it) or "owner" (a session).
-        operator: How.
-        operand: With what, of the type of the target.
+            "flags" (numbers), "lock" (the session that holds the lock) or "owner" (a session).
+        operator: The comparison operator.
+        operand: The value to compare with; it must have the type of the target.
         prefix: The keys that begin with this.
         start: The first key of a range.
         end: The first key beyond, or None.
@@ -259,8 +263,8 @@ class Get(Plain):
 class Range(Plain):
     """Read the entries of a selection.
 
-    Work is done in this order: the keys at the revision, then the filters, then the sorting,
-    then the limits. Without filters and sorting only what is returned is visited.
+    The store selects the keys at the revision, then applies the filters, the sort order and the
+    limits, in that order. Without filters and sorting, it visits only the keys that it returns.
 
     Attributes:
         prefix: The keys that begin with this; or use `start` and `end`.
@@ -268,20 +272,23 @@ class Range(Plain):
         end: The first key beyond, or None.
         revision: As of this revision, or None for now.
         limit: Entries at most, or None.
-        after: Go on behind this key, the `next` of an earlier answer. In the order of keys only.
-        max_bytes: Bytes of keys and values at most; the first entry always fits. None for all.
+        after: Continue after this key, which is the `next` of an earlier result. Valid only when
+            sorting by key.
+        max_bytes: Maximum total size of keys and values in bytes, or None. The first entry is
+            always returned.
         keys_only: Leave the values out.
-        sort: What to order by. Equal ones stay in the order of keys.
-        descending: The greatest first.
-        min_mod_revision: Leave out older changes, or None.
-        max_mod_revision: Leave out newer changes, or None.
-        min_create_revision: Leave out older creations, or None.
-        max_create_revision: Leave out newer creations, or None.
-        include_deleted_since: Also return the keys deleted after this revision and absent since,
-            or None. Together with `min_mod_revision` this is "what changed since".
+        sort: The field to sort by. Ties stay in key order.
+        descending: Sort in descending order.
+        min_mod_revision: Omit keys last modified before this revision; None for no filter.
+        max_mod_revision: Omit keys last modified after this revision; None for no filter.
+        min_create_revision: Omit keys created before this revision; None for no filter.
+        max_create_revision: Omit keys created after this revision; None for no filter.
+        include_deleted_since: Also return the keys that were deleted after this revision and are
+            still absent, or None. Combine it with `min_mod_revision` to get everything that changed
+            since a revision.
 
-    Answers `RangeOk`, or refuses with `Compacted`, `Future`, `Malformed`. Keys that the actor
-    may not read are left out, and the answer says so, except to the anonymous actor.
+    Result: `RangeOk`. Refusals: `Compacted`, `Future`, `Malformed`. Keys that the actor may not
+    read are omitted; the result's `filtered` reports this, except to the anonymous actor.
     """
 
     prefix: str | None = None
@@ -311,8 +318,8 @@ class Count(Plain):
         end: The first key beyond, or None.
         revision: As of this revision, or None for now.
 
-    Answers `CountOk`, or refuses with `Compacted`, `Future`, `Malformed`. If the actor may not read
-    all of the selection, the keys that it may read are visited and counted.
+    Result: `CountOk`. Refusals: `Compacted`, `Future`, `Malformed`. If the actor may not read the
+    whole selection, the store visits the keys and counts the readable ones.
     """
 
     prefix: str | None = None
@@ -323,16 +330,16 @@ class Count(Plain):
 
 @attrs.define(eq=False, repr=False)
 class Keys(Plain):
-    """List keys, folded at a separator like the names in a directory.
+    """List keys, grouped at a separator like the names in a directory.
 
-    A key whose rest behind the prefix contains the separator is cut behind it, and each cut is
-    returned once. The keys folded into it are skipped, not visited.
+    A key that contains the separator after the prefix is truncated after that separator, and each
+    truncated name is returned once. The keys grouped under such a name are skipped, not visited.
 
     Attributes:
         prefix: The keys that begin with this.
-        separator: Where to fold; "" folds nothing.
-        limit: Names at most, or None.
-        after: Go on behind this name, the `next` of an earlier answer.
+        separator: The separator at which keys are grouped; "" disables grouping.
+        limit: Maximum number of names, or None.
+        after: Continue after this name, which is the `next` of an earlier result.
         revision: As of this revision, or None for now.
 
     Answers `KeysOk`, or refuses with `Compacted`, `Future`, `Malformed`.
@@ -347,17 +354,18 @@ class Keys(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class Txn(Plain):
-    """Run operations as one: all of a branch, or nothing.
+    """Run operations atomically: either a whole branch takes effect, or nothing does.
 
-    The checks of `when`, of all levels, are made first, on the state before; they choose the
-    branches. Then the operations run in order and see each other's effects. One that refuses
-    undoes everything; the others run on all the same, so that every refusal is returned. A key may
-    be written often: what remains is one change, one version and one event, or none.
+    The `when` checks of all nesting levels are evaluated first, against the state before the
+    transaction, and select the branches. The operations then run in order and see each other's
+    effects. If one is refused, the whole transaction is rolled back; the remaining operations still
+    run, so that every refusal is returned. Several writes to one key produce at most one change,
+    one version and one event.
 
     Attributes:
         when: Checks that choose the branch: `then` if all pass, else `otherwise`.
-        then: Operations; each may be a transaction itself.
-        otherwise: Operations.
+        then: The operations to run if all checks pass; each may be a nested transaction.
+        otherwise: The operations to run if any check fails.
         stop_at_first: Return the first refusal only.
 
     Answers `TxnOk`, or refuses with `TxnFailed`, `TooManyOperations`, `TooDeep`, `Malformed`.
@@ -371,18 +379,20 @@ class Txn(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class SessionOpen(Plain):
-    """Begin a session, which can hold locks and own keys.
+    """Open a session, which can hold locks and own keys.
 
     Attributes:
-        id: Its id, or None for one made from the index of the command.
-        ttl: Milliseconds of logical time until it ends unless it is renewed; None for never.
-        on_end: What its end does to keys it holds locked: "release" or "delete". Keys it owns
-            are deleted in any case.
-        lock_delay: Milliseconds for which a key it held cannot be locked after its end; more than
-            the configured maximum counts as that.
-        bindings: Names of things it depends on, such as "node:web-1"; `Invalidate` of one ends it.
-        name: For people to read.
-        meta: Opaque pairs of text.
+        id: The session ID, or None to derive one from the index of the command.
+        ttl: Milliseconds of logical time after which the session expires unless it is renewed; None
+            for no expiry.
+        on_end: What happens to the keys that the session has locked when it ends: "release" or
+            "delete". Keys that it owns are always deleted.
+        lock_delay: Milliseconds for which the session's locks cannot be acquired after the session
+            ends. The value is capped at `Config.lock_delay_max`.
+        bindings: Names of things that the session depends on, such as "node:web-1". An `Invalidate`
+            of any of them ends the session.
+        name: A human-readable name.
+        meta: Opaque pairs of strings.
 
     Answers `SessionOk`, or refuses with `SessionExists`, `BadTtl`, `TooLarge`, `Denied`,
     `Malformed`.
@@ -399,10 +409,10 @@ class SessionOpen(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class SessionRenew(Plain):
-    """Begin the ttl of sessions anew, without a revision; one command for many.
+    """Restart the TTL of one or more sessions, without creating a revision.
 
     Attributes:
-        ids: The sessions; unknown ones are listed in the answer.
+        ids: The session IDs; unknown IDs are listed in the result.
 
     Answers `RenewOk`, or refuses with `Denied`, `Malformed`.
     """
@@ -412,7 +422,7 @@ class SessionRenew(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class SessionClose(Plain):
-    """End a session; an unknown one has ended already.
+    """End a session. Closing an unknown session succeeds.
 
     Attributes:
         id: The session.
@@ -438,15 +448,16 @@ class Invalidate(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class Tick(Plain):
-    """End the sessions and delete the keys whose time has come.
+    """Expire the sessions and keys whose deadlines have passed.
 
     Every deadline is compared with the logical clock when the command is applied: a stale or
     repeated tick changes nothing.
 
     Attributes:
-        limit: Sessions and keys to end at most, where a session counts one and its keys; at
-            least one due session or key ends. Sessions come first: while a due one does not fit,
-            due keys wait as well. The answer says whether more are due.
+        limit: Maximum number of sessions and keys to expire; a session counts as one plus the
+            number of its keys. At least one due session or key always expires. Sessions come first:
+            while a due session does not fit within the limit, due keys wait too. The result reports
+            whether more are due.
 
     Answers `TickOk`, or refuses with `Malformed`.
     """
@@ -456,12 +467,12 @@ class Tick(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class Rebase(Plain):
-    """Continue logical time from where it is, by the clock of a new proposer.
+    """Continue logical time from its current value, using the clock of a new proposer.
 
-    The first command of a new leader: without it a leader whose clock is ahead would end
-    sessions early, and one whose clock is behind would stop time. Needs `now`. It needs no right,
-    as every leader has to propose it. A program must not accept it from clients: they could hold
-    logical time back.
+    This must be the first command of a new leader. Without it, a leader whose clock is ahead would
+    expire sessions early, and a leader whose clock is behind would stop logical time. It requires
+    `now`, but no permission, because every leader has to propose it. Never accept it from clients:
+    they could hold logical time back.
 
     Answers `RebaseOk`, or refuses with `Malformed`.
     """
@@ -469,10 +480,10 @@ class Rebase(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class Compact(Plain):
-    """Forget the history below a revision; reads at it and above stay possible.
+    """Discard the history below a revision; that revision and later ones stay readable.
 
     Attributes:
-        revision: The new floor.
+        revision: The new floor: the oldest revision that stays readable.
 
     Answers `CompactOk`, or refuses with `Compacted`, `Future`, `Denied`, `Malformed`.
     """
@@ -482,12 +493,12 @@ class Compact(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class SetQuota(Plain):
-    """Limit what a subtree may hold. All quotas above a key apply to it.
+    """Limit the size of a subtree. A key is subject to every quota whose prefix it matches.
 
     Attributes:
-        prefix: The keys that begin with this.
-        max_keys: Keys at most, or None.
-        max_bytes: Bytes of keys and values at most, or None.
+        prefix: The prefix of the keys that the quota covers.
+        max_keys: Maximum number of keys, or None.
+        max_bytes: Maximum total size of keys and values in bytes, or None.
 
     Answers `Ok`, or refuses with `OverAlready`, `TooLarge`, `Denied`, `Malformed`.
     """
@@ -512,7 +523,7 @@ class DropQuota(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class SetPolicy(Plain):
-    """Write a policy of the access control list under its name.
+    """Create or replace the access control policy with this name.
 
     Answers `Ok`, or refuses with `Denied`, `TooLarge`, `Malformed`.
     """
@@ -532,7 +543,7 @@ class DropPolicy(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class SetRole(Plain):
-    """Write a role, a named list of policies, under its name.
+    """Create or replace a role, which is a named list of policies.
 
     Answers `Ok`, or refuses with `Denied`, `TooLarge`, `Malformed`.
     """
@@ -552,7 +563,7 @@ class DropRole(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class SetToken(Plain):
-    """Write a token under its accessor, the id that commands are applied with as `actor`.
+    """Create or replace a token. Its accessor ID is the `actor` of the commands that use it.
 
     Answers `Ok`, or refuses with `Denied`, `TooLarge`, `Malformed`.
     """
@@ -575,9 +586,9 @@ class Configure(Plain):
     """Replace the replicated configuration.
 
     Attributes:
-        config: All of it; start from `store.config` and `attrs.evolve`.
+        config: The complete configuration; derive it from `store.config` with `attrs.evolve`.
 
-    Answers `ConfigureOk` with the old one, or refuses with `Denied`, `Malformed`.
+    Result: `ConfigureOk` with the old configuration. Refusals: `Denied`, `Malformed`.
     """
 
     config: Config
@@ -585,14 +596,14 @@ class Configure(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class Noop(Plain):
-    """Change nothing, but carry an index and a time. Answers `Ok`."""
+    """Advance the index and the time without changing any data. Result: `Ok`."""
 
 
 @attrs.frozen(eq=False, repr=False)
 class Unknown(Plain):
-    """An entry of a log that this build cannot read: a newer command, or damaged bytes.
+    """A log entry that this release cannot decode: a newer command, or corrupt bytes.
 
-    Decoders return it, so that every replica refuses such an entry alike.
+    Decoders return this command, so that every replica refuses such an entry in the same way.
 
     Attributes:
         kind: The kind of command that it seems to be.
@@ -620,7 +631,7 @@ Operation: TypeAlias = (
     | Keys
     | Txn
 )
-"""What may stand in a transaction."""
+"""The commands that a transaction can contain."""
 
 Command: TypeAlias = (
     Operation
@@ -643,4 +654,4 @@ Command: TypeAlias = (
     | Noop
     | Unknown
 )
-"""What may stand in a log."""
+"""The commands that a log can contain."""

@@ -1,8 +1,8 @@
 """The replicated configuration: every limit and switch that can change a result.
 
-It is part of the state, changes by the `Configure` command only, and travels in snapshots: two
-replicas with different limits would answer one log differently. Local limits, such as those of
-watches, are arguments of the classes that they limit.
+The configuration is part of the state: only the `Configure` command changes it, and snapshots
+include it. Otherwise, replicas with different limits would compute different results from the same
+log. Local limits, such as those on watches, are arguments of the classes that they limit.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ import attrs
 from kvstore.acl.access import AclMode
 
 FEATURE_LEVEL: Final = 2
-"""What this build can do; a greater `feature_level` in a configuration is refused.
+"""The highest `feature_level` that this release supports; a higher one is refused.
 
 Level 2 has counted revisions, writes that reset locks, keys beyond 64 KiB and transactions more
 than 32 deep.
 """
 
 KEY_SIZE_LIMIT: Final = 4 * 1024 * 1024
-"""Bytes of a key that no configuration can exceed."""
+"""The upper bound of `Config.key_size_max`, in bytes."""
 
 INTEGER_MAX: Final = 2**63 - 1
 UNSIGNED_MAX: Final = 2**64 - 1
@@ -34,43 +34,48 @@ TIME_MAX: Final = 2**62
 class Config:
     """Limits and switches of one store.
 
-    Some things have no limit here; rights and the program have to limit them: how many keys,
-    sessions, policies and tokens there are (`SetQuota` limits keys and bytes), in how many
-    directories names were numbered, the bytes of the history (its changes are limited), and how
-    much of the store one command may select.
+    The configuration does not limit the following, so permissions or your program must: the number
+    of keys, sessions, policies and tokens (`SetQuota` limits keys and bytes), the number of
+    directories with a sequence counter, the size of the history in bytes (only its number of
+    changes is limited), and how much of the store one command may select.
 
     Attributes:
-        key_size_max: Bytes of UTF-8 of a key that is created; 1 to 65,536, at level 2 to 2**22.
-            Keys that are there already may be longer, and are read, changed and deleted as any
-            other. ZooKeeper and Consul state none, etcd none but the request's.
-        value_size_max: Bytes of a value; 0 to 2**30. Consul: 512 KiB, etcd: 1.5 MiB.
-        operations_max: Operations and checks of a transaction, nested ones included; 1 to
-            1,000,000. Consul and etcd: 128.
-        depth_max: Levels of nested transactions; 1 to 32, at level 2 to 128. etcd: 128.
-        session_ttl_min: Milliseconds; 1 or more. Consul: 10 s, etcd: 2 s with its defaults.
-        session_ttl_max: Milliseconds; at least the minimum. Consul: 24 h.
-        session_grace: How many times its ttl a session lasts without renewal; 1 to 10. Consul: 2,
-            etcd: 1.
-        session_keys_max: Keys that one session may own or hold locked, which bounds the work of
-            its end; 1 to 2**30.
-        lock_delay_max: Milliseconds; 0 or more. Consul: 60 s.
-        history_changes: Changes kept for reads in the past, watches and "what changed since";
-            at most an eighth more (1024 at least) are kept. None keeps all until `Compact`.
-            etcd: all.
-        history_age: Milliseconds of logical time after which a change may be forgotten even if
-            fewer are kept; None for never. etcd's periodic mode: an hour and more.
-        separator: The character that parts a key into directories; changes only while the store
-            is empty.
-        acl: Whether access is controlled, and whether it is allowed where no rule applies.
-        list_needs_right: Whether ranges and lists need the right to list their prefix, besides
-            reading each key. Consul: `enable_key_list_policy`.
-        feature_level: What replicas may use; raised when all of them can, never lowered.
-        counted_from: 0 where a revision is the index of a command in the log. Otherwise revisions
-            count the changes, as etcd's do, and the first is one more than this number (etcd: 1).
-            A store that has applied commands already goes on from their index instead. Needs
-            level 2, and stays as it is once it is set.
-        writes_reset_locks: Whether a plain write sets how often a key was locked to 0, even while
-            the lock is held. Consul's do; others count on. Needs level 2.
+        key_size_max: Maximum size of a new key in UTF-8 bytes; 1 to 65,536, or to 2**22 at feature
+            level 2. Existing keys may be longer, and can still be read, changed and deleted.
+            ZooKeeper and Consul state no limit; etcd limits only the request size.
+        value_size_max: Maximum size of a value in bytes; 0 to 2**30. Consul: 512 KiB, etcd: 1.5
+            MiB.
+        operations_max: Maximum number of operations and checks in a transaction, nested ones
+            included; 1 to 1,000,000. Consul and etcd: 128.
+        depth_max: Maximum nesting depth of transactions; 1 to 32, or to 128 at feature level 2.
+            etcd: 128.
+        session_ttl_min: Minimum session TTL in milliseconds; 1 or more. Consul: 10 s, etcd: 2 s
+            with its defaults.
+        session_ttl_max: Maximum session TTL in milliseconds; at least the minimum. Consul: 24 h.
+        session_grace: A session expires after this multiple of its TTL without renewal; 1 to 10.
+            Consul: 2, etcd: 1.
+        session_keys_max: Maximum number of keys that one session may own or lock, which bounds the
+            work of ending the session; 1 to 2**30.
+        lock_delay_max: Maximum lock delay in milliseconds; 0 or more. Consul: 60 s.
+        history_changes: Number of changes kept for historical reads, watches and `changes_since`.
+            The store trims in batches, so it may keep an eighth more, or 1,024 more if that is
+            greater. None keeps all changes until `Compact`, as etcd does.
+        history_age: Milliseconds of logical time after which a change may be discarded, even if
+            fewer than `history_changes` are kept; None for no age limit. etcd's periodic
+            compaction: an hour or more.
+        separator: The character that splits a key into directories. It can be changed only while
+            the store is empty.
+        acl: Whether access control is enabled, and whether access is allowed when no rule applies.
+        list_needs_right: Whether ranges and lists require the `list` permission on their prefix, in
+            addition to the `read` permission on each key. Consul: `enable_key_list_policy`.
+        feature_level: The set of features that replicas may use. Raise it once every replica
+            supports the new level; it cannot be lowered.
+        counted_from: If 0, a revision is the log index of a command. Otherwise revisions are
+            consecutive numbers, as in etcd, and the first is one more than this value (etcd: 1). A
+            store that has already applied commands continues from its applied index instead.
+            Requires feature level 2, and cannot be changed once it is set.
+        writes_reset_locks: Whether a plain write resets the key's `lock_count` to 0, even while the
+            lock is held, as in Consul. Requires feature level 2.
 
     Raises:
         TypeError: A field is of another type; the message names it.

@@ -1,9 +1,9 @@
-"""An entry of the store: the immutable record inside, and the value handed out.
+"""An entry of the store: the internal immutable record, and the public `Entry`.
 
-Records are exact tuples: a tuple of strings, bytes and numbers is created three times as fast as
-the smallest class, and the garbage collector stops looking at it, so that a million of them cost
-no pause. Code reads their fields by the positions that are named here. An `Entry` is made from a
-record only when it is asked for.
+Records are plain tuples. A tuple of strings, bytes and numbers is created three times as fast as
+the smallest class, and the garbage collector stops tracking it, so a million records cause no
+pause. Code reads their fields by the positions that are named here. An `Entry` is built from a
+record only on request.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from typing import Final, NamedTuple, TypeAlias
 # The rarer fields of an entry: (lock_count, lock_session, lock_revision, owner, ttl).
 LockAndTtl: TypeAlias = tuple[int, str, int, str, int | None]
 
-# What an entry is: (key, value, flags, create_revision, mod_revision, version, lock_and_ttl,
-# sequence, directory). The sequence is the position of the change in the history, counted from the
-# first ever. The directory is a local number (`Directories`), the one field in which replicas
-# differ.
+# The stored form of an entry: (key, value, flags, create_revision, mod_revision, version,
+# lock_and_ttl, sequence, directory). The sequence is the position of the change in the history,
+# counted from the first ever. The directory is a local number (`Directories`), the one field in
+# which replicas differ.
 Record: TypeAlias = tuple[str, bytes, int, int, int, int, LockAndTtl | None, int, int]
 
 KEY: Final = 0
@@ -40,29 +40,32 @@ NO_LOCK_AND_TTL: Final[LockAndTtl] = (0, "", 0, "", None)
 # The last fields of an `Entry` whose record has neither lock nor ttl, and so no deadline either.
 BARE: Final = (*NO_LOCK_AND_TTL, None)
 
-#: The constructor of tuples. `Entry(...)` takes twice the time, as it matches arguments.
+#:The tuple constructor. `Entry(...)` takes twice as long, because it binds its arguments.
 new_tuple: Final = tuple.__new__
 
 
 class Entry(NamedTuple):
-    """One key with its value and its stamps, as of one revision.
+    """One key with its value and metadata, at one revision.
 
-    A named tuple, as reads make millions of them: nothing that is immutable is built faster.
+    This is a named tuple because reads create millions of entries, and no other immutable type is
+    faster to build.
 
     Attributes:
-        key: Non-empty text without NUL; one in front hides a key (`kvstore.keys`).
+        key: A non-empty string without NUL, except that a leading NUL marks a hidden key (see
+            `kvstore.keys`).
         value: Opaque bytes.
-        flags: Opaque number of the client, 0 to 2**64 - 1.
+        flags: An opaque number set by the client, 0 to 2**64 - 1.
         create_revision: Index of the command that created this incarnation of the key.
-        mod_revision: Index of the last command that changed it; the token of `cas`.
-        version: Revisions that touched this incarnation, 1 at its creation.
+        mod_revision: Index of the last command that changed the key; `cas` is compared with it.
+        version: Number of revisions that changed this incarnation; 1 at its creation.
         lock_count: How often the key was locked since it was created.
         lock_session: The session that holds the lock, or "".
-        lock_revision: Index of the command that took the lock now held, or 0: the fencing token.
-        owner: The session whose end deletes the key, or "".
+        lock_revision: Index of the command that acquired the current lock, or 0. This is the
+            fencing token.
+        owner: The session that owns the key, or "". The key is deleted when its owner ends.
         ttl: Milliseconds from the last write or touch to the deletion of the key, or None.
-        expires: Logical time of that deletion in milliseconds, where it is known: None without
-            a ttl, and in reads of the past.
+        expires: Logical time in milliseconds at which the key expires. None if the key has no TTL,
+            and in historical reads.
     """
 
     key: str
@@ -94,7 +97,7 @@ def make_entry(record: Record, expires: int | None = None) -> Entry:
 def make_lock_and_ttl(
     lock_count: int, lock_session: str, lock_revision: int, owner: str, ttl: int | None
 ) -> LockAndTtl | None:
-    """Return these fields as a record has them: None if all are at their defaults."""
+    """Return these fields in record form, or None if all are at their defaults."""
     lock_and_ttl = (lock_count, lock_session, lock_revision, owner, ttl)
     return None if lock_and_ttl == NO_LOCK_AND_TTL else lock_and_ttl
 
@@ -106,16 +109,16 @@ def ttl_of(record: Record | None) -> int | None:
 
 
 def unlocked(lock_and_ttl: LockAndTtl) -> LockAndTtl | None:
-    """Return the fields of a key whose lock is free again."""
+    """Return the fields of a key after its lock is released."""
     count, _, _, owner, ttl = lock_and_ttl
     return make_lock_and_ttl(count, "", 0, owner, ttl)
 
 
 def shared(record: Record | None) -> object:
-    """Return what is the same on every replica of a record: all but the directory."""
+    """Return the fields of a record that are equal on every replica: all but the directory."""
     return None if record is None else record[:DIRECTORY]
 
 
 def all_shared(records: tuple[Record, ...]) -> object:
-    """Return what is the same on every replica of some records."""
+    """Return the result of `shared` for each record."""
     return tuple(map(shared, records))

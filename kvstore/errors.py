@@ -1,8 +1,8 @@
-"""The errors that this package raises: one small tree. Nothing has changed when one is raised.
+"""The exceptions of this package. A call that raises one has changed nothing.
 
-Commands from a log never raise one: they are refused by a result (`kvstore.refusals`), the same on
-every replica. An error means that the program that holds the store made a mistake, or that its
-direct read cannot be answered.
+Commands from a log never raise: they return a refusal (`kvstore.refusals`), which is the same on
+every replica. An exception means that the calling program made a mistake, or that a direct read
+cannot be served.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class StaleIndex(KvstoreError):
 
 
 class CompactedRevision(KvstoreError):
-    """A direct read asked for a revision below the floor of the history.
+    """A direct read requested a revision that has been compacted.
 
     Attributes:
         revision: The revision that was asked for.
@@ -41,7 +41,7 @@ class CompactedRevision(KvstoreError):
 
 
 class FutureRevision(KvstoreError):
-    """A direct read asked for a revision that is not there yet.
+    """A direct read requested a revision that the store has not reached yet.
 
     Attributes:
         revision: The revision that was asked for.
@@ -55,7 +55,7 @@ class FutureRevision(KvstoreError):
 
 
 class WatchExists(KvstoreError):
-    """A watch was registered under an id that is taken.
+    """A watch was registered with an ID that is already in use.
 
     Attributes:
         watch: The id.
@@ -67,7 +67,7 @@ class WatchExists(KvstoreError):
 
 
 class UnknownWatch(KvstoreError):
-    """No watch has this id: it was never registered, or cancelled, or its end was polled.
+    """No watch has this ID: it never existed, was cancelled, or has returned its final batch.
 
     Attributes:
         watch: The id.
@@ -79,10 +79,10 @@ class UnknownWatch(KvstoreError):
 
 
 class TooManyWatches(KvstoreError):
-    """The hub holds as many watches and waits as it may.
+    """The hub has reached its limit on watches and waits.
 
     Attributes:
-        limit: The most it may hold.
+        limit: The maximum number of watches and waits.
     """
 
     def __init__(self, limit: int) -> None:
@@ -91,14 +91,14 @@ class TooManyWatches(KvstoreError):
 
 
 class ImportRefused(KvstoreError):
-    """Exported rows are not a state: a row is malformed, missing, twice, or out of order."""
+    """The rows are not a valid state: one is malformed, missing, duplicated or out of order."""
 
 
 class DecodeError(KvstoreError):
-    """Bytes are not a command, a result or a snapshot of a known version; nothing was made.
+    """The bytes are not a command, a result or a snapshot of a known version.
 
     Attributes:
-        reason: A short stable word for counters, such as `truncated` or `too-large`.
+        reason: A short, stable label for metrics, such as `truncated` or `too-large`.
     """
 
     def __init__(self, reason: str, detail: str = "") -> None:
@@ -107,11 +107,11 @@ class DecodeError(KvstoreError):
 
 
 class RulesError(KvstoreError, ValueError):
-    """A text is not a list of access rules.
+    """A string cannot be parsed as access control rules.
 
     Attributes:
-        reason: What is wrong with it.
-        line: The line of the mistake, counted from 1.
+        reason: A description of the error.
+        line: The line of the error, counted from 1.
         column: The column, counted from 1.
     """
 

@@ -1,10 +1,10 @@
-r"""Keys as text, in the order of their code points: where a prefix ends, and which are hidden.
+r"""Key order (by code point), prefix ranges and hidden keys.
 
-A program that serves others from a store has state of its own that must be replicated with it:
-counters, a catalog, tokens. It writes it under hidden keys, which begin with NUL and lie in a
-directory, such as "\0catalog/nodes/web-1". They can do all that keys can, but selections (the
-prefix "", or a range that starts at ""), watches, indexes and quotas of the whole store leave them
-out.
+A server built on a store often has its own state that must be replicated with the store, such as
+counters, a catalog or tokens. It can write that state under hidden keys, which begin with NUL and
+are inside a directory, such as "\0catalog/nodes/web-1". Hidden keys support every operation.
+However, selections (the prefix "", or a range that starts at ""), watches, indexes and quotas that
+cover the whole store exclude them.
 
 >>> from kvstore import Put, Store, Txn
 >>> store = Store()
@@ -15,10 +15,11 @@ True
 >>> store.index_below("\0example/")  # the index to answer and to wait with, for one table
 1
 
-- Count by the key itself: `Put(key, value, force=True)` makes a revision even if the value is the
-  same, and `version` is how often that happened.
-- With access control on, actors need the right to write `operator`, whatever rules for keys say.
-- Older releases, which have no hidden keys, refuse snapshots with some.
+- To keep a counter, use the key's `version`: `Put(key, value, force=True)` increments it and
+  creates a revision even if the value is unchanged.
+- With access control enabled, an actor needs write permission on `operator`, regardless of its key
+  rules.
+- Releases that predate hidden keys refuse snapshots that contain them.
 """
 
 from __future__ import annotations
@@ -27,12 +28,12 @@ from typing import Final
 
 #: The first character of hidden keys.
 HIDDEN: Final = "\0"
-#: The first text above all hidden keys.
+#:The smallest string that sorts after all hidden keys.
 VISIBLE: Final = "\x01"
 
 
 def first_of(low: str) -> str:
-    r"""Return where a selection from `low` on begins.
+    r"""Return the effective start of a selection from `low`; "" excludes the hidden keys.
 
     >>> first_of(""), first_of("web/")
     ('\x01', 'web/')
@@ -41,7 +42,7 @@ def first_of(low: str) -> str:
 
 
 def prefix_end(prefix: str) -> str | None:
-    """Return the least text above all that begin with `prefix`, None if there is no such text.
+    """Return the exclusive end of the range of keys that begin with `prefix`; None if unbounded.
 
     That is `prefix` with its last character raised to the next code point, after removing any
     U+10FFFF at its end. Surrogates are skipped, as no key has them.

@@ -1,7 +1,7 @@
-"""What plain values have in common: their fields say whether they are equal, and how they print.
+"""Equality, hashing and `repr` for plain values, derived from their fields.
 
-attrs can write these methods for each class. With some fifty classes that takes longer than all
-else that a short command does, and none of them is on a hot path.
+attrs can generate these methods for each class, but for about fifty classes that takes longer than
+the rest of a short command-line run. None of the methods is on a hot path.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Why a command was refused: data that explains, never a bare false.
+"""Refusals: results that describe why a command failed.
 
-A refusal is a result: it is the same on every replica, and it changed nothing but the applied
-index and the clock. Each has a `code`, one stable word for programs, and reads as a sentence
-with `str()`.
+A refusal is the same on every replica. A refused command changes only the applied index and the
+clock. Each refusal has a stable `code` for programs, and `str()` returns an explanation.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ class Refusal(Plain):
     """Base of all refusals. A refusal is false, and every other result is true.
 
     Attributes:
-        code: One stable word.
+        code: A stable identifier of the kind of refusal.
     """
 
     __slots__ = ()
@@ -32,11 +31,11 @@ class Refusal(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class CasMismatch(Refusal):
-    """The key's `mod_revision` is not the one asked for.
+    """The key's `mod_revision` is not the expected one.
 
     Attributes:
         key: The key.
-        expected: The `mod_revision` that was asked for, 0 for "absent".
+        expected: The expected `mod_revision`; 0 means absent.
         current: The entry as it is, or None if absent.
     """
 
@@ -52,11 +51,11 @@ class CasMismatch(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class VersionMismatch(Refusal):
-    """The key's `version` is not the one asked for.
+    """The key's `version` is not the expected one.
 
     Attributes:
         key: The key.
-        expected: The `version` that was asked for, 0 for "absent".
+        expected: The expected `version`; 0 means absent.
         current: The entry as it is, or None if absent.
     """
 
@@ -72,10 +71,10 @@ class VersionMismatch(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Exists(Refusal):
-    """The key is there already.
+    """The key already exists.
 
     Attributes:
-        current: The entry as it is.
+        current: The current entry.
     """
 
     code = "exists"
@@ -87,7 +86,7 @@ class Exists(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class NotFound(Refusal):
-    """The key is absent, and the operation needs it.
+    """The operation requires an existing key, and the key is absent.
 
     Attributes:
         key: The key.
@@ -106,8 +105,8 @@ class Held(Refusal):
 
     Attributes:
         key: The key.
-        by: The session that holds it.
-        since: The revision at which it took it.
+        by: The session that holds the lock.
+        since: The revision at which that session acquired the lock.
     """
 
     code = "held"
@@ -121,11 +120,11 @@ class Held(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Delayed(Refusal):
-    """The last holder's session ended without unlocking, and its lock-delay runs.
+    """The last holder's session ended without unlocking, and its lock delay is still in effect.
 
     Attributes:
         key: The key.
-        until: Logical time in milliseconds from which the lock can be taken.
+        until: Logical time in milliseconds from which the lock can be acquired.
         now: Logical time of the refusal.
     """
 
@@ -140,11 +139,11 @@ class Delayed(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class NotHeld(Refusal):
-    """The session does not hold the lock that it wants to free.
+    """The session does not hold the lock that it wants to release.
 
     Attributes:
         key: The key.
-        by: The session that holds it, or "" for none.
+        by: The session that holds the lock, or "" if the key is not locked.
     """
 
     code = "not_held"
@@ -159,7 +158,7 @@ class NotHeld(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class NoSession(Refusal):
-    """There is no such session, or its time is over.
+    """The session does not exist or has expired.
 
     Attributes:
         session: Its id.
@@ -174,7 +173,7 @@ class NoSession(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class SessionExists(Refusal):
-    """A session has this id already.
+    """A session with this ID already exists.
 
     Attributes:
         session: Its id.
@@ -192,9 +191,9 @@ class BadTtl(Refusal):
     """A session's ttl is out of the configured range.
 
     Attributes:
-        ttl: Milliseconds that were asked for.
-        minimum: Milliseconds at least.
-        maximum: Milliseconds at most.
+        ttl: The requested TTL in milliseconds.
+        minimum: The minimum TTL in milliseconds.
+        maximum: The maximum TTL in milliseconds.
     """
 
     code = "bad_ttl"
@@ -208,7 +207,7 @@ class BadTtl(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class CheckFailed(Refusal):
-    """A check that had to pass did not.
+    """A `Check` operation in a transaction's branch failed.
 
     Attributes:
         key: The first key that did not pass, or the start of the selection if it has no keys.
@@ -225,11 +224,11 @@ class CheckFailed(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Compacted(Refusal):
-    """The revision is below the floor of the history.
+    """The revision has been compacted.
 
     Attributes:
         revision: The revision that was asked for.
-        floor: The oldest that can be read.
+        floor: The oldest revision that can be read.
     """
 
     code = "compacted"
@@ -242,11 +241,11 @@ class Compacted(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Future(Refusal):
-    """The revision is not there yet.
+    """The store has not reached the revision yet.
 
     Attributes:
         revision: The revision that was asked for.
-        newest: The newest that can be read.
+        newest: The newest revision that can be read.
     """
 
     code = "future"
@@ -263,8 +262,8 @@ class TooLarge(Refusal):
 
     Attributes:
         what: What is too large.
-        size: Bytes or items it has.
-        limit: Bytes or items it may have.
+        size: The actual size, in bytes or items.
+        limit: The maximum size, in bytes or items.
     """
 
     code = "too_large"
@@ -295,7 +294,7 @@ class QuotaExceeded(Refusal):
 
     @property
     def over_by(self) -> int:
-        """How far it would be above the limit."""
+        """The amount by which the subtree would exceed the limit."""
         return self.wanted - self.limit
 
     def __str__(self) -> str:
@@ -307,12 +306,12 @@ class QuotaExceeded(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class OverAlready(Refusal):
-    """A quota would be below what its subtree holds already.
+    """A new quota is lower than the current size of its subtree.
 
     Attributes:
         prefix: The quota's prefix.
         what: "keys" or "bytes".
-        limit: How much it would allow.
+        limit: How much the quota would allow.
         current: How much the subtree holds.
     """
 
@@ -328,12 +327,13 @@ class OverAlready(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Denied(Refusal):
-    """The actor has no right to do this.
+    """The actor lacks permission for the operation.
 
     Attributes:
-        operation: What was to be done, such as "put".
-        label: Its target: a key, the first of a range, a session's node; empty for the store.
-        reason: Which rule of which policy decided, in words.
+        operation: The denied operation, such as "put".
+        label: The target: a key, the first key of a range, or a session's node. Empty for an
+            operation on the whole store.
+        reason: A description of the rule and policy that decided.
     """
 
     code = "denied"
@@ -350,8 +350,8 @@ class TooManyOperations(Refusal):
     """A transaction has more operations and checks than the configuration allows.
 
     Attributes:
-        limit: How many it may have, with nested ones.
-        got: How many it has, counted level by level until there were too many.
+        limit: The maximum number, including nested operations and checks.
+        got: The number found; counting proceeds level by level and stops above the limit.
     """
 
     code = "too_many_operations"
@@ -367,7 +367,7 @@ class TooDeep(Refusal):
     """Transactions are nested deeper than the configuration allows.
 
     Attributes:
-        limit: Levels there may be.
+        limit: The maximum nesting depth.
     """
 
     code = "too_deep"
@@ -383,7 +383,7 @@ class Malformed(Refusal):
 
     Attributes:
         field: The field.
-        reason: What is wrong with it.
+        reason: What is wrong with the field.
     """
 
     code = "malformed"
@@ -396,11 +396,11 @@ class Malformed(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Unsupported(Refusal):
-    """The store does not know such a command, or may not use it yet.
+    """The store does not know this command, or may not use it yet.
 
     Attributes:
         kind: The command's kind.
-        reason: Why not.
+        reason: Why the command is unsupported.
     """
 
     code = "unsupported"
@@ -416,9 +416,9 @@ class TxnError(Plain):
     """One refusal in a transaction.
 
     Attributes:
-        path: The place of the operation: the branch and the position in it, for each level, such as
-            `("then", 2, "otherwise", 0)`; `("when", 0)` for a check that is malformed, and empty
-            if the transaction as a whole was refused, as by a quota.
+        path: The location of the operation: a branch and a position for each nesting level, such as
+            `("then", 2, "otherwise", 0)`. A malformed check has a path like `("when", 0)`. The path
+            is empty if the whole transaction was refused, for example by a quota.
         refusal: The refusal.
     """
 
@@ -436,7 +436,7 @@ class TxnError(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class TxnFailed(Refusal):
-    """A transaction did nothing, because operations in it refused.
+    """A transaction had no effect, because at least one of its operations was refused.
 
     Attributes:
         errors: Every refusal in the order of execution. Later ones may follow from earlier ones.

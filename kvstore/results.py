@@ -1,8 +1,8 @@
-"""What commands answer when they are not refused, and what `Store.apply` returns.
+"""The results of successful commands, and `Applied`, which `Store.apply` returns.
 
-Results hold the records of the store, which are immutable, and make an `Entry` of one when it is
-asked for: most results are never looked at. Those of single keys are built by a plain
-constructor; nothing may assign to their fields.
+Results hold the store's immutable records and build an `Entry` only on request, because most
+results are never inspected. For speed, single-key results are not frozen classes; never assign to
+their fields.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from kvstore.state.sessions import Session
 
 @attrs.define(unsafe_hash=True)
 class PutOk:
-    """A key was written, or is as it should be already.
+    """A key was written, or already had the requested contents.
 
     Attributes:
-        record: The key's record now.
-        previous_record: The record it replaced, if it was asked for and there was one.
+        record: The key's current record.
+        previous_record: The replaced record, if it was requested and the key existed.
         created: Whether the key was absent.
         expires: Logical milliseconds at which the key will be deleted, or None.
     """
@@ -49,23 +49,24 @@ class PutOk:
 
     @property
     def entry(self) -> Entry:
-        """The key's entry now."""
+        """The key's current entry."""
         return make_entry(self.record, self.expires)
 
     @property
     def previous(self) -> Entry | None:
-        """The entry it replaced, if it was asked for and there was one."""
+        """The replaced entry, if it was requested and the key existed."""
         return _entry_or_none(self.previous_record)
 
 
 @attrs.define(unsafe_hash=True)
 class DeleteOk:
-    """Keys were deleted, if there were any.
+    """A deletion succeeded; it may have matched no keys.
 
     Attributes:
-        count: How many there were, 0 or more.
-        previous_records: Their records, if they were asked for.
-        next: The first key left over because of the limit, to go on with as `start`; or None.
+        count: The number of keys deleted, 0 or more.
+        previous_records: Their records, if they were requested.
+        next: The first key not deleted because of the limit, or None. Pass it as `start` to
+            continue.
     """
 
     count: int
@@ -80,10 +81,10 @@ class DeleteOk:
 
 @attrs.frozen
 class TouchOk:
-    """The ttl of keys began anew.
+    """The TTL of keys was restarted.
 
     Attributes:
-        count: How many keys these were.
+        count: The number of keys whose TTL was restarted.
     """
 
     count: int
@@ -91,15 +92,15 @@ class TouchOk:
 
 @attrs.frozen
 class Fencing:
-    """A token that a protected resource can compare: a greater `revision` is a later holder.
+    """A fencing token for a protected resource: a greater `revision` means a later holder.
 
     Attributes:
-        key: The lock.
-        lock_count: How often it was taken since its key was created. It begins anew when the key
-            is deleted: use `revision` to order holders of such a key.
-        session: The session that holds it.
-        revision: The index of the command that took it. It grows for ever, however a lock ends
-            and whatever becomes of its key.
+        key: The key of the lock.
+        lock_count: How often the lock was acquired since its key was created. The count restarts
+            when the key is deleted, so use `revision` to order the holders of such a key.
+        session: The session that holds the lock.
+        revision: The index of the command that acquired the lock. It increases with every
+            acquisition, however the previous lock ended and even if the key was deleted.
     """
 
     key: str
@@ -114,7 +115,7 @@ class LockOk:
 
     Attributes:
         record: The record of the locked key.
-        fresh: Whether it did not hold it before.
+        fresh: Whether the session did not already hold the lock.
         expires: Logical milliseconds at which the key will be deleted, or None.
     """
 
@@ -129,7 +130,7 @@ class LockOk:
 
     @property
     def fencing(self) -> Fencing:
-        """The token for resources that the lock protects."""
+        """The fencing token for resources that the lock protects."""
         lock_and_ttl = self.record[LOCK_AND_TTL]
         assert lock_and_ttl is not None
         count, session, revision, _, _ = lock_and_ttl
@@ -138,7 +139,7 @@ class LockOk:
 
 @attrs.define(unsafe_hash=True)
 class UnlockOk:
-    """The lock is free.
+    """The lock was released.
 
     Attributes:
         record: The record of the key; the last one if the key was deleted.
@@ -161,7 +162,8 @@ class CheckOk:
     """A check passed.
 
     Attributes:
-        record: The record that was compared; None if the key was absent or a selection checked.
+        record: The record that was compared; None if the key was absent or the check used a
+            selection.
     """
 
     record: Record | None = attrs.field(eq=shared)
@@ -174,7 +176,7 @@ class CheckOk:
 
 @attrs.define(unsafe_hash=True)
 class GetOk:
-    """What a key holds.
+    """The result of reading one key.
 
     Attributes:
         record: Its record, or None if it is absent.
@@ -196,22 +198,22 @@ class GetOk:
 
 @attrs.define(unsafe_hash=True)
 class RangeOk:
-    """What a selection holds.
+    """The result of reading a selection.
 
     Attributes:
         records: The records in order. With `keys_only` their values are empty.
-        count: Keys in the whole selection at the revision that the actor may read, whatever limits
-            and filters there are.
-        next: The last key returned, to continue with as `after`, if limits cut the answer and it is
-            in the order of keys; or None.
-        more: Whether limits cut the answer.
-        index: The index to wait with: the last change in the selection is not above it, and every
-            later one is.
+        count: The number of keys in the whole selection that the actor may read, at the revision
+            read. Limits and filters do not affect it.
+        next: The last key returned, if a limit truncated a result sorted by key; otherwise None.
+            Pass it as `after` to continue.
+        more: Whether a limit truncated the result.
+        index: The index for a blocking query: at least the revision of the last change in the
+            selection, and lower than the revision of any later change.
         revision: The revision that was read.
-        filtered: Whether keys were left out that the actor may not read; never true for the
-            anonymous one. It reveals that there are such keys, as Consul's header
-            X-Consul-Results-Filtered-By-ACLs does.
-        deleted: The keys that `include_deleted_since` asked for, in order, each with the index of
+        filtered: Whether keys that the actor may not read were omitted; always false for the
+            anonymous actor. Like Consul's header X-Consul-Results-Filtered-By-ACLs, it reveals that
+            such keys exist.
+        deleted: The keys that `include_deleted_since` requested, in order, each with the index of
             its deletion.
         expiries: The keys with a ttl, each with the logical time at which it will be deleted.
     """
@@ -245,7 +247,7 @@ class CountOk:
     """How many keys a selection has.
 
     Attributes:
-        count: The number of those that the actor may read.
+        count: The number of keys that the actor may read.
         index: The index to wait with, as in `RangeOk`.
         revision: The revision that was read.
         filtered: As in `RangeOk`.
@@ -262,8 +264,9 @@ class KeysOk:
     """Names under a prefix.
 
     Attributes:
-        names: Keys, and cuts that stand for the keys behind them, in order.
-        next: The last name, if the limit cut the answer: to go on with as `after`; or None.
+        names: Keys, and truncated names that each represent a group of keys, in order.
+        next: The last name, if the limit truncated the result; otherwise None. Pass it as `after`
+            to continue.
         index: The index to wait with, as in `RangeOk`.
         revision: The revision that was read.
         filtered: As in `RangeOk`.
@@ -278,7 +281,7 @@ class KeysOk:
 
 @attrs.frozen
 class TxnOk:
-    """A transaction is done. The result is true if its checks passed.
+    """A transaction was applied. The result is true if its checks passed.
 
     Attributes:
         branch: Whether the checks passed and `then` was run; False for `otherwise`.
@@ -294,11 +297,11 @@ class TxnOk:
 
 @attrs.frozen
 class SessionOk:
-    """A session began.
+    """A session was opened.
 
     Attributes:
         session: The session.
-        deadline: Logical milliseconds at which it ends unless renewed, or None.
+        deadline: Logical time in milliseconds at which the session expires unless renewed, or None.
     """
 
     session: Session
@@ -310,9 +313,9 @@ class RenewOk:
     """Sessions were renewed.
 
     Attributes:
-        deadlines: The id of each known session, in the order asked, with the logical
-            milliseconds at which it now ends, or None for never.
-        missing: The ids that no session has (any more).
+        deadlines: The ID of each known session, in request order, with its new deadline in
+            milliseconds of logical time, or None if it has no TTL.
+        missing: The IDs of sessions that do not exist or have ended.
     """
 
     deadlines: tuple[tuple[str, int | None], ...]
@@ -325,8 +328,8 @@ class CloseOk:
 
     Attributes:
         sessions: Their ids in order; empty if there were none.
-        released: Keys whose locks were freed.
-        deleted: Keys that were deleted.
+        released: The number of locks released.
+        deleted: The number of keys deleted.
     """
 
     sessions: tuple[str, ...]
@@ -336,12 +339,12 @@ class CloseOk:
 
 @attrs.frozen
 class TickOk:
-    """Sessions and keys whose time was over have ended.
+    """Sessions and keys whose deadlines had passed were expired.
 
     Attributes:
         sessions: The ids of the sessions that ended, in order.
-        keys: How many keys were deleted because their own ttl ran out.
-        more: Whether more is due: tick again.
+        keys: The number of keys deleted because their own TTL expired.
+        more: Whether more sessions or keys are due; if so, apply another `Tick`.
     """
 
     sessions: tuple[str, ...]
@@ -351,7 +354,7 @@ class TickOk:
 
 @attrs.frozen
 class RebaseOk:
-    """Logical time continues by the clock of the new proposer.
+    """Logical time now follows the clock of the new proposer.
 
     Attributes:
         offset: Milliseconds added to `now` from here on.
@@ -362,11 +365,11 @@ class RebaseOk:
 
 @attrs.frozen
 class CompactOk:
-    """History below the floor is forgotten.
+    """The history below the floor was discarded.
 
     Attributes:
         floor: The oldest revision that can be read.
-        dropped: How many changes were forgotten.
+        dropped: The number of changes discarded.
     """
 
     floor: int
@@ -378,7 +381,7 @@ class ConfigureOk:
     """The configuration was replaced.
 
     Attributes:
-        old: The configuration before.
+        old: The previous configuration.
     """
 
     old: Config
@@ -391,7 +394,7 @@ class Ok:
 
 @attrs.frozen
 class AnswerTooLarge(Ok):
-    """The command was carried out, but its answer would be too large, and was not collected.
+    """The command succeeded, but its result exceeded `answer_max` and was omitted.
 
     Attributes:
         limit: The `answer_max` of the call.
@@ -431,13 +434,13 @@ def _events(changes: tuple[Change, ...]) -> tuple[Event, ...]:
 
 @attrs.define
 class Applied:
-    """What applying one command did. False if the command was refused, like `ok`.
+    """The outcome of applying one command. Like `ok`, it is false if the command was refused.
 
     Attributes:
-        index: The index it was applied at.
-        changed: Whether it moved the store's revision, which then is the index.
-        result: The answer, or the refusal.
-        changes: What it changed, in order; at most one change for each key.
+        index: The index at which the command was applied.
+        changed: Whether the command advanced the store's revision.
+        result: The command's result, which may be a refusal.
+        changes: The command's changes, in order; at most one change for each key.
     """
 
     index: int
@@ -455,7 +458,7 @@ class Applied:
 
     @property
     def events(self) -> tuple[Event, ...]:
-        """The changes as a watch reports them, with the entries before."""
+        """The changes as a watch reports them, including the previous entries."""
         return _events(self.changes)
 
 

@@ -1,7 +1,7 @@
 """The store: one deterministic state, changed by commands and read directly.
 
-Owns the order in which a command is checked, applied and reported, and nothing else: what
-commands do is in applying/; what they do it to is in state/.
+This module defines only the order in which a command is checked, applied and reported. The commands
+are implemented in applying/, and the data structures in state/.
 """
 
 from __future__ import annotations
@@ -80,8 +80,8 @@ class Store:
     """A key-value tree as a replicated state machine.
 
     Args:
-        config: The configuration to begin with; the same on every replica. Later ones come by
-            the `Configure` command.
+        config: The initial configuration, which must be the same on every replica. Use the
+            `Configure` command to change it later.
 
     Raises:
         TypeError: `config` is not a Config.
@@ -118,28 +118,28 @@ class Store:
     ) -> Applied:
         """Apply the next command of the log.
 
-        Every command from a log gets an answer, which may be a refusal. An error is a mistake of
-        the program, and nothing has changed then.
+        Every command from a log produces a result, which may be a refusal. An exception indicates a
+        bug in the calling program, and leaves the store unchanged.
 
         Args:
             command: The command.
-            index: Its index in the log, above that of the last one; up to 2**63 - 1. None for the
-                next one, of a command that comes from the program itself: a field of a wrong type
-                then raises, while in a log it is refused by an answer.
+            index: The command's log index: greater than the last applied index, and at most 2**63 -
+                1. None uses the next index and marks the command as coming from your own program,
+                so a field of the wrong type raises `TypeError` instead of causing a refusal.
             now: The proposer's time in milliseconds, 0 to 2**62; None leaves logical time alone.
                 A TTL counts from logical time, so pass `now` with every command that sets one.
-            actor: The accessor id of the token by whose rights it acts; None is the anonymous
-                one. Without access control it does not matter.
-            answer_max: Bytes that the answer may have, for programs that send it on: a larger one
-                is not collected, and `AnswerTooLarge` stands for it. None collects all.
+            actor: The accessor ID of the token whose permissions apply; None for the anonymous
+                token. Ignored while access control is disabled.
+            answer_max: Maximum size of the result in bytes, for programs that send results to
+                clients. A larger result is replaced by `AnswerTooLarge`. None means no limit.
 
         Returns:
-            The answer, and what changed.
+            The result and the changes.
 
         Raises:
             StaleIndex: `index` is not above the last one applied.
-            TypeError: `command` is not a command, or an argument, or a field of it without an
-                `index`, is of a wrong type.
+            TypeError: `command` is not a command, an argument has the wrong type, or `index` is
+                None and a field of the command has the wrong type.
             ValueError: `index` or `now` is out of range.
         """
         state = self._state
@@ -151,8 +151,8 @@ class Store:
             own = state.applied, state.clock
             index = state.applied + 1
             if now is not None and state.config.history_age is not None:
-                # Raise before the time passes: changes that it ends would be lost although the
-                # command failed.
+                # Raise before advancing the clock: otherwise, changes that age out would be
+                # discarded although the command failed.
                 check_types(command)
         if type(index) is not int or not state.applied < index <= INTEGER_MAX:
             raise _index_error(index, state.applied)
@@ -226,7 +226,7 @@ class Store:
     def query(
         self, command: Command, *, actor: str | None = None, answer_max: int | None = None
     ) -> Result:
-        """Answer a read by the rights of an actor, without a place in the log.
+        """Execute a read with the permissions of an actor, without using a log index.
 
         Args:
             command: `Get`, `Range`, `Count`, `Keys`, or a `Txn` of nothing but these and `Check`.
@@ -234,10 +234,10 @@ class Store:
             answer_max: As in `apply`.
 
         Returns:
-            What `apply` would answer; `Malformed` for a command that may change something.
+            The result that `apply` would return; `Malformed` for a command that may write.
 
         Raises:
-            TypeError: `command` is not a command, or an argument or a field of a wrong type.
+            TypeError: `command` is not a command, or an argument or a field has the wrong type.
             ValueError: `answer_max` is out of range.
         """
         kind = type(command)
@@ -259,7 +259,7 @@ class Store:
         return result if answer_max is None else within(result, answer_max)
 
     def read(self, command: Command) -> Result:
-        """Answer a read as `query` does, with all rights.
+        """Execute a read like `query`, but bypass access control.
 
         Raises:
             TypeError: `command` is not a command, or a field of it is of a wrong type.
@@ -271,10 +271,10 @@ class Store:
         finally:
             state.guarded = guarded
 
-    # --- reads by the program that holds the store, which may read everything
+    # --- direct reads, which bypass access control
 
     def get(self, key: str, revision: int | None = None) -> Entry | None:
-        """Return what a key holds, or None if it is absent.
+        """Return the entry of a key, or None if the key is absent.
 
         Args:
             key: The key.
@@ -284,7 +284,7 @@ class Store:
             CompactedRevision: `revision` is below the floor of the history.
             FutureRevision: `revision` is above the applied index.
 
-        Complexity: O(1); O(changes of the key since then) for the past.
+        Complexity: O(1); for a past revision, O(changes to the key since that revision).
         """
         if revision is not None:
             check_text("key", key)
@@ -319,12 +319,12 @@ class Store:
             end: The first key beyond, or None.
             revision: As of this revision, or None for now.
             limit: Entries at most, or None.
-            after: Go on behind this key.
+            after: Continue after this key.
 
         Raises:
             CompactedRevision: `revision` is below the floor of the history.
             FutureRevision: `revision` is above the applied index.
-            ValueError: The arguments don't go together, or one is of a wrong type or out of range.
+            ValueError: The arguments conflict, or one has the wrong type or is out of range.
 
         Complexity: O(log n + entries returned).
         """
@@ -344,7 +344,7 @@ class Store:
     ) -> int:
         """Return how many keys a selection has; arguments and errors as for `range`.
 
-        Complexity: O(log n) for now.
+        Complexity: O(log n) at the current revision.
         """
         return self._read(reading.count, Count(prefix, start, end, revision)).count
 
@@ -357,17 +357,17 @@ class Store:
         after: str | None = None,
         revision: int | None = None,
     ) -> KeysOk:
-        """Return the names below a prefix, folded at a separator; errors as for `range`.
+        """Return the names below a prefix, grouped at a separator; errors as for `range`.
 
-        Complexity: O(names log n) for now, whatever is folded away.
+        Complexity: O(names * log n) at the current revision, however many keys are grouped.
         """
         return self._read(reading.keys, Keys(prefix, separator, limit, after, revision))
 
     def records(self, prefix: str = "") -> Iterator[Record]:
-        """Return the records of the keys below a prefix in order, as `kvstore.entry` has them.
+        """Return the raw records (see `kvstore.entry`) of the keys under a prefix, in order.
 
-        The cheapest way to read many keys: no entries are made. The store must not be written
-        meanwhile.
+        This is the cheapest way to read many keys, because it builds no entries. Do not write to
+        the store while iterating.
         """
         check_text("prefix", prefix)
         records = self._state.tree.records
@@ -394,9 +394,9 @@ class Store:
     def index_of(self, key: str) -> int:
         """Return the index of the last change of a key, deletions included.
 
-        For an absent key whose past is forgotten it is the floor, or the last change in its
-        directory if that is lower; for a key that never existed it is 1, or 0 before the first
-        command. It never goes back.
+        For an absent key whose history was compacted, the index is the floor, or the last change in
+        the key's directory if that is lower. For a key that never existed it is 1, or 0 before the
+        first command. The index never decreases.
         """
         check_text("key", key)
         return self._state.index_to_wait(self._state.tree.index_of(key))
@@ -404,11 +404,11 @@ class Store:
     def index_below(self, prefix: str) -> int:
         """Return the index of the last change of any key below a prefix, deletions included.
 
-        It never goes back, and changes of other keys do not move it; where the past is
-        forgotten, it is as for `index_of`.
+        The index never decreases, and changes to other keys do not affect it. After compaction it
+        behaves like `index_of`.
 
-        Complexity: O(1) for "" and for prefixes that end with the separator, the first
-        `kvstore.state.directories.LEVELS_MAX` levels of them; else O(keys below the prefix).
+        Complexity: O(1) for "" and for prefixes that end with the separator and have at most
+        `kvstore.state.directories.LEVELS_MAX` levels; otherwise O(keys below the prefix).
         """
         check_text("prefix", prefix)
         tree = self._state.tree
@@ -435,7 +435,8 @@ class Store:
     def revision(self) -> int:
         """The index of the last command that changed a key, 0 before the first.
 
-        Where revisions are counted (`Config.counted_from`) it is their number, from 2 on.
+        If revisions are counted (`Config.counted_from`), this is the last revision number instead;
+        the first is 2 or more.
         """
         return self._state.tree.revision
 
@@ -470,12 +471,12 @@ class Store:
 
     @property
     def state(self) -> State:
-        """The parts of the state, for watches and dialects. To be read only."""
+        """The parts of the state, for watches and dialects. Do not modify them."""
         return self._state
 
     @property
     def acl(self) -> Acl:
-        """Policies, roles and tokens, and what they decide. To be read only."""
+        """The policies, roles and tokens, and access decisions. Do not modify them."""
         return self._state.acl
 
     def session(self, id: str) -> Session | None:  # noqa: A002 (the field's name)
@@ -519,10 +520,10 @@ class Store:
         )
 
     def digest(self) -> int:
-        """Return a number of 64 bits that is the same on replicas in the same state.
+        """Return a 64-bit hash that is the same on replicas in the same state.
 
-        Complexity: O(n) the first time; then O(changes since the last time, sessions, locks and
-        other small parts).
+        Complexity: O(n) for the first call; then O(changes since the last call + sessions, locks
+        and other small tables).
         """
         entries = self._digest.value(self._state.tree)
         with View(self._state) as view:
@@ -530,7 +531,7 @@ class Store:
             return total(entries, *rest, header_hash(view.header))
 
     def view(self) -> View:
-        """Open a view of the state as it is, to be exported row by row while writes go on.
+        """Open a point-in-time view, which can be exported row by row while writes continue.
 
         Complexity: O(1): microseconds at any size.
         """
@@ -544,27 +545,27 @@ class Store:
 
     @classmethod
     def importer(cls, header: Mapping[str, Scalar], since: int | None = None) -> StoreImporter:
-        """Begin a new store from the header of a view.
+        """Start importing a new store from the header of a view.
 
         Args:
             header: The header.
             since: Must be None: an incremental export needs the `continuation` of an older store.
 
         Raises:
-            ImportRefused: The header is not that of a view, or `since` is not None.
+            ImportRefused: The header is not a view's header, or `since` is not None.
         """
         if since is not None:
             raise ImportRefused(f"changes since {since} are not a whole store: use `continuation`")
         return StoreImporter(Importer(header), cls._of)
 
     def continuation(self, header: Mapping[str, Scalar], since: int | None) -> StoreImporter:
-        """Begin to bring this store forward by the incremental export of a view.
+        """Start applying the incremental export of a view to this store.
 
         The import updates this store in place, and its `finish` returns this store. If a command
         is applied in the meantime, `finish` raises.
 
         Raises:
-            ImportRefused: The header is not that of a view, or does not go on from this store.
+            ImportRefused: The header is not a view's header, or does not continue from this store.
         """
         if since is None:
             raise ImportRefused("this is a whole store, not changes since an index")
@@ -573,12 +574,12 @@ class Store:
     # --- internals
 
     def _check_own(self, command: Command, applied: int, clock: int) -> None:
-        """Raise TypeError for a refused command that the program built wrongly.
+        """Raise TypeError if the program's own command was refused for a field of the wrong type.
 
         Args:
             command: The command.
-            applied: The index before it; it is restored if the command is wrong.
-            clock: The logical clock before it, likewise.
+            applied: The previous applied index, which is restored if this method raises.
+            clock: The previous logical time, which is restored in the same case.
         """
         state = self._state
         after = state.applied, state.clock
@@ -619,7 +620,7 @@ class Store:
     def _read(
         self, read: Callable[[State, CommandT], ResultT | Refusal], command: CommandT
     ) -> ResultT:
-        """Run a read by the rights of the program, which are all."""
+        """Run a read without access control."""
         state = self._state
         guarded, state.guarded = state.guarded, False
         try:
@@ -633,11 +634,11 @@ class Store:
 
 @attrs.frozen
 class StoreImporter:
-    """Makes a store of the rows of a view.
+    """Builds a store from the rows of a view.
 
     Args:
-        source: Makes a state of the rows.
-        make: Makes a store of the state.
+        source: Builds a state from the rows.
+        make: Builds a store from the state.
     """
 
     _source: Importer | Continuation
@@ -658,7 +659,7 @@ class StoreImporter:
             digest: The digest that the store must have, or None to leave that check out.
 
         Raises:
-            ImportRefused: Rows are missing, or contradict each other, or the digest is another.
+            ImportRefused: Rows are missing, or contradict each other, or the digest does not match.
         """
         if isinstance(self._source, Continuation):  # verifies before it changes its store
             return self._make(self._source.finish(digest))
@@ -676,7 +677,7 @@ class Stats:
         keys: Live keys.
         history: Changes above the floor.
         floor: The oldest revision that can be read.
-        sessions: Sessions.
+        sessions: Open sessions.
         deadlines: Keys with a ttl.
         directories: Directories in the prefix index.
         views: Open views.

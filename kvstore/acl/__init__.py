@@ -4,9 +4,9 @@ This is for programs that build their own service on a `Store`. Shoal's Consul s
 language and the authorizer, but keeps its own tokens, policies and roles.
 
 - rules: policies, roles and tokens, as plain values;
-- hcl: the language of HashiCorp's files, read;
-- language: rules as text, read;
-- legacy: tokens of the model of 2014;
-- authorizer: what rules grant together;
-- access: the tables of the state, and the right that each operation needs.
+- a parser for HCL, HashiCorp's configuration language;
+- a parser for rules;
+- Consul's legacy tokens of 2014;
+- the combined effect of a set of rules;
+- the replicated tables, and the permission that each operation requires.
 """

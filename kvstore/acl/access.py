@@ -1,13 +1,14 @@
 """Access control: the replicated policies, roles and tokens, and the decisions that follow.
 
-Owns the three tables, and the right that each operation of the store needs. Decisions are made
-when a command is applied, from the tables as they then are: a command is refused if its token was
-removed before it in the log. Consul decides before it proposes a command, and lets that one pass.
+This module holds the three tables and the permission that each store operation requires. Access is
+decided when a command is applied, using the tables at that point in the log, so a command is
+refused if an earlier entry removed its token. Consul decides before it proposes a command, and
+would allow that command.
 
-A token that is not known, or has expired, is refused whatever the default. Commands without an
-actor act as the anonymous token, which is empty unless set.
+An unknown or expired token is denied, regardless of the default policy. Commands without an actor
+use the anonymous token, which has no rules unless you set it.
 
-Source: Consul agent/consul/acl.go (resolveTokenToIdentityAndAuthorizer); what needs which right:
+Source: Consul agent/consul/acl.go (resolveTokenToIdentityAndAuthorizer); required permissions:
 agent/consul/kvs_endpoint.go, session_endpoint.go.
 """
 
@@ -37,7 +38,7 @@ from kvstore.state.tables import Table
 
 
 class AclMode(IntEnum):
-    """Whether access is controlled, and then allowed where no rule applies (Consul's default)."""
+    """Whether access control is enabled, and the default policy when no rule applies."""
 
     OFF = 0
     ALLOW = 1
@@ -46,12 +47,12 @@ class AclMode(IntEnum):
 
 @frozen
 class Right:
-    """The right that an operation needs.
+    """The permission that an operation requires.
 
     Attributes:
-        resource: The kind of thing that the right is on, such as `key`.
-        level: The least level that is enough.
-        whole: Whether it is needed on every key of a range, not on the label alone.
+        resource: The kind of resource, such as `key`.
+        level: The minimum level required.
+        whole: Whether the permission is required on every key of a range, not only on the label.
     """
 
     resource: str
@@ -59,9 +60,9 @@ class Right:
     whole: bool = False
 
 
-# Each right with the operations that need it; under None those that every actor may do. `range`,
-# `count` and `keys` leave out what the actor may not read; `list` is the right on the prefix that
-# they need in addition if `Config.list_needs_right` is set.
+# Each permission with the operations that require it; operations under None are open to every
+# actor. `range`, `count` and `keys` omit what the actor may not read. If `Config.list_needs_right`
+# is set, they also require `list` on the prefix.
 _RIGHTS: Final[Mapping[Right | None, str]] = {
     Right("key", Level.READ): "get check watch range count keys",
     Right("key", Level.LIST): "list",
@@ -76,13 +77,13 @@ _RIGHTS: Final[Mapping[Right | None, str]] = {
     None: "tick rebase noop",
 }
 
-#: The right that each operation needs; None if every actor may do it.
+#:The permission that each operation requires; None if it is open to every actor.
 OPERATIONS: Final[Mapping[str, Right | None]] = MappingProxyType(
     {name: right for right, names in _RIGHTS.items() for name in names.split()}
 )
 
-#: Grants everything by rules, so that other policies can still deny; a token's `management` cannot
-#: be denied anything.
+#:Grants everything through rules, so other policies can still deny access. In contrast, a token
+#:with `management` cannot be denied anything.
 MANAGEMENT_POLICY: Final = Policy(
     GLOBAL_MANAGEMENT,
     tuple(
@@ -92,7 +93,7 @@ MANAGEMENT_POLICY: Final = Policy(
     "may do everything, and always exists",
 )
 
-#: Compiled tokens that are kept; beyond that the one compiled first is removed.
+#:Maximum number of cached authorizers; beyond that, the oldest is evicted.
 _AUTHORIZERS_MAX: Final = 1024
 
 _ANONYMOUS: Final = Token(ANONYMOUS)
@@ -102,7 +103,7 @@ class Acl:
     """The policies, roles and tokens of a store, and the decisions that follow from them.
 
     Args:
-        mode: Whether access is controlled, and then allowed where no rule applies.
+        mode: Whether access control is enabled, and the default policy when no rule applies.
 
     >>> acl = Acl(AclMode.DENY)
     >>> acl.set_policy(Policy("web", (Rule("key", "web/", Level.READ, prefix=True),)))
@@ -122,12 +123,12 @@ class Acl:
 
     @property
     def mode(self) -> AclMode:
-        """Whether access is controlled, and then allowed where no rule applies."""
+        """Whether access control is enabled, and the default policy when no rule applies."""
         return self._mode
 
     @property
     def policies(self) -> Mapping[str, Policy]:
-        """All policies by name; the one that grants everything is always there."""
+        """All policies by name; the built-in management policy always exists."""
         return MappingProxyType(self._policies)
 
     @property
@@ -150,8 +151,8 @@ class Acl:
     def resolve(self, secret: str) -> str | None:
         """Return the accessor id of the token with a secret: the actor of its commands.
 
-        An empty secret is the anonymous token's. None means that there is no such token, which
-        is a refusal: acting without an actor would be acting as anonymous.
+        An empty secret resolves to the anonymous token. None means that no token has this secret:
+        reject the request, because passing `actor=None` would run it as the anonymous token.
         """
         return self._by_secret.get(secret) if secret else ANONYMOUS
 
@@ -243,24 +244,24 @@ class Acl:
         return f"there is no {missing[0]}" if missing else None
 
     def set_mode(self, mode: AclMode) -> None:
-        """Set whether access is controlled."""
+        """Set the access control mode."""
         self._authorizers = {}
         self._mode = mode
 
     def set_policy(self, policy: Policy) -> None:
-        """Add a policy or replace the one of its name; only without a `problem`."""
+        """Add or replace a policy. `problem(policy)` must be None."""
         assert self.problem(policy) is None, self.problem(policy)
         self._authorizers = {}
         self._policies.assign(policy.name, policy)
 
     def set_role(self, role: Role) -> None:
-        """Add a role or replace the one of its name; only without a `problem`."""
+        """Add or replace a role. `problem(role)` must be None."""
         assert self.problem(role) is None, self.problem(role)
         self._authorizers = {}
         self._roles.assign(role.name, role)
 
     def set_token(self, token: Token) -> None:
-        """Add a token or replace the one of its accessor id; only without a `problem`."""
+        """Add or replace a token. `problem(token)` must be None."""
         assert self.problem(token) is None, self.problem(token)
         self.drop_token(token.accessor)
         self._tokens.assign(token.accessor, token)
@@ -287,10 +288,10 @@ class Acl:
         return True
 
     def load(self, policies: list[Policy], roles: list[Role], tokens: list[Token]) -> None:
-        """Replace all three tables by those of a snapshot; they may link to what was removed.
+        """Replace all three tables with a snapshot's; they may refer to removed entries.
 
         Raises:
-            ValueError: Two values have one name, or one secret, or a policy has the reserved name.
+            ValueError: Two values share a name or a secret, or a policy has the reserved name.
         """
         loaded = Acl(self._mode)
         for policy in policies:

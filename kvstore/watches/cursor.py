@@ -1,8 +1,8 @@
-"""One watch: which changes wait to be polled, and where in the history it continues.
+"""One watch: its pending changes and its position in the history.
 
-Changes are never copied: a bounded number of references wait, and the changes after them are read
-from the history, which all watches share. A watch that is not polled holds up no other; when the
-history forgets the changes that it has still to read, it reports that it is lost.
+Changes are never copied. A watch queues a bounded number of references, and reads later changes
+from the history, which all watches share. A watch that is not polled delays no other watch. If the
+history discards changes that a watch has not read yet, the watch reports that it is lost.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from kvstore.change import CHANGED_KEY, NEW, OLD, REVISION, Change, make_event
 from kvstore.state.history import History
 from kvstore.watches.values import BOTH, WatchBatch, WatchSpec
 
-#: Changes of the history that one poll reads at most.
+#:Maximum number of changes that one poll reads from the history.
 SCAN: Final = 4096
 
-# A place that every history has forgotten.
+# A position before the start of every history.
 _LOST: Final = -1
 
 Filter: TypeAlias = Callable[[Iterable[str]], list[str]] | None
@@ -27,16 +27,16 @@ Filter: TypeAlias = Callable[[Iterable[str]], list[str]] | None
 
 @attrs.define(eq=False)
 class WatchCursor:
-    """What one watch has reported and has to report.
+    """The delivery state of one watch.
 
     Attributes:
         id: Its id.
         spec: What to watch, and how.
-        place: The sequence from which on it reads the history once all of `pending` was polled;
-            None if it is notified of all that follows.
-        pending: Changes that wait, in order; all of them come before `place`.
-        room: How many may wait, as long as the watch reports every change and `place` is None;
-            else 0, so that `notify` is called.
+        place: The sequence number from which the watch reads the history once `pending` is empty;
+            None if the watch is notified of every later change.
+        pending: Queued changes, in order; all of them come before `place`.
+        room: The capacity of `pending` if the watch reports every change and `place` is None;
+            otherwise 0, so that `notify` is called.
         reported: Whether a batch was polled since the last progress mark.
         mark: Whether a progress mark is due.
     """
@@ -63,7 +63,7 @@ class WatchCursor:
         return not self.pending and self.place is None and not self.mark
 
     def notify(self, sequence: int, change: Change) -> bool:
-        """Note a change of a watched key; return whether there is something new to poll."""
+        """Record a change to a watched key; return whether there is something new to poll."""
         if self.place is not None or not (self._is_plain or self._wants(change)):
             return False
         if self._is_full():
@@ -73,17 +73,17 @@ class WatchCursor:
         return True
 
     def go_on_at(self, sequence: int) -> None:
-        """Read the history from a sequence on, as it was not notified of all changes since."""
+        """Resume from a sequence number in the history, because notifications were missed."""
         if self.place is None:
             self._go_to(sequence)
 
     def lose(self) -> None:
-        """Drop what waits, and report at the next poll that changes were lost."""
+        """Drop the pending changes, and report at the next poll that changes were lost."""
         self.pending.clear()
         self._go_to(_LOST)
 
     def reached(self, history: History, newest: int) -> int:
-        """Return the revision up to which everything was reported; 0 if that is forgotten.
+        """Return the revision up to which everything was reported; 0 if it was compacted.
 
         Args:
             history: The history.
@@ -100,14 +100,14 @@ class WatchCursor:
     def poll(
         self, history: History, end: int, newest: int, events_max: int, readable: Filter
     ) -> WatchBatch | None:
-        """Return what comes next, or None if there is nothing.
+        """Return the next batch, or None if there is none.
 
         Args:
             history: The history.
             end: The sequence up to which changes were distributed.
-            newest: The index up to which they were.
-            events_max: Events at most, 1 or more.
-            readable: Returns those of some keys that may be read; None if all may.
+            newest: The revision up to which changes were distributed.
+            events_max: Maximum number of events, 1 or more.
+            readable: A function that filters keys to the readable ones; None if all are readable.
         """
         if self.place is not None:
             if self.place < history.floor_sequence and not self.pending:
@@ -128,7 +128,7 @@ class WatchCursor:
         return change[REVISION] >= (self.spec.from_revision or 0) and kind in self.spec.kinds
 
     def _read_on(self, history: History, end: int) -> None:
-        """Read a piece of the history, as long as there is room for what waits."""
+        """Read part of the history, while `pending` has room."""
         place = self.place
         assert place is not None
         (low, high), pending = self.spec.bounds, self.pending
@@ -147,7 +147,7 @@ class WatchCursor:
             self._go_to(None)
 
     def _go_to(self, place: int | None, revision: int = 0) -> None:
-        """Set `place`; `revision` is that of the change there, or 0 if it is the first with it."""
+        """Set `place`. `revision` is that change's revision, or 0 if the change starts one."""
         self.place = place
         self._place_revision = revision
         self.room = self.spec.pending_max if place is None and self._is_plain else 0
@@ -156,20 +156,20 @@ class WatchCursor:
         pending, limit = self.pending, self.spec.pending_max
         if not self.spec.coalesce:
             return len(pending) >= limit
-        # Coalesce only when twice as many changes wait, as each time looks at all of them.
+        # Coalesce only at twice the limit, because each pass visits every pending change.
         if len(pending) < 2 * limit:
             return False
         pending[:] = coalesced(pending)
         return len(pending) > limit
 
     def _cut(self, history: History, events_max: int) -> tuple[int, bool]:
-        """Return how many changes to report, and whether that is in the middle of a revision."""
+        """Return how many changes to report, and whether the batch splits a revision."""
         pending = self.pending
         if self.spec.coalesce:
             pending[:] = coalesced(pending)
         complete = size = len(pending)
         # The last revision may continue in changes that this watch has not read yet, even if they
-        # are forgotten by now.
+        # have been compacted.
         while complete and pending[complete - 1][REVISION] == self._place_revision:
             complete -= 1
         count = min(complete, events_max)
@@ -206,7 +206,7 @@ class WatchCursor:
 
 
 def coalesced(changes: Sequence[Change]) -> list[Change]:
-    """Return the newest of the changes of each key, with what the key was before the first."""
+    """Return the newest change of each key, with the key's record from before its first change."""
     newest: dict[str, Change] = {}
     for change in changes:
         revision, key, new, old, cause, link = change

@@ -1,9 +1,9 @@
-"""The watches of a key: exact keys, prefixes and ranges, found without trying every watch.
+"""An index that finds the watches of a key (exact, prefix or range) without a full scan.
 
-A prefix that ends with the separator is found by the directories above a key. Any other ends
-within a name in a directory, and is found by trying the lengths of such prefixes there. Watches of
-all keys of a directory are remembered under the directory's number, so that most changes cost one
-search, however many watches there are. Ranges are held in a tree over their ends.
+A prefix that ends with the separator is found through the key's parent directories. Any other
+prefix ends within a name, and is found by trying each length that such prefixes have in that
+directory. Watches that cover a whole directory are cached under the directory's number, so most
+changes cost one lookup, however many watches exist. Ranges are kept in an interval tree.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from kvstore.watches.values import WatchSpec
 
 WatchT = TypeVar("WatchT")
 
-#: The first key of a range, the first beyond or None, and its watch.
+#:A range's first key, its exclusive end or None, and its watch.
 _Range: TypeAlias = tuple[str, str | None, WatchT]
 
 _EMPTY: Final[Mapping[int, Any]] = MappingProxyType({})
 
-#: Watches that are remembered for one directory, unless it shares them with its parent.
+#:Maximum number of watches cached for a directory, unless it shares its parent's list.
 TOGETHER_MAX: Final = 64
 
-#: The least number of ranges that are added or removed before all are sorted again.
+#:Minimum number of ranges added or removed before all ranges are sorted again.
 CHANGES_MIN: Final = 16
 
 #: Stands for "not looked up yet"; a list, as it must not equal an empty tuple.
@@ -39,13 +39,13 @@ class WatchIndex(Generic[WatchT]):
     """Watches by the keys that they select.
 
     Args:
-        separator: The character that ends the names of directories; with another one the answers
-            are the same, but slower.
+        separator: The character that ends directory names. If it differs from the store's
+            separator, lookups are still correct, but slower.
 
     Attributes:
-        remembered: At n + 1 what `remember` returned for the directory with the number n, or
-            UNKNOWN; at 0 the watches of keys without a directory. Call `forget` when numbers are
-            given to other directories.
+        remembered: The cache. Position n + 1 holds the result of `remember` for directory number n,
+            or UNKNOWN; position 0 holds the watches of keys without a directory. Call `forget` when
+            directory numbers are reused.
         has_more: Whether there are watches that `remember` does not return.
     """
 
@@ -58,7 +58,7 @@ class WatchIndex(Generic[WatchT]):
         self._partial: dict[str, dict[int, int]] = {}
         self._ranges: _Ranges[WatchT] = _Ranges()
         self.remembered: list[Sequence[WatchT] | None] = [()]
-        # The numbers of the directories for which watches are remembered.
+        # The numbers of the directories for which watches are cached.
         self._known: list[int] = []
         self.has_more = False
 
@@ -93,8 +93,8 @@ class WatchIndex(Generic[WatchT]):
     def find(self, key: str) -> Sequence[WatchT]:
         """Return the watches of a key, each once.
 
-        Complexity: O(directories above, and lengths of prefixes that end within names there);
-        O(log ranges) for each range it lies in.
+        Complexity: O(parent directories + distinct lengths of partial prefixes in them), plus O(log
+        ranges) for each range that contains the key.
         """
         directory = directory_of(key, self._separator)
         found = list(self.more(directory, key))
@@ -109,7 +109,7 @@ class WatchIndex(Generic[WatchT]):
         return found
 
     def more(self, directory: str, key: str) -> Sequence[WatchT]:
-        """Return the watches of a key, but not those of all keys of its directory."""
+        """Return the watches of a key, except those that cover its whole directory."""
         found = self._by_partial(directory, key)
         found += self._exact.get(key, _EMPTY).values()
         if self._ranges:
@@ -117,14 +117,15 @@ class WatchIndex(Generic[WatchT]):
         return found
 
     def remember(self, number: int, directories: Directories) -> Sequence[WatchT] | None:
-        """Return, and remember, the watches of all keys of a directory.
+        """Return and cache the watches that cover a whole directory.
 
         Args:
             number: The number of the directory.
             directories: The directories that have these numbers.
 
         Returns:
-            The watches; None if its keys may lie in deeper directories, which have no number.
+            The watches; None if the directory's keys may lie in deeper directories, which have no
+            number.
 
         Complexity: O(lengths of prefixes that end within names in the directory above).
         """
@@ -144,8 +145,8 @@ class WatchIndex(Generic[WatchT]):
             if own or partial:
                 watches = (*above, *partial, *own)
                 if len(watches) > TOGETHER_MAX:
-                    # Notifying so many watches takes longer than finding them, and remembering them
-                    # for each directory would take memory for watches times directories.
+                    # Notifying this many watches takes longer than finding them, and caching them
+                    # for each directory would need O(watches * directories) memory.
                     return watches
             else:
                 watches = above
@@ -154,7 +155,7 @@ class WatchIndex(Generic[WatchT]):
         return watches
 
     def make_room(self, directories: int) -> None:
-        """Make `remembered` long enough for so many directories."""
+        """Make `remembered` long enough for this many directories."""
         missing = directories + 1 - len(self.remembered)
         if missing > 0:
             self.remembered += [UNKNOWN] * missing
@@ -199,11 +200,11 @@ class WatchIndex(Generic[WatchT]):
 
 
 class _Ranges(Generic[WatchT]):
-    """Ranges, and which of them a key lies in.
+    """A set of ranges that finds the ranges containing a key.
 
-    The ranges are sorted by their first keys, with a tree over them that has the last end of each
-    half. A few that were added since are tried one by one, and a few that were removed are
-    skipped, until it is worth building the tree anew.
+    The ranges are sorted by first key, and each node of a tree over them holds the greatest end in
+    its subtree. Until a rebuild is worthwhile, recently added ranges are tested one by one and
+    removed ranges are skipped.
     """
 
     def __init__(self) -> None:
@@ -234,8 +235,8 @@ class _Ranges(Generic[WatchT]):
     def over(self, key: str) -> list[WatchT]:
         """Return the watches of the ranges that a key lies in.
 
-        Complexity: O(log ranges) for each that is found, and O(sqrt ranges); O(n log n) once in
-        so many changes.
+        Complexity: O(log ranges) for each match, plus O(sqrt ranges); an occasional rebuild costs
+        O(n log n).
         """
         changes = len(self._new) + self._gone
         if changes > CHANGES_MIN and changes * changes > CHANGES_MIN * len(self._ranges):

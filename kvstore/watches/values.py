@@ -1,4 +1,4 @@
-"""What programs pass to watches and get from them, as plain values."""
+"""The arguments and results of watches, as plain values."""
 
 from __future__ import annotations
 
@@ -21,8 +21,7 @@ BatchKind: TypeAlias = Literal["events", "progress", "lost", "closed"]
 
 BOTH: tuple[Kind, ...] = ("put", "delete")
 
-#: Latest time, and earliest with a minus, in seconds: floats beyond it are too coarse for
-#: deadlines.
+#:Maximum absolute value of a time, in seconds. Larger floats are too coarse for deadlines.
 TIME_MAX: Final = 1e12
 
 
@@ -64,20 +63,21 @@ class WatchSpec:
         start: The first key of a range.
         end: The first key beyond, or None.
         from_revision: Report every change with this revision or a later one; 1 or more. None for
-            new ones only.
-        may_lag: Whether the store may lag behind the one that `from_revision` is from, as a replica
-            does: the watch then waits for that revision. Otherwise a revision beyond the next one
-            is from before a backup was restored, and the watch is lost.
+            new changes only.
+        may_lag: Whether this store may lag behind the store that issued `from_revision`, as a
+            replica can. If so, the watch waits for that revision. Otherwise, a `from_revision`
+            beyond the next revision is assumed to predate a restore from backup, and the watch is
+            lost.
         kinds: What to report: "put", "delete".
-        previous: Whether to report what a key was before.
+        previous: Whether events include the previous entry.
         keys_only: Whether to leave values out.
         once: Whether to end with the first event, as ZooKeeper's triggers do.
-        coalesce: Whether to report only the newest of several events of a key that wait to be
-            polled; its previous entry is then the one before the first of them.
-        pending_max: Events that may wait in memory, twice as many if they are coalesced; more are
-            read from the history when they are polled. 1 or more.
-        progress_interval: Seconds without a batch after which a mark reports the revision that was
-            reached, > 0; None for never.
+        coalesce: Whether to report only the newest of several pending events for a key. Its
+            previous entry is then the entry before the first of those events.
+        pending_max: Maximum number of events queued in memory (twice as many with `coalesce`); 1 or
+            more. Further events are read from the history when the watch is polled.
+        progress_interval: Seconds without a batch after which a "progress" batch reports the
+            revision reached; > 0, or None to disable progress batches.
         actor: The accessor id of a token: events of keys that it may not read are left out. None
             is the anonymous token, as in `Store.query`. `UNRESTRICTED` may read everything.
             Omitting the argument also means `UNRESTRICTED`, which is deprecated, with a warning,
@@ -85,7 +85,7 @@ class WatchSpec:
 
     Raises:
         TypeError: A field is of another type; the message names it.
-        ValueError: Fields don't go together, or one is out of its range.
+        ValueError: Fields conflict, or one is out of range.
     """
 
     key: str | None = None
@@ -126,9 +126,9 @@ class WatchSpec:
 
     @property
     def bounds(self) -> tuple[str, str | None]:
-        """The first key that is watched, and the first beyond or None."""
+        """The first watched key, and the exclusive end of the range or None."""
         if self.key is not None:
-            # The first text above the key, as a key holds no NUL behind its first character.
+            # The smallest string above the key, because a key has no NUL after its first character.
             return self.key, self.key + "\0"
         if self.prefix is not None:
             return first_of(self.prefix), prefix_end(self.prefix)
@@ -140,7 +140,7 @@ WatchSpec.__init__ = omitted_actor_is_unrestricted(WatchSpec.__init__)  # type: 
 
 
 def _check_selected(spec: WatchSpec) -> None:
-    """Refuse texts that can't be a key, or can't select any."""
+    """Raise if the key or the selection is invalid."""
     for name in ("key", "prefix", "start", "end"):
         text = getattr(spec, name)
         if text is not None:
@@ -153,7 +153,7 @@ def _check_selected(spec: WatchSpec) -> None:
 
 
 def check_whole(name: str, number: object, low: int) -> None:
-    """Refuse what is not a whole number from `low` on."""
+    """Raise unless `number` is an integer of at least `low`."""
     if type(number) is not int:
         raise TypeError(f"{name} must be a whole number, not {type(number).__name__}")
     if not low <= number <= INTEGER_MAX:
@@ -161,7 +161,7 @@ def check_whole(name: str, number: object, low: int) -> None:
 
 
 def check_seconds(name: str, seconds: object) -> None:
-    """Refuse what is not a number of seconds, or is too great for a float to hold milliseconds."""
+    """Raise unless `seconds` is a number small enough to keep millisecond precision."""
     if type(seconds) not in (int, float):
         raise TypeError(f"{name} must be a number of seconds, not {type(seconds).__name__}")
     assert isinstance(seconds, (int, float))
@@ -188,16 +188,17 @@ class WatchBatch:
     """What one poll of a watch returns.
 
     Attributes:
-        watch: The watch.
-        kind: "events"; "progress", a promise that everything up to `revision` was reported; "lost",
-            if events were forgotten before they were polled, and the program has to read anew from
-            `revision` on; "closed", if the actor may not watch any more.
+        watch: The watch ID.
+        kind: "events" for changes. "progress" guarantees that everything up to `revision` was
+            reported. "lost" means that events were compacted before they were polled, so the
+            program must read the state again, at `revision` or later. "closed" means that the actor
+            may no longer watch.
         revision: The last revision that is reported completely: resume with `revision + 1`. For
             "lost" the floor of the history.
         events: In the order of changes. All events of one revision come together.
-        more: Whether more waits to be polled.
-        fragment: Whether more events of the last revision follow: there were more than fit.
-        final: Whether the watch is over.
+        more: Whether another batch is ready to be polled.
+        fragment: Whether the last revision had too many events for one batch, so that more follow.
+        final: Whether the watch has ended.
     """
 
     watch: int
@@ -214,10 +215,10 @@ class WaitDone:
     """How a blocking query ended.
 
     Attributes:
-        wait: The wait.
-        result: What the query answers now.
-        timed_out: Whether the time was over before anything changed.
-        reset: Whether the store was replaced: forget the old index.
+        wait: The wait ID.
+        result: The current result of the query.
+        timed_out: Whether the timeout expired before anything changed.
+        reset: Whether the store was replaced: if so, discard the old index.
     """
 
     wait: int

@@ -1,4 +1,4 @@
-"""One blocking query: what it reads, and whether its answer may be new.
+"""One blocking query: what it reads, and whether its result may have changed.
 
 Source: Consul agent/blockingquery.
 """
@@ -22,12 +22,12 @@ class Wait:
 
     Attributes:
         id: Its id.
-        query: What to answer.
+        query: The read to execute.
         spec: The keys that it selects, as a watch.
-        index: A change with a greater revision is news.
+        index: A change with a greater revision completes the wait.
         actor: As in `WatchSpec`.
-        is_ready: Whether there was news, or the time is over.
-        timed_out: Whether the time was over first.
+        is_ready: Whether a change occurred or the timeout expired.
+        timed_out: Whether the timeout expired before any change.
         is_reset: Whether the store was replaced.
         pending: Always empty.
         room: Always 0, so that `notify` is called for every change.
@@ -45,7 +45,7 @@ class Wait:
     room: int = 0
 
     def notify(self, _sequence: int, change: Change) -> bool:
-        """Note a change of a key that the query selects; return whether there was news."""
+        """Record a change to a key that the query selects; return whether the wait is ready."""
         self.is_ready = self.is_ready or change[REVISION] > self.index
         return self.is_ready
 

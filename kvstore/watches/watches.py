@@ -1,12 +1,13 @@
 """Watches and blocking queries: which changes are reported, and when. Local, never replicated.
 
-A hub gets every applied command, finds the watches of the changed keys, and is polled. It has no
-callbacks and copies nothing: a watch is a place in the history that all share, with a bounded
-number of changes that wait. The guarantees are etcd's: events are ordered, unique, complete within
-the history, whole for each revision (unless that is too large, and then marked), resumable
-from any revision, and a progress mark promises that everything up to it was reported.
+A hub receives every applied command, finds the watches of the changed keys, and is polled for
+events. It has no callbacks and copies nothing: a watch is a position in the shared history, plus a
+bounded queue of changes. The guarantees are etcd's. Events are ordered, unique, and complete within
+the history. A batch holds whole revisions, unless a revision is too large and is marked as a
+fragment. A watch can resume from any revision. A progress mark guarantees that everything up to its
+revision was reported.
 
-Time is the caller's monotonic clock, for progress marks and the ends of waits only.
+Time comes from the caller's monotonic clock, and is used only for progress marks and wait timeouts.
 
 Source: etcd server/storage/mvcc/watchable_store.go, doc "KV API guarantees"; Consul
 agent/blockingquery; ZooKeeper's one-shot triggers (`once`).
@@ -45,7 +46,7 @@ from kvstore.watches.wait import Query, Wait, selected_by
 #: A watch or a wait, as the hub holds it.
 Watcher: TypeAlias = WatchCursor | Wait
 
-#: Once so many changes were published, they are distributed to watches.
+#:Published changes are distributed to watches once this many have accumulated.
 GATHER: Final = 256
 
 
@@ -54,7 +55,7 @@ class Watches:
 
     Args:
         store: The store.
-        watches_max: Watches and waits at most; 1 or more.
+        watches_max: Maximum number of watches and waits; 1 or more.
 
     Raises:
         TypeError: `store` is not a Store, or `watches_max` not a whole number.
@@ -78,10 +79,10 @@ class Watches:
         self._all: dict[int, Watcher] = {}
         # Invariant: greater than every id that was ever used.
         self._next_id = 1
-        # Ids of watches with something to poll, in the order in which it came.
+        # IDs of watches with something to poll, in the order in which they became ready.
         self._ready: dict[int, None] = {}
-        # Changes that were published and not distributed yet; kept here, as the history may forget
-        # them before.
+        # Changes that were published but not distributed yet. They are kept here because the
+        # history may discard them first.
         self._gathered: list[Change] = []
         self._end = store.state.tree.history.sequence
         self._newest = store.state.newest
@@ -105,14 +106,14 @@ class Watches:
         return self._timers[0][0] if self._timers else None
 
     def ready(self) -> tuple[int, ...]:
-        """Return the ids with something to poll, in the order in which they got it."""
+        """Return the IDs with something to poll, in the order in which they became ready."""
         self._distribute()
         return tuple(self._ready)
 
     def progress(self, watch: int) -> int:
-        """Return the revision up to which everything was reported: to resume with `+ 1`.
+        """Return the revision up to which everything was reported; resume from the next one.
 
-        For a watch whose next batch is "lost" it may be an earlier one, down to 0.
+        For a watch whose next batch is "lost", the result may be an earlier revision, or 0.
 
         Raises:
             UnknownWatch: There is no such watch, or it is a wait, which has no progress.
@@ -126,14 +127,14 @@ class Watches:
     # --- inputs
 
     def publish(self, applied: Applied) -> None:
-        """Note an applied command; publish each once and in order.
+        """Record an applied command; publish each command once and in order.
 
-        Cheap: changes are distributed by the next query, or when `GATHER` of them wait. Those that
-        were not published by then are found in the history.
+        This call is cheap: changes are distributed at the next query, or once `GATHER` changes have
+        accumulated. Changes not published by then are read from the history.
 
         Raises:
             TypeError: `applied` is not what `Store.apply` returned.
-            ValueError: It is from another store than that of the hub: see `reset`.
+            ValueError: `applied` comes from a different store than the hub's: see `reset`.
         """
         try:
             changes = applied.changes
@@ -148,7 +149,7 @@ class Watches:
                 self._distribute()
 
     def watch(self, spec: WatchSpec, now: float, *, id: int | None = None) -> int:  # noqa: A002
-        """Begin a watch, and return its id.
+        """Start a watch, and return its ID.
 
         Args:
             spec: What to watch, and how. If `from_revision` is not above the floor of the history,
@@ -195,16 +196,19 @@ class Watches:
         actor: Actor = None,
         id: int | None = None,  # noqa: A002
     ) -> int:
-        """Begin a blocking query, and return its id: it is ready when its answer may be new.
+        """Start a blocking query, which is ready when its result may have changed; return its ID.
 
         Args:
-            query: What to answer.
-            index: The index of an earlier answer: any change after it is news. -1 is ready at
-                once. If the store has not reached it, the query waits for that, as in Consul: after
-                restoring a backup pass a `timeout`, and go on from the answer's index.
+            query: The read to execute.
+            index: The index of an earlier result; any later change completes the wait. With -1, the
+                wait is ready immediately. If the store has not reached the index, the query waits
+                until it does, as in Consul. After restoring a backup, therefore, pass a `timeout`
+                and continue from the index of the result.
             now: Seconds on the caller's clock.
-            timeout: Seconds after which there is an answer in any case, 0 or more; None for never.
-            actor: As in `WatchSpec`. A query that it may not read is ready at once, and refused.
+            timeout: Seconds after which the wait completes even without a change; 0 or more, or
+                None for no timeout.
+            actor: As in `WatchSpec`. If the actor lacks permission, the wait is ready immediately
+                and its result is a refusal.
             id: Its id, 0 or more, or None for the next.
 
         Raises:
@@ -236,7 +240,7 @@ class Watches:
         return id_
 
     def cancel(self, id: int) -> None:  # noqa: A002
-        """End a watch or a wait; what was not polled is dropped.
+        """Cancel a watch or a wait, and drop anything that was not polled.
 
         Raises:
             UnknownWatch: There is no watch or wait with this id.
@@ -247,11 +251,11 @@ class Watches:
     def poll(self, id: int, *, events_max: int = 1000) -> WatchBatch | WaitDone | None:  # noqa: A002
         """Return what a watch or a wait reports next, or None if there is nothing.
 
-        A final batch, and the end of a wait, are the last: the id is free then.
+        After a final batch or a `WaitDone`, the ID is free again.
 
         Args:
             id: The watch or the wait.
-            events_max: Events at most, 1 or more.
+            events_max: Maximum number of events, 1 or more.
 
         Raises:
             UnknownWatch: There is no watch or wait with this id.
@@ -276,7 +280,7 @@ class Watches:
         return batch
 
     def reset(self, store: Store) -> None:
-        """Go on with another store, after a restore: watches are lost, waits are ready.
+        """Switch to another store after a restore: watches become lost and waits become ready.
 
         Raises:
             TypeError: `store` is not a Store.
@@ -294,7 +298,7 @@ class Watches:
                 watcher.lose()
 
     def handle_timeout(self, now: float) -> None:
-        """End the waits whose time is over, and have quiet watches report their progress.
+        """Complete the waits that timed out, and queue progress marks for idle watches.
 
         Raises:
             TypeError: `now` is not a number.
@@ -318,7 +322,8 @@ class Watches:
                 watcher.mark = True
                 self._ready[id_] = None
             watcher.reported = False
-            # At least the next float above the time: a shorter interval would fire again at once.
+            # Use at least the next float after `now`: a shorter interval would fire again
+            # immediately.
             self._arm(id_, max(self._now + interval, nextafter(self._now, inf)))
         self._drop_stale()
 
@@ -346,7 +351,7 @@ class Watches:
             )
 
     def _distribute(self) -> None:
-        """Hand the changes since the last time to the watches of their keys."""
+        """Deliver the changes since the last call to the watches of their keys."""
         history = self._store.state.tree.history
         changes, self._gathered = self._gathered, []
         first, self._end = self._end, history.sequence
@@ -389,7 +394,7 @@ class Watches:
         for sequence, change in enumerate(changes, first):
             record = change[NEW] or change[OLD]
             number = record[DIRECTORY]  # type: ignore[index]  # one of the two is there
-            # Those of all keys in the directory; UNKNOWN until they are looked up, None if its keys
+            # The watches of the whole directory; UNKNOWN until they are looked up, None if its keys
             # may lie in deeper directories, which have no number.
             watches = remembered[number + 1]
             if has_more or not watches:
@@ -411,7 +416,7 @@ class Watches:
                     ready[watcher.id] = None
 
     def _catch_up(self, first: int) -> None:
-        """Have every watch and wait look for news, as unpublished changes were forgotten."""
+        """Make every watch and wait check for changes, as unpublished changes were compacted."""
         for id_, watcher in self._all.items():
             if isinstance(watcher, Wait):
                 if self._is_news(watcher):
@@ -442,7 +447,7 @@ class Watches:
         return spec.prefix == directory or tree.index_between(low, high, directory) > wait.index
 
     def _is_denied(self, wait: Wait) -> bool:
-        """Return whether a query would be refused: its end must not reveal what it waits for."""
+        """Return whether a query would be refused; its timing must not reveal a change."""
         state = self._store.state
         if isinstance(wait.actor, Unrestricted) or not state.guarded:
             return False
