@@ -1,32 +1,32 @@
-"""Raft consensus as a pure state machine: replicated logs without sockets, disk, clock or threads.
+"""Raft consensus as a sans-I/O state machine: no sockets, disk, clock or threads.
 
-You own the transport, the disk and the time; `Raft` owns the protocol. Its contract:
+The caller provides the transport, the disk and the time; `Raft` implements the protocol:
 
 - **Inputs** (`receive`, `persisted`, `handle_timeout`, `propose`, `read`, ...) take `now`, seconds
   on any monotonic clock, as their last positional argument; options follow it. They return
   nothing, or a handle.
 - **`poll()`** returns one output at a time until None. Outputs are effects for the driver
   (`SendMessage`, `Persist`) and events for the application, in the order in which they happened.
-  The protocol does the same whenever you poll. What is new between two polls travels together: a
-  thousand proposals are one `Persist`, one message to each follower, one `EntriesCommitted`.
-- **`Persist`** has to be written and reported by `persisted(seq, now)`. Outputs that depend on it
-  are held back until then: any message may be sent at once, and a forgotten report stalls the
-  server, but never loses anything.
+  The time of a poll does not affect the protocol. Work between two polls is batched: a thousand
+  proposals are one `Persist`, one message to each follower, one `EntriesCommitted`.
+- **`Persist`** must be written to disk and reported with `persisted(seq, now)`. Outputs that depend
+  on it are withheld until then, so every returned message may be sent immediately. A missing report
+  stalls the server, but never loses data.
 - **`next_timeout()`** is when `handle_timeout` is due, or None; early calls change nothing.
-- **Peers can't make it raise.** A message that can't be handled is dropped, counted and reported
-  (`MessageRejected`). A caller's mistake raises an error before anything has changed.
-- **The same inputs give the same outputs**: all chance comes from the `rng` passed in, which is
-  `Random()` where a service runs, and a seeded one in tests.
-- **Everything ends in an outcome**: proposals are committed, lost or unknown; reads are ready or
+- **Peer input never raises.** A message that cannot be handled is dropped, counted and reported
+  (`MessageRejected`). A caller's mistake raises an exception before any state changes.
+- **Behaviour is deterministic**: all randomness comes from the `rng` argument. Pass `Random()` in
+  production and a seeded generator in tests.
+- **Every request has an outcome**: proposals are committed, lost or unknown; reads are ready or
   failed; changes and transfers succeed or fail.
 
 Messages are objects; `raft.codec` converts them to bytes and back. `raft.wal` stores the log and
 streams large snapshots, `raft.sessions` applies each command of a client once, and `raft.promotion`
 reports when a learner has caught up. `raft.groups` runs many groups in one process.
 
-Where to look: `raft.raft` has all inputs and queries, `raft.outputs` all outputs,
-`raft.messages` what servers say to each other. `raft.server` is the paper, a section to a module;
-`raft.membership` has configurations and quorums, `raft.testing` a simulator for what you build.
+`raft.raft` has all inputs and queries, `raft.outputs` all outputs, and `raft.messages` the messages
+between servers. `raft.server` implements the Raft paper, one module per section. `raft.membership`
+has configurations and quorums, and `raft.testing` has a simulator.
 
 >>> from random import Random
 >>> from raft import Config, Configuration, EntriesCommitted, Persist, Raft
@@ -200,7 +200,7 @@ __all__ = [
     "UpdateMember",
 ]
 
-# Names are loaded when they are first used: who needs one module doesn't wait for all.
+# Names are imported on first use, so that importing one module does not import all of them.
 _HOMES = {
     "config": ("Config",),
     "entries": (

@@ -1,6 +1,6 @@
-"""Checks of the arguments that the application passes to a machine, before anything changes.
+"""Validation of the arguments that the application passes to `Raft`, before any state changes.
 
-Knows nothing of the machine. Most checks return the argument in the form that the machine keeps.
+Most checks return the argument in the form in which `Raft` stores it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ types before `check_time` can say what is wrong."""
 
 
 def check_type(value: object, kind: type, name: str) -> None:
-    """Refuse an argument that is not of its type."""
+    """Raise `TypeError` if an argument has the wrong type."""
     if not isinstance(value, kind):
         raise TypeError(f"{name} must be a {kind.__name__}, not {type(value).__name__}")
 
@@ -40,7 +40,7 @@ def check_time(now: Time) -> float:
 
 
 def check_stored(stored: Stored) -> Stored:
-    """Return what was read from disk; its parts must have the right types."""
+    """Return the stored state after checking the types of its fields."""
     check_type(stored, Stored, "stored")
     check_type(stored.hard_state, HardState, "stored.hard_state")
     check_type(stored.entries, Entries, "stored.entries")
@@ -63,7 +63,7 @@ def check_payload(payload: bytes, size_max: int) -> int:
 
 
 def check_payloads(payloads: Sequence[bytes], size_max: int) -> tuple[tuple[bytes, ...], int]:
-    """Return proposals and their size; there must be at least one, each valid by `check_payload`.
+    """Return the payloads and their total size; check each, and require at least one.
 
     Raises:
         ProposalDropped: One of `payloads` is too large.
@@ -83,7 +83,7 @@ def check_payloads(payloads: Sequence[bytes], size_max: int) -> tuple[tuple[byte
 
 
 def check_message(message: object) -> None:
-    """Refuse an object that is not a message."""
+    """Raise `TypeError` if an object is not a message."""
     if not hasattr(message, "term"):
         hint = ""
         if isinstance(message, bytes):
@@ -94,7 +94,7 @@ def check_message(message: object) -> None:
 
 
 def check_change(change: Change | Iterable[SingleChange]) -> Change:
-    """Return a change; a list of single changes is made into one."""
+    """Return a `Change`; a list of single changes is converted to one."""
     if isinstance(change, Change):
         return change
     if isinstance(change, (str, bytes)) or not isinstance(change, Iterable):

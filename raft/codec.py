@@ -1,20 +1,21 @@
-"""Messages and entries as bytes: a versioned msgpack array each.
+"""Encoding of messages and entries, each as a versioned msgpack array.
 
-Owns the mapping between `raft.messages` and bytes. Optional: the machine works on messages,
-and another codec may carry them. Knows nothing of sockets or frames: one call, one message.
+This codec is optional: `Raft` works on message objects, and any codec may carry them. It does no
+framing: one call encodes or decodes one message.
 
-A message is `[version, kind, to, source, term, fields...]`, fields in the order of its
-constructor; entries are the columns of `raft.packing`. The cluster ID and the supplement of
-`raft.packing` follow, if there are any. What a receiver does not know:
-- a version or a kind: the message is refused. A change that nobody may overlook needs a new one;
-- further elements: they are ignored. A later release may append an element that earlier ones
-  can do without; its default stands for it in their messages;
-- a value of an enumeration: the message is refused.
+A message is `[version, kind, to, source, term, fields...]`, fields in the order of its constructor;
+entries are the columns of `raft.packing`. The cluster ID and the supplement of `raft.packing`
+follow, if there are any. A receiver handles unknown data as follows:
+- unknown version or kind: the message is rejected. A change that receivers must not ignore needs a
+  new version or kind;
+- extra elements: they are ignored. A later release may append an optional element, and uses its
+  default for messages from earlier releases;
+- unknown enumeration value: the message is rejected.
 
-No length in the bytes is trusted: decoding allocates at most twenty times their size and half a
-megabyte, takes time in proportion to their size, and raises only `DecodeError`.
-An error names the type of a wrong value, never the value itself: printing a value that a stranger
-made can take any time and end in a `RecursionError`.
+Length fields are not trusted: decoding allocates at most twenty times the input size plus half a
+megabyte, takes linear time, and raises only `DecodeError`. An error names the type of a wrong
+value, never the value itself, because formatting an untrusted value can take unbounded time or
+raise `RecursionError`.
 """
 
 from __future__ import annotations
@@ -79,7 +80,7 @@ _DROPS = (None, *Drop)
 
 
 class DecodeError(RaftError):
-    """Bytes that are not a message of this version.
+    """The bytes are not a valid message of this version.
 
     Attributes:
         reason: A short stable word for counters: `too-large`, `malformed`, `version`, `kind`,
@@ -203,7 +204,7 @@ class _Layout:
         self.kind = kind
         self.get: Callable[[Message], tuple[Any, ...]] = attrgetter(*message.__match_args__)
         self.unpacks = [(at, field.unpack) for at, field in enumerate(fields, 2)]
-        # From the last field to the first: a field of several elements shifts all elements behind
+        # From the last field to the first: a field of several elements shifts all elements after
         # it.
         backwards = list(enumerate(fields, 2))[::-1]
         self.packs = [(at, field.pack) for at, field in backwards if field.pack is not None]
@@ -253,8 +254,8 @@ def decode(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Message:
     """Return the message that was encoded.
 
     Args:
-        data: From a peer, of any content.
-        size_max: Longer data is refused unread.
+        data: Untrusted bytes from a peer.
+        size_max: Longer data is rejected without being parsed.
 
     Raises:
         DecodeError: `data` is not a message of this version.
@@ -324,10 +325,10 @@ def _unpack(data: bytes, size_max: int) -> list[Any]:
 
 
 def encode_batch(messages: Iterable[tuple[str, Message]]) -> bytes:
-    """Return messages of several groups to one server as bytes: one datagram or frame for all.
+    """Encode the messages of several groups to one server as one datagram or frame.
 
     Args:
-        messages: Each with the name of its group, which is the driver's.
+        messages: The messages, each with the name that the driver gave its group.
     """
     return _frame([(group.encode(), encode(message)) for group, message in messages])
 
@@ -356,8 +357,8 @@ def decode_batch(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> list[tupl
     """Return the messages of several groups, each with the name of its group.
 
     Args:
-        data: From a peer, of any content.
-        size_max: Longer data is refused unread.
+        data: Untrusted bytes from a peer.
+        size_max: Longer data is rejected without being parsed.
 
     Raises:
         DecodeError: `data` is not a batch of this version, or a message in it is malformed.
@@ -376,7 +377,7 @@ def decode_batch(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> list[tupl
 
 
 def encode_entries(entries: Entries) -> bytes:
-    """Return entries as bytes, for a log of your own."""
+    """Return entries as bytes, for a custom log storage."""
     return _packed((VERSION, *pack_entries(entries)))
 
 
@@ -384,7 +385,7 @@ def decode_entries(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Entries
     """Return the entries that were encoded.
 
     Raises:
-        DecodeError: `data` is not entries of this version. Unknown elements are refused too.
+        DecodeError: `data` is not a valid encoding of this version, or has extra elements.
     """
     elements = _unpack(data, size_max)
     try:

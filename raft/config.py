@@ -1,10 +1,10 @@
-"""Every knob of a server, with its unit, default and origin, and which combinations make sense.
+"""The settings of a server, with their units, defaults and valid combinations.
 
-Owns validation: a `Config` that exists is usable. Knows nothing of the machine.
+The constructor validates all settings, so every `Config` instance is usable.
 
 Source: Raft dissertation chapters 3, 4, 6 and 9; etcd-io/raft Config, whose names are given where
-they differ. Traps that etcd's accepts (a limit of no bytes, leases without check-quorum) are
-refused here.
+they differ. Unsafe settings that etcd accepts (a limit of no bytes, leases without check-quorum)
+are rejected here.
 """
 
 from __future__ import annotations
@@ -47,28 +47,29 @@ _FIXED = ("lease_reads", "quiescence", "persists_max", "gated_messages_max")
 
 @frozen(kw_only=True)
 class Config:
-    """How one server behaves. Durations are seconds, sizes are bytes.
+    """The settings of one server. Durations are in seconds, and sizes are in bytes.
 
-    All servers of a cluster should agree on `election_timeout`, `check_quorum` and
-    `lease_reads`: leases are sound only if all wait as long as the leader believes.
+    All servers of a cluster should agree on `election_timeout`, `check_quorum` and `lease_reads`: a
+    lease is safe only if every voter waits as long as the leader assumes.
 
     Attributes:
-        election_timeout: How long a leader must be silent before anyone campaigns, and how long
-            a leader goes on without hearing from a quorum (E of the paper; ElectionTick).
-        election_timeout_max: Campaigns begin after a time drawn uniformly from
-            [`election_timeout`, this); 0 stands for twice `election_timeout`.
-        heartbeat_interval: Period of a leader's heartbeats; less than `election_timeout`, better
-            a tenth of it.
-        pre_vote: Whether a candidate asks first if it could win, without raising its term
-            (dissertation 9.6). Voters that hear from a leader refuse only with
-            `check_quorum`; without it a server that was cut off may depose the leader when it
-            comes back, if its log is up to date.
-        check_quorum: Whether a leader that hears from no quorum steps down, and whether servers
-            that hear from a leader refuse to vote (leader stickiness, dissertation 6.2 and 4.2.3).
-        lease_reads: Whether `read(lease=True)` is allowed. A server that restarts then refuses to
-            vote for one `election_timeout`: it may have promised that to a leader.
-        clock_drift_bound: By how much the fastest clock outruns the slowest, as a fraction;
-            leases are shorter by it.
+        election_timeout: Minimum time without contact from a leader before a server campaigns, and
+            maximum time that a leader continues without contact with a quorum (ElectionTick).
+        election_timeout_max: The randomized election timeout is uniform in [`election_timeout`,
+            `election_timeout_max`); 0 means twice `election_timeout`.
+        heartbeat_interval: Time between a leader's heartbeats. It must be less than
+            `election_timeout`; a tenth of that is recommended.
+        pre_vote: Whether a server checks that it could win an election before it increments its
+            term (dissertation 9.6). Voters in contact with a leader deny pre-votes only with
+            `check_quorum`; without it, a partitioned server whose log is up to date may depose the
+            leader when it reconnects.
+        check_quorum: Whether a leader steps down when it loses contact with a quorum, and whether
+            servers in contact with a leader deny votes (leader stickiness, dissertation 6.2 and
+            4.2.3).
+        lease_reads: Whether `read(lease=True)` is allowed. If so, a restarted server denies votes
+            for one `election_timeout`, because a leader's lease may depend on that.
+        clock_drift_bound: Maximum rate difference between the fastest and the slowest clock, as a
+            fraction. Leases are shortened accordingly.
         priority: A server refuses to vote for a candidate of a lower priority, unless the
             candidate's log is longer. A hint for liveness only (as in raft-rs).
         priority_transfer: Whether a leader transfers leadership to the voter with the highest
@@ -76,45 +77,48 @@ class Config:
         reuse_ids: Whether the ID of a removed server may be added again. That is safe only if the
             server returns with its disk intact. Use the same value on all servers.
         disk_timeout: A leader steps down if its disk finishes no write for this long while the
-            followers commit entries without it; 0 stands for four times `election_timeout`.
-            While the leader writes a snapshot, the timeout is one second longer for each 10 MB.
+            followers commit entries without it; 0 means four times `election_timeout`. While the
+            leader writes a snapshot, the timeout is one second longer for each 10 MB.
         append_size_max: Maximum size of a message with entries or with a snapshot chunk, as
             `raft.codec.encode` returns it (MaxSizePerMsg). A single larger entry is sent alone. A
             limit below 512 counts only the payloads of entries.
-        append_entries_max: Entries in one message.
-        inflight_messages_max: Unanswered messages with entries to one follower
+        append_entries_max: Maximum number of entries in one message.
+        inflight_messages_max: Maximum number of unacknowledged messages with entries per follower
             (MaxInflightMsgs).
-        inflight_size_max: Bytes of entries in them; at least `append_size_max`.
-        uncommitted_size_max: Bytes of proposals that wait on the leader to be committed and
-            durable there. If none waits, any size is accepted (MaxUncommittedEntriesSize).
-            A follower accepts no more entries either while so many wait for its disk.
-        uncommitted_entries_max: Entries that wait likewise.
-        gated_messages_max: Messages that wait for a write; further ones are dropped, as if the
-            network had lost them. At least `persists_max`.
-        payload_size_max: Bytes of one proposal.
-        committed_entries_max: Entries in one `EntriesCommitted`.
-        forwarding: Whether this server may forward proposals, and as the leader accepts others'.
-            A forwarded one can be applied twice if the network duplicates it: use sessions.
-        forwarded_max: Forwarded proposals that wait for their outcome.
-        reads_max: Reads that wait for their answer.
-        read_timeout: After this a read fails; 0 stands for twice `election_timeout`.
-        forward_timeout: After this the outcome of a forwarded proposal is unknown; 0 stands for
-            four times `election_timeout`.
-        transfer_timeout: After this a transfer of leadership is given up; 0 stands for
+        inflight_size_max: Maximum size of the entries in those messages; at least
+            `append_size_max`.
+        uncommitted_size_max: Maximum size of the proposals that are not yet both committed and
+            durable on the leader (MaxUncommittedEntriesSize). If there are none, a proposal of any
+            size is accepted. A follower also stops accepting entries while this many bytes wait for
+            its disk.
+        uncommitted_entries_max: The same limit as a number of entries.
+        gated_messages_max: Maximum number of messages that wait for a disk write; further messages
+            are dropped, like network losses. At least `persists_max`.
+        payload_size_max: Maximum size of one proposal.
+        committed_entries_max: Maximum number of entries in one `EntriesCommitted`.
+        forwarding: Whether this server forwards proposals to the leader, and accepts forwarded
+            proposals as the leader. A forwarded proposal can be applied twice if the network
+            duplicates it; use `raft.sessions` to prevent that.
+        forwarded_max: Maximum number of pending forwarded proposals.
+        reads_max: Maximum number of pending reads.
+        read_timeout: Time after which a read fails; 0 means twice `election_timeout`.
+        forward_timeout: Time after which the outcome of a forwarded proposal is reported as
+            unknown; 0 means four times `election_timeout`.
+        transfer_timeout: Time after which a leadership transfer is aborted; 0 means
             `election_timeout`.
-        persists_max: Outstanding `Persist`s; further changes wait and join the next one.
-        trailing_entries: Entries that `compact` keeps in memory behind the snapshot, for slow
-            followers.
-        trailing_size_max: Bytes of entries that a leader's `compact` keeps beyond these, as long
-            as a follower that it hears needs them: one that is installing a snapshot, or catching
-            up behind it. If more comes in meanwhile, such a follower is sent one snapshot after
-            the other.
-        snapshot_chunk_size: Bytes of a snapshot in one message, as far as `append_size_max` allows.
-        snapshot_chunks_max: Chunks of a snapshot under way to one follower.
+        persists_max: Maximum number of outstanding `Persist`s; further changes are batched into the
+            next `Persist`.
+        trailing_entries: Number of entries before the snapshot's end that `compact` keeps in memory
+            for slow followers.
+        trailing_size_max: Maximum size of the additional entries that a leader's `compact` keeps
+            for a responsive follower that is installing a snapshot or catching up after one. If the
+            log grows by more than this in the meantime, the follower receives one snapshot after
+            another.
+        snapshot_chunk_size: Size of a snapshot chunk, further limited by `append_size_max`.
+        snapshot_chunks_max: Maximum number of snapshot chunks in flight to one follower.
         snapshot_size_max: A follower rejects a larger snapshot as `snapshot too large`.
-        quiescence: Whether an idle leader may stop its heartbeats and its followers their
-            timers, as `quiesce` asks. The driver has then to report dead servers by
-            `unreachable`.
+        quiescence: Whether `quiesce` may stop the heartbeats of an idle leader and the timers of
+            its followers. The driver must then report failed servers with `unreachable`.
     """
 
     election_timeout: float = field(default=1.0, validator=_number(1e-6, 1e6))
@@ -170,7 +174,7 @@ class Config:
             )
 
     def check_reload(self, later: Config) -> None:
-        """Refuse a configuration to which a running server can't change from this one.
+        """Check that a running server can switch from these settings to the new ones.
 
         Raises:
             ValueError: `lease_reads`, `quiescence`, `persists_max` or `gated_messages_max` differ:
@@ -185,33 +189,33 @@ class Config:
 
     @property
     def election_timeout_limit(self) -> float:
-        """Upper end of the times that campaigns wait for, seconds."""
+        """The upper bound of the randomized election timeout, in seconds."""
         return self.election_timeout_max or 2 * self.election_timeout
 
     @property
     def lease_duration(self) -> float:
-        """How long a lease lasts, seconds from when its round of heartbeats was sent.
+        """The duration of a lease, in seconds from the start of its heartbeat round.
 
-        Source: dissertation 6.4.1: election timeout over clock drift bound.
+        Source: dissertation 6.4.1: election timeout divided by clock drift bound.
         """
         return self.election_timeout / (1 + self.clock_drift_bound)
 
     @property
     def disk_limit(self) -> float:
-        """How long a leader's disk may stall, seconds."""
+        """The effective `disk_timeout`, in seconds."""
         return self.disk_timeout or 4 * self.election_timeout
 
     @property
     def read_limit(self) -> float:
-        """How long a read may take, seconds."""
+        """The effective `read_timeout`, in seconds."""
         return self.read_timeout or 2 * self.election_timeout
 
     @property
     def forward_limit(self) -> float:
-        """How long the outcome of a forwarded proposal is waited for, seconds."""
+        """The effective `forward_timeout`, in seconds."""
         return self.forward_timeout or 4 * self.election_timeout
 
     @property
     def transfer_limit(self) -> float:
-        """How long a transfer of leadership may take, seconds."""
+        """The effective `transfer_timeout`, in seconds."""
         return self.transfer_timeout or self.election_timeout

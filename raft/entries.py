@@ -1,9 +1,9 @@
-"""Entries of the log, which are replicated, stored and handed to the application.
+"""Log entries, which are replicated, stored and delivered to the application.
 
-Owns `Entries`, a run of consecutive entries as one value: payloads in one tuple, terms as runs,
-and marks for entries that are not the application's (empty ones, configurations). So a batch
-of a thousand entries is one object that leader, followers, disk and application share, and no
-step of the protocol does work for each entry. Knows nothing of who sends or stores them.
+`Entries` represents consecutive entries as one value: the payloads in one tuple, the terms as runs,
+and marks for internal entries (empty entries and configurations). A batch of a thousand entries is
+therefore one object, shared by the leader, followers, storage and application, and no protocol step
+does per-entry work.
 """
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ index_of: Callable[[tuple[int, object]], int] = itemgetter(0)
 
 @frozen(order=True)
 class LogId:
-    """Where an entry stands: no two different entries ever have the same (log matching)."""
+    """The term and index of an entry, which identify it uniquely (Log Matching)."""
 
     term: int
     index: int
 
 
 class EntryKind(Enum):
-    """What an entry is for."""
+    """The type of an entry."""
 
     COMMAND = "command"
     """The application's."""
@@ -55,10 +55,10 @@ class Entry:
     """One entry of the log.
 
     Attributes:
-        term: Of the leader that made it, at least 1.
-        index: Its place, the first is 1.
-        payload: The command; for a configuration the context that was given with the change.
-        kind: What it is for.
+        term: The term of the leader that created the entry; at least 1.
+        index: The position in the log, starting at 1.
+        payload: The command; for a configuration, the context that was given with the change.
+        kind: The type of the entry.
         configuration: The configuration, if `kind` is `CONFIGURATION`.
     """
 
@@ -71,12 +71,12 @@ class Entry:
 
 @define
 class LogIds(Sequence[LogId]):
-    """The places of consecutive entries of one term, without an object for each.
+    """The `LogId`s of consecutive entries of one term, stored as a range.
 
     Attributes:
-        term: Their term.
-        first: Index of the first.
-        last: Index of the last.
+        term: The term of the entries.
+        first: Index of the first entry.
+        last: Index of the last entry.
     """
 
     term: int
@@ -98,17 +98,17 @@ class LogIds(Sequence[LogId]):
 
 
 class Entries(Sequence[Entry]):
-    """Consecutive entries of a log, as a value that is never changed.
+    """An immutable sequence of consecutive log entries.
 
     Attributes:
-        first_index: Index of the first; for no entries, where they would begin.
+        first_index: Index of the first entry; if there are none, the index that it would have.
         runs: First index and term of each run of one term, in order; () for no entries.
         payloads: The payload of each entry; b"" for empty ones, the context for configurations.
-        marks: Index and configuration of those that are not the application's, in order; the
-            configuration is None for empty entries.
-        size: Bytes of all payloads; configurations count for `CONFIGURATION_SIZE` more.
+        marks: Index and configuration of each internal entry, in order; the configuration is None
+            for empty entries.
+        size: Total size of the payloads, plus `CONFIGURATION_SIZE` for each configuration.
 
-    Iterating makes an `Entry` of each; `commands` is the fast way to the application's.
+    Iteration creates an `Entry` for each entry; `commands` is faster if you need only the commands.
     """
 
     __slots__ = ("first_index", "marks", "payloads", "runs", "size")
@@ -129,10 +129,10 @@ class Entries(Sequence[Entry]):
 
     @classmethod
     def of(cls, entries: Iterable[Entry]) -> Entries:
-        """Return single entries as one value.
+        """Combine `Entry` objects into one `Entries`.
 
         Raises:
-            ValueError: They are not consecutive, or terms fall.
+            ValueError: The indexes are not consecutive, or the terms decrease.
         """
         listed = list(entries)
         runs: list[TermRun] = []
@@ -152,16 +152,16 @@ class Entries(Sequence[Entry]):
 
     @property
     def last_index(self) -> int:
-        """Index of the last; one before `first_index` for no entries."""
+        """Index of the last entry; `first_index - 1` if there are no entries."""
         return self.first_index + len(self.payloads) - 1
 
     @property
     def last_term(self) -> int:
-        """Term of the last; 0 for no entries."""
+        """Term of the last entry; 0 if there are no entries."""
         return self.runs[-1][1] if self.runs else 0
 
     def term_at(self, index: int) -> int:
-        """Return the term of an entry, which must be one of these."""
+        """Return the term of an entry, which must be in this sequence."""
         assert self.first_index <= index <= self.last_index
         return self.runs[bisect_right(self.runs, index, key=index_of) - 1][1]
 
@@ -179,9 +179,9 @@ class Entries(Sequence[Entry]):
         return [pair for pair in numbered if pair[0] not in marked]
 
     def between(self, first: int, last: int) -> Entries:
-        """Return the entries from `first` to `last`, both included, which must be among these.
+        """Return the entries from `first` to `last` inclusive, which must be in this sequence.
 
-        The result is empty if `first` is above `last`, even outside of these.
+        The result is empty if `first` is above `last`, even if both are out of range.
         """
         if first == self.first_index and last == self.last_index:
             return self
@@ -195,7 +195,7 @@ class Entries(Sequence[Entry]):
         )
 
     def without_payloads(self) -> Entries:
-        """Return the same entries for a witness, which keeps their terms and configurations.
+        """Return these entries for a witness, with only their terms and configurations.
 
         Commands are marked as empty entries: a server that has them knows that there is nothing to
         apply, even before it learns that it is a witness.

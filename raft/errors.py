@@ -1,4 +1,4 @@
-"""The errors of this package. When one is raised, nothing has changed."""
+"""The exceptions of this package. A call that raises one has changed no state."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from enum import Enum
 
 
 class RaftError(Exception):
-    """Base of every refusal of this package."""
+    """Base class of the exceptions of this package."""
 
 
 class Drop(Enum):
     """Why a proposal or a change was dropped; the value is the text of the error.
 
-    New members go to the end: `raft.codec` writes the place of each.
+    Add new members at the end: `raft.codec` encodes a member by its position.
     """
 
     NOT_LEADER = "this server does not lead"
@@ -25,7 +25,7 @@ class Drop(Enum):
     DISK_BEHIND = "too much is proposed and not yet durable on the leader"
 
 
-#: What the caller can do, behind the reason.
+#: The remedy, which is appended to the reason.
 _ADVICE = {
     Drop.BACKLOG_FULL: ": wait for BacklogDrained",
     Drop.DISK_BEHIND: ": wait for BacklogDrained",
@@ -38,7 +38,7 @@ class ProposalDropped(RaftError):
     """A proposal or change that did not enter the log; it will never take effect.
 
     Attributes:
-        reason: Why.
+        reason: Why the proposal was dropped.
         leader: The leader, or None if it is not known here.
     """
 
@@ -50,7 +50,7 @@ class ProposalDropped(RaftError):
 
 
 class NotLeader(ProposalDropped):
-    """Only the leader can do this: the server `leader`, or None if it is not known here."""
+    """The request needs the leader. `leader` is its ID, or None if the leader is unknown."""
 
     def __init__(self, leader: str | None = None) -> None:
         super().__init__(Drop.NOT_LEADER, leader)
@@ -59,10 +59,10 @@ class NotLeader(ProposalDropped):
 
 
 class ChangePending(RaftError):
-    """An earlier change of the configuration is not yet applied here.
+    """This server has not yet applied an earlier configuration change.
 
     Attributes:
-        index: The next change has to wait until the log is applied up to here.
+        index: The next change has to wait until the log is applied up to this index.
     """
 
     def __init__(self, index: int) -> None:
@@ -71,11 +71,11 @@ class ChangePending(RaftError):
 
 
 class ConfigurationMismatch(RaftError):
-    """The configuration in force is not the configuration that the caller expected.
+    """The current configuration is not the one that the caller expected.
 
     Attributes:
         expected: Index of the configuration that the caller named.
-        actual: Index of the configuration that is in force.
+        actual: Index of the current configuration.
     """
 
     def __init__(self, expected: int, actual: int) -> None:
@@ -85,7 +85,7 @@ class ConfigurationMismatch(RaftError):
 
 
 class ReadRefused(RaftError):
-    """A read that was not begun.
+    """A read was rejected before it started.
 
     Attributes:
         leader: The leader, or None if it is not known here.
@@ -97,15 +97,15 @@ class ReadRefused(RaftError):
 
 
 class TransferRefused(RaftError):
-    """A transfer of leadership that was not begun, with the reason as its text."""
+    """A leadership transfer was rejected before it started; the message gives the reason."""
 
 
 class UnknownSequence(RaftError):
-    """`persisted` named a `Persist` that was never handed out."""
+    """`persisted` was called for a `Persist` that `poll` has not returned."""
 
 
 class CompactionRefused(RaftError):
-    """A snapshot of entries that were not handed out yet, or not later than the last snapshot."""
+    """The snapshot's index is not yet applied, or is not above the last snapshot's index."""
 
 
 class AlreadyBootstrapped(RaftError):
@@ -113,8 +113,8 @@ class AlreadyBootstrapped(RaftError):
 
 
 class CampaignRefused(RaftError):
-    """This server may not campaign now, with the reason as the text."""
+    """This server cannot start an election now; the message gives the reason."""
 
 
 class StoredInvalid(RaftError):
-    """What was read from disk contradicts itself, with the reason as the text."""
+    """The stored state is inconsistent; the message gives the reason."""

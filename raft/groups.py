@@ -47,7 +47,7 @@ class SendFrame:
 
 @frozen
 class GroupOutput:
-    """An output of one group's machine, other than `SendMessage` and `Persist`."""
+    """An output of one group's state machine, other than `SendMessage` and `Persist`."""
 
     group: str
     output: Any
@@ -75,7 +75,7 @@ Output: TypeAlias = SendFrame | PersistGroups | GroupOutput | UnknownGroup | Fra
 
 
 class Machine(Protocol):
-    """One group's server: a `Raft`, or a machine that has its `Raft` in the attribute `raft`."""
+    """One group's server: a `Raft`, or a state machine that has a `Raft` attribute `raft`."""
 
     def poll(self) -> Any:
         """See `Raft.poll`."""
@@ -181,7 +181,7 @@ class Groups(Generic[_M]):
         return group in self._groups
 
     def __getitem__(self, group: str) -> _M:
-        """Return a group's machine, for queries and requests; the next `poll` polls it.
+        """Return a group's state machine, for queries and requests; the next `poll` polls it.
 
         Look the machine up for each request instead of keeping it: an input that bypasses this
         method goes unnoticed. Never call the machine's `poll`.
@@ -192,8 +192,8 @@ class Groups(Generic[_M]):
         """Add a group, whose machine was created from `GroupStorage.stored(group)`.
 
         Raises:
-            ValueError: The name is taken or invalid, the machine's server ID differs from that of
-                the other groups, or the machine cannot sleep although `idle_timeout` is set.
+            ValueError: The name is taken or invalid, the machine's server ID differs from the other
+                groups' server ID, or the machine cannot sleep although `idle_timeout` is set.
         """
         check_id(group)
         raft: Any = getattr(machine, "raft", machine)

@@ -1,25 +1,25 @@
-"""What servers say to each other: one slotted class for each message, in the paper's words.
+"""The messages between servers, one slotted class each, named as in the Raft paper.
 
-Owns the shapes. Knows nothing of bytes (`raft.codec`) or of what a message does to its receiver.
-Messages are made on the hottest paths, so they are not frozen; treat them as immutable. Nothing
-checks the types of their fields: decoding has to (`raft.codec` does). Any values are safe then.
+Messages are created on hot paths, so they are not frozen; treat them as immutable. `Raft` does not
+check the types of their fields, so the decoder must (`raft.codec` does). Any value of the correct
+type is safe.
 
-To add a message, write its class, append it to `Message`, give its fields a form in `raft.codec`
-and its effect a place in `raft.server.server.HANDLERS`. Earlier releases drop it.
+To add a message, write its class, append it to `Message`, define its encoding in `raft.codec`, and
+add its handler to `raft.server.server.HANDLERS`. Earlier releases drop it.
 
-Every message has `to` and `source`, ids of servers, and `term`: the sender's term, except
-- `RequestPreVote`, which carries the term that its sender would campaign in, and the grant of one,
-  which repeats that;
-- `Propose`, `ReadIndex` and `TransferLeadership`, which are requests of clients passed on by a
-  follower and carry 0: no term makes them stale.
+Every message has the server IDs `to` and `source`, and `term`. That is the sender's term, except in
+- `RequestPreVote`, which carries the term in which its sender would campaign, and a granted
+  `RequestPreVoteResponse`, which repeats that term;
+- `Propose`, `ReadIndex` and `TransferLeadership`, which are client requests forwarded by a
+  follower. They carry term 0 and are never stale.
 
 Every message also has `cluster_id`: the sender's cluster, or "" if it is unknown. It is not listed
 in `fields` and is ignored by comparisons. A custom codec should carry it and set the attribute.
 
-Names are the paper's, shorter where they stand in a message of their own: `prev_index` is its
-prevLogIndex, `commit` its leaderCommit, `last_index` of a request for a vote its lastLogIndex,
-`index` and `index_term` of a snapshot its lastIncludedIndex and lastIncludedTerm. An answer says
-`rejected` where the paper's says not success, and `granted` for voteGranted.
+Some field names are shorter than in the paper: `prev_index` is prevLogIndex, `commit` is
+leaderCommit, `last_index` in a vote request is lastLogIndex, and `index` and `index_term` in a
+snapshot are lastIncludedIndex and lastIncludedTerm. In responses, `rejected` is the negation of
+success, and `granted` is voteGranted.
 
 Source: Raft paper figure 2 and figure 13; dissertation 3.10, 6.4 and 9.6; etcd-io/raft raft.proto.
 """
@@ -41,9 +41,9 @@ _NO_CLUSTER_ID: Any = ""
 
 
 class Refusal(Enum):
-    """Why a vote was not granted; the member `NONE` stands for one that was.
+    """Why a vote was denied; `NONE` means that the vote was granted.
 
-    New members go to the end: `raft.codec` writes the place of each.
+    Add new members at the end: `raft.codec` encodes a member by its position.
     """
 
     NONE = ""
@@ -68,11 +68,11 @@ class _Message:
 
 
 class AppendEntries(Value):
-    """The leader's entries, and what they follow; without entries a probe.
+    """Entries from the leader. A message without entries is a probe.
 
     Attributes:
-        prev_index: Index of the entry before them.
-        prev_term: Its term.
+        prev_index: Index of the entry that precedes `entries`.
+        prev_term: Term of that entry.
         entries: The entries.
         commit: The leader's commit index.
     """
@@ -102,17 +102,17 @@ class AppendEntries(Value):
 
 
 class AppendEntriesResponse(Value):
-    """How far a follower's log is durable, or that it lacks the entry before those sent.
+    """A follower's acknowledgement of durable entries, or its report of a log mismatch.
 
     Attributes:
         rejected: Whether the log did not match.
-        index: If accepted, the last index up to which the follower's durable log is the
+        index: If accepted, the last index up to which the follower's durable log matches the
             leader's; if rejected, the `prev_index` that didn't match.
-        hint_index: If rejected, where the leader should look next: the follower's last index at
-            or before `index` whose term is not above `prev_term`.
+        hint_index: If rejected, where the leader should probe next: the follower's last index at or
+            before `index` whose term is not above `prev_term`.
         hint_term: If rejected, the term of that entry; 0 if unknown.
-        regressed: Whether the follower lost entries that it had acknowledged; then `index` is
-            up to where it has them for sure.
+        regressed: Whether the follower lost entries that it had acknowledged; if so, `index` is the
+            last index that it is certain to have.
     """
 
     __match_args__ = (
@@ -151,16 +151,17 @@ class AppendEntriesResponse(Value):
 
 
 class Heartbeat(Value):
-    """The leader is alive, and so much is committed of what the receiver has.
+    """The leader's periodic message, which maintains its leadership and carries a commit index.
 
     Attributes:
-        commit: At most what the receiver is known to have (or it would commit a conflict).
-        match: What the receiver is known to have: it acknowledged that in this term. If it lacks
-            any of that, it lost a part of its log.
-        round: Number of the round of heartbeats within the term, which the answer repeats; 0 if
-            no answer is wanted and only `commit` is news.
-        quiesce: Whether the leader falls silent: the receiver stops its timer if it has
-            everything.
+        commit: The commit index, limited to `match` so that the receiver cannot commit a
+            conflicting entry.
+        match: The last index that the receiver acknowledged in this term. A receiver with a shorter
+            log has lost entries.
+        round: Number of the heartbeat round within the term, which the response repeats; 0 if the
+            message only updates `commit` and needs no response.
+        quiesce: Whether the leader is stopping its heartbeats. If so, an up-to-date receiver stops
+            its election timer.
     """
 
     __match_args__ = ("to", "source", "term", "commit", "match", "round", "quiesce")
@@ -189,7 +190,7 @@ class Heartbeat(Value):
 
 @attrs.define
 class HeartbeatResponse(_Message):
-    """A heartbeat was heard.
+    """The response to `Heartbeat`.
 
     Attributes:
         round: The heartbeat's round; 0 in an unsolicited response, which wakes a sleeping leader.
@@ -208,9 +209,9 @@ class _Candidacy(_Message):
 
     Attributes:
         last_index: Index of the candidate's last entry.
-        last_term: Its term.
+        last_term: Term of that entry.
         commit: The candidate's commit index.
-        commit_term: Term of the entry there: the receiver commits it too if it has that entry.
+        commit_term: Term of the entry at `commit`. A receiver that has that entry commits it too.
         priority: The candidate's priority.
     """
 
@@ -223,13 +224,13 @@ class _Candidacy(_Message):
 
 @attrs.define
 class _Vote(_Message):
-    """The fields about a voter that both answers have.
+    """The fields that vote and pre-vote responses share.
 
     Attributes:
         granted: Whether the candidate gets the vote, or would get it.
-        refusal: Why it does not.
+        refusal: Why the vote was denied.
         commit: The voter's commit index.
-        commit_term: Term of the entry there.
+        commit_term: Term of the entry at `commit`.
     """
 
     granted: bool
@@ -240,11 +241,11 @@ class _Vote(_Message):
 
 @attrs.define
 class RequestVote(_Candidacy):
-    """A candidate asks for a vote. It leaves only when all that it claims is durable.
+    """A candidate's vote request. It is sent only once the term and log it reports are durable.
 
     Attributes:
-        transfer: Whether the leader asked for it. Voters then grant it although they still hear
-            from a leader.
+        transfer: Whether the election is a leadership transfer. Voters then consider the request
+            even if they are in contact with a leader.
     """
 
     transfer: bool = False
@@ -252,29 +253,29 @@ class RequestVote(_Candidacy):
 
 @attrs.define
 class RequestVoteResponse(_Vote):
-    """An answer to `RequestVote`."""
+    """The response to `RequestVote`."""
 
 
 @attrs.define
 class RequestPreVote(_Candidacy):
-    """A server asks who would vote for it in `term`, which it has not begun yet."""
+    """A query whether the receiver would vote for the sender in the future term `term`."""
 
 
 @attrs.define
 class RequestPreVoteResponse(_Vote):
-    """An answer to `RequestPreVote`: a grant has the request's term, a refusal the voter's own."""
+    """The response to `RequestPreVote`; a grant has the request's term, a denial the voter's."""
 
 
 @attrs.define
 class InstallSnapshot(_Message):
-    """A part of the leader's snapshot, for a follower that is behind the log's start.
+    """A chunk of the leader's snapshot, for a follower that needs compacted entries.
 
     Attributes:
         index: Last index that the snapshot covers.
-        index_term: Term of the entry there.
-        configuration: The configuration in force there.
-        configuration_index: Index of the entry that brought it.
-        size: Bytes of the whole snapshot.
+        index_term: Term of the entry at `index`.
+        configuration: The configuration as of `index`.
+        configuration_index: Index of the entry with that configuration.
+        size: Size of the whole snapshot.
         checksum: CRC-32 of the whole snapshot.
         offset: Where the chunk begins.
         chunk: The bytes; fewer than the leader's chunk size only at the end.
@@ -297,9 +298,9 @@ class InstallSnapshotResponse(_Message):
     The follower confirms the whole snapshot by an accepting `AppendEntriesResponse`.
 
     Attributes:
-        index: That of the snapshot.
-        offset: Bytes that the follower has from the beginning; where to go on.
-        refused: Whether it can't take this snapshot at all (too large, damaged).
+        index: The snapshot's index.
+        offset: Number of bytes received so far, which is the offset of the next chunk.
+        refused: Whether the follower rejects the whole snapshot (too large, or damaged).
     """
 
     index: int
@@ -309,11 +310,11 @@ class InstallSnapshotResponse(_Message):
 
 @attrs.define
 class TimeoutNow(_Message):
-    """The leader asks the receiver to campaign at once: leadership is transferred to it.
+    """The leader's request that the receiver campaign immediately, to transfer leadership.
 
     Attributes:
         index: Index of the last entry that the leader sent. If the message overtook entries, the
-            receiver waits for them, as it would not be elected without. 0 from releases that did
+            receiver waits for them, because it cannot win without them. 0 from releases that did
             not send it.
     """
 
@@ -325,7 +326,7 @@ class TransferLeadership(_Message):
     """A follower forwards a request to transfer leadership. Its term is 0.
 
     Attributes:
-        transferee: The server that is to lead.
+        transferee: The server that should become the leader.
     """
 
     transferee: str
@@ -333,10 +334,10 @@ class TransferLeadership(_Message):
 
 @attrs.define
 class ReadIndex(_Message):
-    """A follower asks up to which index it must have applied to read. Its term is 0.
+    """A follower's request for the read index of a linearizable read. Its term is 0.
 
     Attributes:
-        request: Number that the answer repeats; never used twice, not even after a restart.
+        request: A number that the response repeats; never reused, even after a restart.
     """
 
     request: int
@@ -344,12 +345,13 @@ class ReadIndex(_Message):
 
 @attrs.define
 class ReadIndexResponse(_Message):
-    """The answer to `ReadIndex`.
+    """The response to `ReadIndex`.
 
     Attributes:
-        request: That of the `ReadIndex`.
-        index: Reads are right once this is applied.
-        refused: Whether the asked server can't say: it does not lead, or too many reads wait.
+        request: The number from the `ReadIndex`.
+        index: The read is linearizable once this index is applied.
+        refused: Whether the request was rejected, because the server is not the leader or has too
+            many pending reads.
     """
 
     request: int
@@ -362,8 +364,8 @@ class Propose(_Message):
     """A follower forwards proposals. Its term is 0.
 
     Attributes:
-        request: Number that the answer repeats; never used twice, not even after a restart.
-        payloads: What is proposed, in order.
+        request: A number that the response repeats; never reused, even after a restart.
+        payloads: The proposed commands, in order.
     """
 
     request: int
@@ -372,12 +374,12 @@ class Propose(_Message):
 
 @attrs.define
 class ProposeResponse(_Message):
-    """Where forwarded proposals stand in the leader's log, or why they were dropped.
+    """The position of forwarded proposals in the leader's log, or why they were dropped.
 
     Attributes:
-        request: That of the `Propose`.
+        request: The number from the `Propose`.
         log_term: Term of their entries.
-        first_index: Index of the first.
+        first_index: Index of the first entry.
         reason: Why they were dropped, or None.
     """
 

@@ -1,9 +1,9 @@
-"""Everything that a machine puts out: effects for the driver, events for the application.
+"""The outputs of `Raft`: effects for the driver, and events for the application.
 
-Effects are imperatives; events are past tense. They come in one queue, in the order in which
-things happened. `SendMessage`, `Persist` and `EntriesCommitted` are built when they are fetched,
-from all that is new then, so that what happens between two polls travels together; they are not
-frozen, because they are made on the hottest paths: never change them.
+Effects are named in the imperative, and events in the past tense. They share one queue, in order of
+occurrence. `SendMessage`, `Persist` and `EntriesCommitted` are built when they are polled, so the
+work between two polls is batched. These three are created on hot paths and are not frozen; never
+modify them.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from raft.values import Value
 
 
 class Role(Enum):
-    """The role of a server (paper figure 4; pre-candidates are of dissertation 9.6)."""
+    """The role of a server (paper figure 4; pre-candidates are from dissertation 9.6)."""
 
     FOLLOWER = "follower"
     PRE_CANDIDATE = "pre-candidate"
@@ -122,15 +122,15 @@ class PersistGroups:
 
 
 class EntriesCommitted(Value):
-    """Entries are committed, and durable here: apply them, in order.
+    """Entries are committed, and durable on this server: apply them in order.
 
-    Each index comes once, without gaps, beginning behind `Stored.applied` or the snapshot that
-    was installed last; a proposal's outcome is known when its `LogId` comes.
+    Each index is delivered once, without gaps, starting after `Stored.applied` or the last
+    installed snapshot. A proposal's outcome is known when its `LogId` is delivered.
 
     A witness has nothing to apply, and needs no application: commands are empty entries there.
 
     Attributes:
-        entries: All of them; `commands()` returns those of the application.
+        entries: All committed entries; `commands()` returns only the application's entries.
     """
 
     __match_args__ = ("entries",)
@@ -176,9 +176,9 @@ class SnapshotChunkRequested:
 
 @frozen
 class ProposalsLost:
-    """Entries that this server proposed as leader are lost: others are committed in their places.
+    """Entries that this server proposed as leader are lost: other entries replaced them.
 
-    They will never take effect: propose them again if that is wanted.
+    They will never take effect, so it is safe to propose them again.
 
     Attributes:
         ids: The lost entries; consecutive, of one term.
@@ -189,13 +189,13 @@ class ProposalsLost:
 
 @frozen
 class ProposalsExpired:
-    """The outcome of entries that this server proposed as leader can't be known here.
+    """This server cannot determine the outcome of entries that it proposed as leader.
 
     Another leader's snapshot covers them, this server was removed and receives no more entries, or
     its disk has stalled. Sessions (`raft.sessions`) make it safe to propose them again elsewhere.
 
     Attributes:
-        ids: These entries; consecutive, of one term.
+        ids: The affected entries; consecutive, of one term.
     """
 
     ids: LogIds
@@ -216,12 +216,12 @@ class Outcome(Enum):
 
 @frozen
 class ForwardFinished:
-    """A forwarded batch of proposals has its outcome; after `EntriesCommitted` if committed.
+    """The outcome of a forwarded batch. If it was committed, this follows `EntriesCommitted`.
 
     Attributes:
-        request: What `forward` returned.
-        outcome: How it ended.
-        ids: Where the batch stands in the log, if that is known.
+        request: The number that `forward` returned.
+        outcome: The outcome of the batch.
+        ids: The position of the batch in the log, if known.
         reason: Why it was dropped.
         leader: The leader, or None if it is not known here.
     """
@@ -237,14 +237,14 @@ class ForwardFinished:
 class LogRegression:
     """This server lost entries that it had acknowledged: its disk lost a write after a sync.
 
-    It goes on receiving entries, but neither votes nor campaigns until its cluster has made it a
-    learner (or removed it) and then a voter again. In the term in which that happens it never
-    votes. If it also lost a vote of a later term, it could vote twice there: only a server with a
-    new id in its place is safe against that.
+    The server continues to receive entries, but neither votes nor campaigns until it has been
+    demoted to a learner (or removed) and made a voter again. It never votes in the term in which
+    that happens. If it also lost a vote in a later term, it could vote twice in that term; only
+    replacing it with a server that has a new ID prevents that.
 
     Attributes:
-        last_index: Index of the last entry that is here.
-        expected_index: Index of the last entry that it must have had, at least.
+        last_index: Index of the last entry in the local log.
+        expected_index: The minimum index that the log should have reached.
     """
 
     last_index: int
@@ -269,7 +269,7 @@ class FollowerRegressed:
 
 
 class ReadFailure(Enum):
-    """Why a read has no answer; it can be repeated."""
+    """Why a read failed; the read can be retried."""
 
     NO_LEADER = "no leader is known"
     LEADER_CHANGED = "the leader changed meanwhile"
@@ -281,13 +281,13 @@ class ReadFailure(Enum):
 
 @frozen
 class ReadReady:
-    """A read may be answered now from the application's state, which is recent enough.
+    """The application's state is now recent enough to serve a read.
 
     It comes after every `EntriesCommitted` that the read depends on.
 
     Attributes:
-        read: What `read` returned.
-        index: The read is linearizable with everything applied up to here.
+        read: The number that `read` returned.
+        index: The read index: the read is linearizable once this index is applied.
     """
 
     read: int
@@ -299,8 +299,8 @@ class ReadFailed:
     """A read could not be confirmed.
 
     Attributes:
-        read: What `read` returned.
-        reason: Why.
+        read: The number that `read` returned.
+        reason: Why the read failed.
         leader: The leader, or None if it is not known here.
     """
 
@@ -335,10 +335,10 @@ class RoleChanged:
     """This server changed its role.
 
     Attributes:
-        role: The new one.
-        previous: The old one.
-        term: The term it is in now.
-        cause: Why.
+        role: The new role.
+        previous: The previous role.
+        term: The current term.
+        cause: Why the role changed.
     """
 
     role: Role
@@ -349,11 +349,11 @@ class RoleChanged:
 
 @frozen
 class LeaderChanged:
-    """This server knows another leader, or does not know the leader any more.
+    """This server learned of a new leader, or no longer knows the leader.
 
     Attributes:
-        leader: Its id, or None.
-        term: The term it leads.
+        leader: The leader's ID, or None.
+        term: The current term.
     """
 
     leader: str | None
@@ -362,7 +362,7 @@ class LeaderChanged:
 
 @frozen
 class ElectionFailed:
-    """A campaign of this server won no quorum; the next follows by itself.
+    """This server did not win a quorum of votes; it campaigns again automatically.
 
     Attributes:
         term: The term that it campaigned for.
@@ -378,14 +378,15 @@ class ElectionFailed:
 
 @frozen
 class ConfigurationChanged:
-    """A configuration came into force: its entry is committed and handed out, or a snapshot's.
+    """A configuration took effect: its entry was applied, or a snapshot was installed.
 
-    It comes before the `EntriesCommitted` of later entries, and after that of earlier ones. After a
-    restart it follows the `SnapshotInstalled` of the stored snapshot, with an empty `previous`.
+    It comes before the `EntriesCommitted` of later entries, and after the `EntriesCommitted` of
+    earlier entries. After a restart it follows the `SnapshotInstalled` of the stored snapshot, with
+    an empty `previous`.
 
     Attributes:
-        configuration: The new one.
-        previous: The old one.
+        configuration: The new configuration.
+        previous: The previous configuration.
         index: Index of the entry with the new configuration.
         context: The `context` of the `Change`; b"" from a snapshot.
     """
@@ -412,7 +413,7 @@ class TransferFinished:
 
     Attributes:
         to: The transferee.
-        outcome: How.
+        outcome: How the transfer ended.
     """
 
     to: str
@@ -421,7 +422,7 @@ class TransferFinished:
 
 @frozen
 class BacklogDrained:
-    """This leader accepts proposals again, after it dropped some as too many were under way."""
+    """This leader accepts proposals again, after it dropped some because of a full backlog."""
 
 
 @frozen
@@ -436,9 +437,9 @@ class MessageRejected:
     """A message was dropped, and changed nothing.
 
     Attributes:
-        source: The sender that it names.
+        source: The sender, according to the message.
         kind: The message's class.
-        reason: Why, in a few words that don't vary: a key of `Stats.rejected`.
+        reason: A short, stable description; a key of `Stats.rejected`.
     """
 
     source: str

@@ -1,14 +1,13 @@
-"""Entries and what goes with them as flat columns of bytes, for the wire and for the disk.
+"""Encoding of entries as flat columns of bytes, for the wire and for the disk.
 
-Owns one encoding: numbers as columns of little-endian integers, byte strings as a column of
-lengths and one blob. Nothing nests, so that hostile bytes never make more than they are long, and
-the cost for each entry is that of one slice. Knows nothing of messages (`raft.codec`) or of
-records (`raft.wal`), which put the columns into msgpack arrays.
+Numbers are columns of little-endian integers; byte strings are a column of lengths and one blob.
+Nothing is nested, so decoding malicious input takes memory proportional to its length, and each
+entry costs one slice. `raft.codec` and `raft.wal` put the columns into msgpack arrays.
 
-Another column needs a new version of the message or record that holds them: a server that skipped
-the column would have another entry than the others.
+A new column needs a new version of the enclosing message or record: a server that ignored the
+column would store a different entry from the other servers.
 
-Decoding raises `ValueError` only; the callers turn it into their own refusals.
+Decoding raises only `ValueError`, which callers convert to their own exceptions.
 """
 
 from __future__ import annotations
@@ -35,9 +34,10 @@ _ONE_RUN = struct.Struct("<QQ")
 
 
 def describe_number(value: object) -> str:
-    """Return how an error names a version or a kind that a stranger sent.
+    """Format an untrusted version or kind for an error message.
 
-    The number if it is one, else the type: other values can be of any size and depth.
+    An integer is shown by value. Anything else is shown by type, because its size and depth are
+    unbounded.
 
     >>> describe_number(2), describe_number([[]])
     ('2', 'list')
@@ -54,7 +54,7 @@ def unpack_numbers(column: bytes) -> tuple[int, ...]:
     """Return the integers of a column.
 
     Raises:
-        ValueError: `column` is not one of numbers.
+        ValueError: `column` is not a column of numbers.
     """
     if type(column) is not bytes or len(column) % 8:
         raise ValueError("not a column of numbers")
@@ -72,7 +72,7 @@ def unpack_strings(lengths: bytes, blob: bytes) -> tuple[bytes, ...]:
     """Return the byte strings of a column of lengths and a blob.
 
     Raises:
-        ValueError: `lengths` is not such a column, or not that of `blob`.
+        ValueError: `lengths` is not such a column, or does not match `blob`.
     """
     if type(lengths) is not bytes or type(blob) is not bytes or len(lengths) % 4:
         raise ValueError("not a column of byte strings")
@@ -155,8 +155,8 @@ def unpack_entries(columns: Sequence[Any]) -> Entries:
         columns: `ENTRIES_COLUMNS` elements of any type and content.
 
     Raises:
-        ValueError: `columns` are not those of entries: a wrong type, an index or term out of range,
-            terms that fall, marks out of place.
+        ValueError: `columns` has a wrong type, an index or term out of range, decreasing terms, or
+            a misplaced mark.
     """
     if len(columns) != ENTRIES_COLUMNS:
         raise ValueError("wrong number of columns")

@@ -1,14 +1,14 @@
-"""When a learner is ready to vote: it has caught up, and can keep up.
+"""Deciding when a learner has caught up and can be promoted to a voter.
 
-A server that gets a vote before it has the log costs availability: until it has caught up, no
-quorum that needs it can commit. How far it is behind at one moment says little, as the log
-goes on growing; so its catching up is measured in rounds. A round lasts until the learner has all
-that the leader's log had when the round began. Each is shorter than the one before if the learner
-is faster than the log grows, and one that lasts less than an election timeout shows that a vote
-costs the cluster no more than a leader's failure would.
+Promoting a server before it has the log reduces availability: no quorum that needs the server can
+commit until it has caught up. Its lag at one moment is a poor measure because the log keeps
+growing, so progress is measured in rounds. A round ends when the learner has all entries that the
+leader had at the start of the round. Rounds get shorter if the learner is faster than the log
+grows. A round shorter than the election timeout shows that the promotion costs no more availability
+than a leader failure.
 
-Owns the rounds of one learner. Knows nothing of machines: it is shown the leader's `Status` now and
-then, such as after each `AppendEntriesResponse` or by a timer, and answers.
+`CatchUp` tracks one learner. Pass it the leader's `Status` regularly, for example after each
+`AppendEntriesResponse` or on a timer.
 
 Source: Raft dissertation 4.2.1.
 """
@@ -24,7 +24,7 @@ ROUNDS_MAX = 10
 
 
 class Readiness(Enum):
-    """What is known of a learner. Only `READY` is true."""
+    """Whether a learner is ready for promotion. Only `READY` is true."""
 
     CATCHING_UP = "it lacks what the log had when the round began"
     READY = "its last round was shorter than an election timeout: promote it"
@@ -40,12 +40,12 @@ class CatchUp:
     """The rounds in which one learner catches up with one leader.
 
     Args:
-        learner: Its id.
-        election_timeout: The cluster's, seconds (`Config.election_timeout`).
-        rounds_max: Rounds after which it counts as too slow.
+        learner: The learner's ID.
+        election_timeout: The cluster's `Config.election_timeout`, in seconds.
+        rounds_max: Number of rounds after which the learner is considered too slow.
 
     Attributes:
-        rounds: Rounds that have ended.
+        rounds: Number of completed rounds.
 
     Raises:
         ValueError: `election_timeout` or `rounds_max` is not above 0.
@@ -85,14 +85,14 @@ class CatchUp:
         self._began = 0.0
 
     def observe(self, status: Status, now: float) -> Readiness:
-        """Look at how far the learner is; a round lasts until a call sees that it has ended.
+        """Check the learner's progress; a round lasts until a call observes its end.
 
         Args:
-            status: The leader's.
-            now: The time of `status`, seconds on the leader's clock; not before earlier ones.
+            status: The leader's status.
+            now: The time of `status`, in seconds on the leader's clock; it must not decrease.
 
         Returns:
-            Whether to promote it now. `TOO_SLOW` stands as long as the same server leads.
+            Whether to promote the learner now. `TOO_SLOW` persists until the leader changes.
         """
         peer = next((peer for peer in status.peers if peer.id == self._learner), None)
         if peer is None:

@@ -1,7 +1,7 @@
-"""The machine: one server of a Raft cluster, without sockets, clock, threads or disk.
+"""The `Raft` state machine: one server of a cluster, without sockets, clock, threads or disk.
 
-Owns the inputs, their checks and the queries, which drivers and applications use. The protocol
-itself is in `raft.server`.
+This module has the inputs, their validation and the queries. The protocol itself is in
+`raft.server`.
 """
 
 from __future__ import annotations
@@ -41,31 +41,32 @@ class Raft:
     """One server: pass it messages, carry out its outputs, and call it at its timeouts.
 
     Every input takes the caller's monotonic time in seconds as its last positional argument and
-    queues outputs; `poll` hands them out one by one. Options follow the time.
+    queues outputs; `poll` returns them one at a time. Options follow the time.
 
-    What a driver does with each output, at its own pace:
+    The driver handles each output at its own pace:
     - `SendMessage`: send it, now, later or never; nothing has to be durable first.
-    - `Persist`: write it, in order, then `persisted(seq)`. Several at once are fine (group
-      commit), one by one too. Until then the machine withholds what depends on it.
-    - events: apply `EntriesCommitted` and `SnapshotInstalled` in order; the others only inform.
+    - `Persist`: write it, in order, then call `persisted(seq)`. Several may share one sync (group
+      commit). Outputs that depend on the write are withheld until then.
+    - events: apply `EntriesCommitted` and `SnapshotInstalled` in order; the others are
+      informational.
 
-    After a crash, make it anew from what is durable (`Stored`): everything up to the last
-    `persisted`, and any prefix of the `Persist`s that came after that.
+    After a crash, create a new `Raft` from the durable state (`Stored`): everything up to the last
+    `persisted`, and any prefix of the later `Persist`s.
 
     A new server does nothing until it is bootstrapped, asked for its vote, or sent entries by the
     leader of a cluster to which it was added.
 
     Args:
         id: Unique in the cluster, and never used again by a server that lost its disk.
-        config: Its settings.
-        rng: The only source of chance: `Random()` where a service runs, a seeded one in tests. One
-            number is drawn; with `id` it makes a stream of the server's own, so that servers that
-            are given equal seeds don't campaign at the same moments.
-        now: The present time.
-        stored: What is on disk.
+        config: The server's settings.
+        rng: The only source of randomness: `Random()` in production, a seeded generator in tests.
+            One number from it is combined with `id` to seed a private generator, so servers with
+            equal seeds do not campaign simultaneously.
+        now: The current time.
+        stored: The state that was read from disk.
 
     Raises:
-        StoredInvalid: `stored` contradicts itself.
+        StoredInvalid: `stored` is inconsistent.
         ValueError, TypeError: An argument is out of range, or of the wrong type.
     """
 
@@ -95,7 +96,7 @@ class Raft:
 
     @property
     def id(self) -> str:
-        """Our name in the cluster."""
+        """This server's ID."""
         return self._core.id
 
     @property
@@ -105,37 +106,37 @@ class Raft:
 
     @property
     def config(self) -> Config:
-        """Our settings."""
+        """This server's settings."""
         return self._core.config
 
     @property
     def role(self) -> Role:
-        """Whether we are a follower, pre-candidate, candidate or leader."""
+        """This server's role: follower, pre-candidate, candidate or leader."""
         return self._core.role
 
     @property
     def term(self) -> int:
-        """Latest term we have been in."""
+        """The current term."""
         return self._core.term
 
     @property
     def voted_for(self) -> str | None:
-        """The server that we voted for in that term, or None."""
+        """The candidate that this server voted for in the current term, or None."""
         return self._core.voted_for
 
     @property
     def leader(self) -> str | None:
-        """The leader, or None if we know none."""
+        """The leader's ID, or None if the leader is unknown."""
         return self._core.leader
 
     @property
     def leader_heard_at(self) -> float:
-        """When we last heard another leader, on the caller's clock."""
+        """The time of the last message from another server as leader, on the caller's clock."""
         return self._core.leader_heard_at
 
     @property
     def commit_index(self) -> int:
-        """Up to where our log is known to be committed."""
+        """The highest index that is known to be committed."""
         return self._core.commit
 
     @property
@@ -145,17 +146,17 @@ class Raft:
 
     @property
     def first_index(self) -> int:
-        """Index of the first entry that is in memory, or would be."""
+        """Index of the first entry in memory; `last_index + 1` if there is none."""
         return self._core.log.first_index
 
     @property
     def last_index(self) -> int:
-        """Index of our last entry."""
+        """Index of the last entry."""
         return self._core.log.last_index
 
     @property
     def configuration(self) -> Configuration:
-        """The configuration in force."""
+        """The current configuration."""
         return self._core.configuration
 
     @property
@@ -170,7 +171,7 @@ class Raft:
 
     @property
     def stats(self) -> Stats:
-        """Counters; they only grow."""
+        """Monotonically increasing counters."""
         return self._core.stats
 
     def term_at(self, index: int) -> int | None:
@@ -206,10 +207,10 @@ class Raft:
         )
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests.
+        """Assert the internal invariants; for tests.
 
         Raises:
-            AssertionError: An invariant is broken. The machine must be discarded.
+            AssertionError: An invariant is broken. This object must be discarded.
         """
         core = self._core
         core.log.check_invariants()
@@ -231,8 +232,8 @@ class Raft:
     def poll(self) -> Output | None:
         """Return the oldest output not yet fetched, or None.
 
-        `SendMessage`, `Persist` and `EntriesCommitted` are built now, from all that is new; nothing
-        else changes by that.
+        `SendMessage`, `Persist` and `EntriesCommitted` are built during this call, from all pending
+        work; no other state changes.
         """
         queue = self._queue
         while queue:
@@ -249,19 +250,19 @@ class Raft:
         return self._server.next_timeout()
 
     def handle_timeout(self, now: float) -> None:
-        """Do what is due at `now`; earlier calls change nothing."""
+        """Fire the timers that are due at `now`; an early call has no effect."""
         self._core.clock(now)
         self._server.handle_timeout()
 
     # --- inputs from network and disk --------------------------------------------------------
 
     def receive(self, message: Message, now: float) -> None:
-        """Handle a message of a peer. No values of its fields make this raise.
+        """Handle a message from a peer. No field value makes this method raise.
 
         The fields must have their declared types, which are not checked here: `raft.codec` checks
-        them when it decodes, and a codec of your own must do so as well.
+        them when it decodes, and a custom codec must do so as well.
 
-        Outputs: what the message leads to; `MessageRejected` if it is dropped.
+        Outputs: the effects of the message, or `MessageRejected` if it is dropped.
 
         Raises:
             TypeError: `message` is not a message.
@@ -269,12 +270,12 @@ class Raft:
         self._server.receive(message, now)
 
     def persisted(self, seq: int, now: float) -> None:
-        """Note that everything up to `Persist(seq)` is durable.
+        """Report that everything up to `Persist(seq)` is durable.
 
-        Outputs: those that waited for that. A `seq` that was reported before changes nothing.
+        Outputs: those that waited for the write. Repeating a `seq` has no effect.
 
         Raises:
-            UnknownSequence: No such `Persist` was fetched.
+            UnknownSequence: `poll` has not returned that `Persist`.
         """
         self._server.persisted(seq, now)
 
@@ -294,7 +295,7 @@ class Raft:
         self._server.reachable(peer)
 
     def snapshot_failed(self, peer: str, now: float) -> None:
-        """Note that a snapshot could not be sent to a follower: it is sent again later."""
+        """Report that a snapshot could not be sent to a follower; the leader retries later."""
         self._core.clock(now)
         if self._server.leader is not None:
             self._server.leader.replication.snapshot_failed(peer)
@@ -329,15 +330,15 @@ class Raft:
     # --- inputs from the application: the log ------------------------------------------------
 
     def propose(self, payload: bytes, now: float) -> LogId:
-        """Have a command appended to the log of all servers.
+        """Propose a command for the replicated log.
 
         Returns:
-            Where it stands. It is committed when `EntriesCommitted` has an entry of this term
-            there, and lost when `ProposalsLost` names it; until then its outcome is open.
+            The entry's `LogId`. The command is committed when `EntriesCommitted` has that term
+            and index, and lost when `ProposalsLost` names it; until then the outcome is unknown.
 
         Raises:
-            NotLeader: This server does not lead; ask the error's `leader`.
-            ProposalDropped: It did not enter the log, for the reason given.
+            NotLeader: This server is not the leader; retry at the exception's `leader`.
+            ProposalDropped: The command did not enter the log, for the reason given.
         """
         core, leader = self._core, self._server.leader
         size = check_payload(payload, core.config.payload_size_max)
@@ -349,7 +350,7 @@ class Raft:
         return LogId(core.term, index)
 
     def propose_many(self, payloads: Sequence[bytes], now: float) -> LogIds:
-        """Propose several commands, which will stand one behind the other; see `propose`."""
+        """Propose several commands as consecutive entries; see `propose`."""
         core = self._core
         checked, size = check_payloads(payloads, core.config.payload_size_max)
         if self._server.leader is None:
@@ -359,13 +360,13 @@ class Raft:
         return LogIds(core.term, first, first + len(checked) - 1)
 
     def forward(self, payloads: Sequence[bytes], now: float) -> int:
-        """Propose here, or at the leader if that is another server; see `Config.forwarding`.
+        """Propose locally if this server is the leader, else forward; see `Config.forwarding`.
 
         Returns:
             A number that `ForwardFinished` repeats.
 
         Raises:
-            ProposalDropped: Forwarding is off, too many wait, or no leader is known.
+            ProposalDropped: Forwarding is off, too many batches are pending, or no leader is known.
         """
         checked, size = check_payloads(payloads, self._core.config.payload_size_max)
         number = self._server.forwarding.forward(checked, size, now)
@@ -376,15 +377,15 @@ class Raft:
         """Begin a linearizable read, at any server.
 
         Args:
-            now: The present time.
-            lease: Whether the leader may answer without asking others, while it has a lease
-                (`Config.lease_reads`); without a lease it asks them.
+            now: The current time.
+            lease: Whether a leader with a valid lease may skip the heartbeat round
+                (`Config.lease_reads`). Without a valid lease, it confirms the read with a quorum.
 
         Returns:
             A number that `ReadReady` or `ReadFailed` repeats.
 
         Raises:
-            ReadRefused: Too many reads wait, or leases are switched off.
+            ReadRefused: Too many reads are pending, or lease reads are disabled.
         """
         number = self._server.reads.read(now, lease=lease)
         self._server.wake_if_quiescent()
@@ -393,14 +394,14 @@ class Raft:
     def compact(self, index: int, data: SnapshotData | SnapshotFile, now: float) -> None:
         """Replace the log up to `index` by a snapshot of the application's state there.
 
-        Some entries are kept behind it in memory (`Config.trailing_entries`), and on a leader also
-        those that a follower still needs (`Config.trailing_size_max`).
+        Some compacted entries stay in memory (`Config.trailing_entries`). A leader also keeps
+        entries that a follower still needs (`Config.trailing_size_max`).
 
         Args:
             index: The last index that the state includes; at most `applied_index`.
             data: The state, in the application's format. With `Stored.streaming` it may be a new,
                 durable file, which the server deletes when the file is no longer needed.
-            now: The present time.
+            now: The current time.
 
         Outputs: `Persist` with the snapshot.
 
@@ -432,7 +433,7 @@ class Raft:
         self.snapshot_restored(index, now)
 
     def discard_snapshot(self, file: SnapshotFile, now: float) -> None:
-        """Have the storage delete a snapshot file that `compact` has not accepted.
+        """Request that the storage delete a snapshot file that `compact` has not accepted.
 
         Raises:
             ValueError: The server does not stream snapshots, or uses the file.
@@ -498,19 +499,19 @@ class Raft:
         """Change the membership; on the leader only.
 
         Args:
-            change: What to change.
-            now: The present time.
+            change: The membership change.
+            now: The current time.
             expected_index: If given, the `configuration_index` that the change was made for.
 
         Returns:
-            Where the change stands; `ConfigurationChanged` reports that it is in force, and
-            `ProposalsLost` that it is lost.
+            The entry's `LogId`. `ConfigurationChanged` reports that the change took effect, and
+            `ProposalsLost` reports that it was lost.
 
         Raises:
-            NotLeader: This server does not lead; ask the error's `leader`.
-            ChangePending: An earlier change has to come into force first.
+            NotLeader: This server is not the leader; retry at the exception's `leader`.
+            ChangePending: An earlier change has not yet taken effect.
             ConfigurationMismatch: The configuration is not the expected one.
-            ChangeRefused: The configuration does not allow it.
+            ChangeRefused: The configuration does not allow the change.
             ProposalDropped: Leadership is being transferred.
         """
         checked = check_change(change)
@@ -527,7 +528,7 @@ class Raft:
         Until then it accepts no proposals.
 
         Raises:
-            TransferRefused: `to` can't lead, or does so already.
+            TransferRefused: `to` cannot be the leader, or already is.
             NotLeader: No leader is known to forward the request to.
         """
         core = self._core
@@ -542,7 +543,7 @@ class Raft:
         self._server.wake_if_quiescent()
 
     def campaign(self, now: float) -> None:
-        """Try to be elected without waiting for the timer.
+        """Start an election without waiting for the election timeout.
 
         Raises:
             CampaignRefused: This server may not campaign, for the reason given.
@@ -555,12 +556,12 @@ class Raft:
         self._server.elections.campaign(Cause.CAMPAIGN)
 
     def step_down(self, now: float) -> None:
-        """Stop leading at once, and ask the follower that has most to take over.
+        """Step down immediately, and ask the most up-to-date follower to take over.
 
-        `transfer` names the next leader, and waits until it has everything.
+        By contrast, `transfer` names the next leader and waits until it has all entries.
 
         Raises:
-            NotLeader: This server does not lead.
+            NotLeader: This server is not the leader.
         """
         if self._server.leader is None:
             raise NotLeader(self._core.leader)
@@ -569,7 +570,7 @@ class Raft:
         self._server.leader.resign(Cause.STEPPED_DOWN)
 
     def forget_leader(self, now: float) -> None:
-        """Assume that the leader is gone, so that another can be elected at once.
+        """Assume that the leader has failed, so that another can be elected immediately.
 
         Raises:
             CampaignRefused: The leader may have a lease.
@@ -585,15 +586,15 @@ class Raft:
     def unsafe_force_configuration(self, configuration: Configuration, now: float) -> LogId:
         """Declare this server's whole log committed, with a new configuration. UNSAFE.
 
-        Only for a cluster of which a quorum is lost for good. Committed entries that this server
-        lacks are lost; entries that only this server has are committed by this. Do it on the one
-        server with the longest log of the latest term; all others must never come back with
-        their data. The cluster keeps its ID, the remaining members keep their addresses and
-        metadata, and all other members count as removed.
+        Use this only if the quorum is permanently lost. Committed entries that this server lacks
+        are lost; entries that only this server has are committed. Call it on the one server with
+        the longest log of the latest term; all others must never come back with their data. The
+        cluster keeps its ID, the remaining members keep their addresses and metadata, and all other
+        members count as removed.
 
         Raises:
-            ValueError: The configuration does not let this server lead, or has another cluster ID.
-            CampaignRefused: There is no later term to lead in.
+            ValueError: This server could not be the leader, or the cluster ID differs.
+            CampaignRefused: The term has reached its maximum.
         """
         core = self._core
         check_configuration(configuration)
@@ -635,13 +636,13 @@ class Raft:
         self._server.durability.changed()
 
     def reload(self, config: Config, now: float) -> None:
-        """Use another `Config` from now on; without a restart, and in any role.
+        """Replace the `Config` without a restart, in any role.
 
-        Reads, transfers and forwarded proposals that wait keep their deadlines, and a snapshot
-        that is being sent its chunks.
+        Pending reads, transfers and forwarded proposals keep their deadlines, and a snapshot that
+        is being sent keeps its chunks.
 
         Raises:
-            ValueError: `Config.check_reload` refuses.
+            ValueError: `Config.check_reload` rejects the new settings.
         """
         check_type(config, Config, "config")
         self._core.config.check_reload(config)
@@ -653,9 +654,9 @@ class Raft:
     def quiesce(self, now: float) -> bool:
         """Put an idle group to sleep: no heartbeats, no timers, until something happens.
 
-        Any proposal, read, change or message of a server that is awake wakes it. As nobody
-        watches the leader, the driver must report a dead one to its followers (`unreachable`). A
-        learner that restarts meanwhile learns who leads once the group wakes.
+        Any proposal, read or change wakes the group, as does a message from a server that is awake.
+        Followers do not monitor the leader, so the driver must report its failure with
+        `unreachable`. A learner that restarts meanwhile discovers the leader when the group wakes.
 
         Returns:
             Whether the group sleeps. Only a leader can put it to sleep, and only if nothing is

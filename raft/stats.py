@@ -1,4 +1,4 @@
-"""Plain counters of one machine: what a metrics exporter reads. They only grow."""
+"""The counters of one server, for a metrics exporter. They never decrease."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ from attrs import Factory, define
 
 @define
 class Stats:
-    """Counters since the machine was made.
+    """Counters since the `Raft` object was created.
 
     Attributes:
-        elections: Campaigns for a term; `pre_votes`: campaigns for a pre-vote.
-        elections_won: Terms led.
+        elections: Elections started; `pre_votes`: pre-vote rounds started.
+        elections_won: Elections won.
         proposed: Entries appended as leader.
-        appends_rejected: Appends of the leader that did not follow this log.
-        truncated: Entries removed because a leader had others.
+        appends_rejected: `AppendEntries` messages that failed this server's consistency check.
+        truncated: Entries removed because they conflicted with a leader's log.
         snapshots_sent: Snapshots to followers, counted when their sending began.
         snapshots_installed: Snapshots received and installed.
-        reads: Reads that were answered; `reads_failed`: reads that failed.
-        gated_dropped: Messages that were not sent, as too many waited for the disk.
+        reads: Reads that succeeded; `reads_failed`: reads that failed.
+        gated_dropped: Messages dropped because too many were waiting for a disk write.
         rejected: Messages that were rejected, by reason.
     """
 

@@ -1,6 +1,6 @@
-"""The state of a machine as one immutable value, for monitoring.
+"""An immutable view of a server's state, for monitoring.
 
-Owns the shapes and the words for why a follower does not advance. Knows nothing of rules.
+It includes the reason why replication to a follower is paused.
 
 Source: etcd-io/raft status.go.
 """
@@ -22,14 +22,14 @@ class PeerStatus:
 
     Attributes:
         id: The member.
-        match: Up to here its durable log is the leader's.
+        match: The last index up to which the member's durable log matches the leader's.
         next: Index of the next entry to send.
         state: How entries are sent.
-        inflight: How many messages with entries are unanswered.
-        inflight_size: Bytes of entries in them.
-        silent_for: Seconds since it was last heard.
-        is_learner: Whether it has no vote.
-        waiting_for: Why it gets no entries right now; "" if nothing holds them up.
+        inflight: Number of unacknowledged messages with entries.
+        inflight_size: Size of the entries in those messages.
+        silent_for: Seconds since the member's last response.
+        is_learner: Whether the member is a learner.
+        waiting_for: Why replication to the member is paused; "" if it is not paused.
         regressed: Whether the member lost acknowledged entries and does not vote.
         priority: The priority that the member reported.
     """
@@ -54,16 +54,16 @@ class Status:
     Attributes:
         id: The server.
         role: Follower, pre-candidate, candidate or leader.
-        term: Latest term it has been in.
+        term: The current term.
         voted_for: The server that it voted for in that term, or None.
-        leader: The leader, or None if it knows none.
-        commit_index: Up to where its log is known to be committed.
+        leader: The leader, or None if the leader is unknown.
+        commit_index: The highest index that is known to be committed.
         applied_index: The last index that `poll` has returned to the application.
-        durable_index: Up to where the log is on disk.
+        durable_index: The last index that is durable on this server.
         first_index: First entry in memory.
         last_index: Last entry.
         snapshot_index: Last index that the last snapshot covers; 0 without one.
-        configuration: The configuration in force.
+        configuration: The current configuration.
         configuration_index: Index of the entry with that configuration.
         regressed: Whether it lost entries and may not vote.
         quiescent: Whether the group sleeps.

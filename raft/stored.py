@@ -1,6 +1,6 @@
 """The state that a server keeps on disk: its hard state, its log, its snapshot.
 
-Owns these values and what makes them consistent. Knows nothing of formats (`raft.wal`).
+`raft.wal` defines the storage format of these values.
 
 Source: Raft paper figure 2 (persistent state) and section 7.
 """
@@ -22,14 +22,14 @@ SnapshotData: TypeAlias = bytes | memoryview
 
 @define
 class HardState:
-    """The small part of what must survive a crash. Not frozen, because each `Persist` has one.
+    """The persistent term, vote and commit index. Not frozen, because each `Persist` has one.
 
     Attributes:
-        term: Latest term that the server has been in.
+        term: The current term.
         voted_for: The server that it voted for in that term, or None.
-        commit: Index known to be committed. It may lag behind, but never behind what it was when an
-            entry of the log was handed out: a server with a later configuration in its log must
-            know that the earlier one is committed (`raft.server.applying`).
+        commit: An index known to be committed. It may be stale, but is never lower than it was when
+            a log entry was returned in a `Persist`: a server with a later configuration in its log
+            must know that the earlier one is committed (`raft.server.applying`).
         regressed: Whether the server lost entries it had acknowledged, and so may not vote until
             it has been a learner.
     """
@@ -113,8 +113,8 @@ class Snapshot:
 
     Attributes:
         index: Last index that it covers.
-        term: Term of the entry there.
-        configuration: The configuration in force there.
+        term: Term of the entry at `index`.
+        configuration: The configuration as of `index`.
         configuration_index: Index of the entry with that configuration; at most `index`.
         data: The application's state. In a streamed snapshot it is a short reference to `file`,
             which a storage keeps like any other data.
@@ -149,14 +149,14 @@ def for_application(snapshot: Snapshot) -> Snapshot:
 class Stored:
     """The state that is read from disk when a server starts; a new server has none.
 
-    It sums up all durable `Persist`s: the last hard state, the last snapshot, and all entries,
-    where those of a later `Persist` replace everything from their first index on. Entries up to the
-    snapshot's index may be left out.
+    It is the combined result of all durable `Persist`s: the last hard state, the last snapshot, and
+    all entries, where those of a later `Persist` replace everything from their first index on.
+    Entries up to the snapshot's index may be left out.
 
     Attributes:
         hard_state: Term, vote and commit index.
         snapshot: The last snapshot, or None.
-        entries: The log behind the snapshot; it may begin earlier, and then overlaps it.
+        entries: The log after the snapshot; it may begin earlier, and then overlaps it.
         applied: The last index that the application's own durable state includes; 0 if the
             application keeps its state in memory. If it is below the snapshot's index, the server
             begins with `SnapshotInstalled`. Later committed entries are delivered again.

@@ -1,7 +1,7 @@
-"""Values that are made for each entry: they work as attrs classes, but write their constructor.
+"""A base class for values that are created per entry and have a handwritten constructor.
 
-mypyc compiles a written constructor, but not one that attrs generates: it then runs in a fifth of
-the time. All other values are attrs classes.
+mypyc compiles a handwritten constructor, which makes it five times faster, but cannot compile one
+that attrs generates. All other values are attrs classes.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ import attrs
 
 
 class Value:
-    """Compared and printed by its fields, which `__match_args__` names; never a key.
+    """Compared and printed by the fields in `__match_args__`; not hashable.
 
     Attributes:
-        fields: The same names, as all messages have them.
+        fields: The same names, under the attribute that all messages have.
     """
 
     __slots__ = ()

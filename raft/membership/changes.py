@@ -1,11 +1,10 @@
-"""Changes of the membership: single ones, and several that are made together.
+"""Membership changes: single changes, and batches of them.
 
-Owns the kinds of change, and the reasons to refuse one. Knows nothing of configurations, which
-apply the changes. A change stays on the leader: its log, and the messages to others, have the
-configuration that results from it.
+This module defines the kinds of change and the reasons to reject one; `Configuration` applies them.
+A `Change` is never replicated: the log contains the resulting configuration.
 
-Source: Raft dissertation chapter 4; etcd-io/raft raftpb/confchange.go (ConfChangeV2) and, for
-the texts of refusals, confchange/confchange.go.
+Source: Raft dissertation chapter 4; etcd-io/raft raftpb/confchange.go (ConfChangeV2) and, for the
+error messages, confchange/confchange.go.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ CONTEXT_BYTES_MAX = 65536
 
 
 def check_id(server: str) -> str:
-    """Return `server` if it can name a server.
+    """Return `server` if it is a valid server ID.
 
     Raises:
         TypeError: `server` is not a str.
@@ -73,20 +72,20 @@ class _WithDetails(_OfOneServer):
 
 @attrs.frozen
 class AddVoter(_WithDetails):
-    """Let a server vote; a learner is promoted, a voter stays one."""
+    """Add a voter. A learner is promoted, and an existing voter is unchanged."""
 
 
 @attrs.frozen
 class AddLearner(_WithDetails):
-    """Let a server receive the log without a vote; a voter is demoted, a learner stays one."""
+    """Add a non-voting member. A voter is demoted, and an existing learner is unchanged."""
 
 
 @attrs.frozen
 class AddWitness(_WithDetails):
-    """Let a server vote without keeping payloads; it can never lead, nor change its kind.
+    """Add a voter that stores no payloads. It can never be the leader or change its kind.
 
-    That holds after its removal too, as its log lacks the commands: a server in its place needs an
-    empty disk and another id.
+    That also applies after its removal, because its log lacks the commands: a replacement needs an
+    empty disk and a new ID.
     """
 
 
@@ -100,17 +99,17 @@ class RemoveMember(_OfOneServer):
 
 @attrs.frozen
 class PromoteLearner(_OfOneServer):
-    """As `AddVoter`, but refused unless the server is a learner."""
+    """Like `AddVoter`, but rejected unless the server is a learner."""
 
 
 @attrs.frozen
 class DemoteVoter(_OfOneServer):
-    """As `AddLearner`, but refused unless the server is a voter."""
+    """Like `AddLearner`, but rejected unless the server is a voter."""
 
 
 @attrs.frozen
 class UpdateMember(_WithDetails):
-    """Set the `address` or the `metadata` of a member; its vote does not change."""
+    """Set the `address` or the `metadata` of a member; its voting status does not change."""
 
 
 @attrs.frozen
@@ -128,7 +127,7 @@ SingleChange: TypeAlias = VoteChange | Update
 
 
 class Transition(Enum):
-    """Whether a change goes through a joint configuration, and how that ends."""
+    """Whether a change goes through a joint configuration, and how it leaves that configuration."""
 
     AUTO = "auto"
     """Joint if there is more than one single change, and then as `IMPLICIT`."""

@@ -1,17 +1,16 @@
-"""The members of a cluster, and which changes of them are safe.
+"""The cluster configuration, and the rules for changing it safely.
 
-Owns `Configuration`, a value, and the rules by which one becomes the next: a simple change of at
-most one voter, entering a joint configuration, leaving it. Knows nothing of logs, of leaders, or
-of when a change may be proposed; those are the machine's rules.
+`Configuration` is immutable. There are three transitions: a simple change of at most one voter,
+entering a joint configuration, and leaving it. `raft.server` decides when a change may be proposed.
 
 A joint configuration has two sets of voters, and every decision needs a majority of each. A voter
 that is demoted stays a voter of the old set until the joint configuration is left; only then does
 it become a learner (`learners_next`).
 
-Witnesses go beyond the dissertation: they vote and acknowledge without keeping payloads. So that
-each committed entry has its payload on a voter that knows it, no quorum may consist of witnesses
-only; and as a witness lacks what a voter must have, it can be added and removed but not turned
-into something else.
+Witnesses are an extension of the dissertation: they vote and acknowledge entries without storing
+payloads. No quorum may consist only of witnesses, so every committed payload is stored on at least
+one full voter. A witness lacks the payloads, so it can be added and removed, but cannot become a
+full voter or a learner.
 
 Source: Raft dissertation chapter 4; etcd-io/raft confchange/confchange.go.
 """
@@ -124,16 +123,16 @@ def _witnesses_decide(witnesses: Iterable[str], *halves: Collection[str]) -> boo
 
 @attrs.frozen
 class Configuration:
-    """The servers of a cluster, as a value; it has no voters on a server that has yet to join.
+    """The members of a cluster; immutable. A server that has not yet joined has no voters.
 
     Attributes:
-        voters: Servers whose majority decides; in a joint configuration those of the new one.
+        voters: The voting members; in a joint configuration, the voters of the new configuration.
         voters_outgoing: Voters of the old configuration; empty unless joint.
         learners: Servers that receive the log and don't vote; disjoint from both kinds of voters.
         learners_next: Outgoing voters that become learners as soon as the joint configuration
             is left.
         witnesses: Voters, new and outgoing, that keep no payloads.
-        auto_leave: Whether the leader leaves the joint configuration by itself.
+        auto_leave: Whether the leader leaves the joint configuration automatically.
         addresses: The address of each member that has one, in any format that the driver chooses.
         metadata: Application-defined bytes for each member that has any.
         cluster_id: The cluster's ID, or "" if it has none. `Raft.bootstrap` generates a missing ID.
@@ -203,13 +202,13 @@ class Configuration:
 
     @property
     def all_voters(self) -> tuple[str, ...]:
-        """All servers that have a vote, new and outgoing, in order."""
+        """All voters, new and outgoing, in order."""
         if not self.voters_outgoing:
             return self.voters
         return tuple(sorted({*self.voters, *self.voters_outgoing}))
 
     def is_electable(self, server: str) -> bool:
-        """Return whether a server may lead: it has a vote, and keeps payloads."""
+        """Return whether a server can be the leader: it is a voter and not a witness."""
         is_voter = server in self.voters or server in self.voters_outgoing
         return is_voter and server not in self.witnesses
 
@@ -263,8 +262,8 @@ class Configuration:
     def simple(self, changes: Iterable[SingleChange]) -> Configuration:
         """Return the configuration after changes that touch at most one voter.
 
-        Any majority before shares a server with any majority after, so no joint configuration
-        is needed (dissertation 4.1).
+        Every old majority overlaps every new majority, so no joint configuration is needed
+        (dissertation 4.1).
 
         Raises:
             ChangeRefused: The configuration is joint, more than one voter would change, or as for
@@ -355,7 +354,7 @@ class Configuration:
 
 
 def _unpack_elements(data: bytes) -> Sequence[Any]:
-    """Return the elements behind the version.
+    """Return the elements after the version.
 
     Raises:
         ValueError: `data` is too large, malformed, or of another version.
@@ -408,7 +407,7 @@ class _Draft:
         self.cluster_id = configuration.cluster_id
 
     def make(self, changes: Iterable[SingleChange]) -> None:
-        """Make changes in order.
+        """Apply changes in order.
 
         Raises:
             ChangeRefused: A change is not allowed, or no voter is left after all of them.

@@ -1,10 +1,9 @@
 """Quorum arithmetic: what a majority, or both majorities of a joint configuration, agree on.
 
-Owns the two questions that votes and acknowledgements answer: whether an election is decided, and
-which index a quorum has reached. Knows nothing of terms, logs or changes.
+This module computes whether an election is decided, and which index a quorum has reached.
 
-An empty half never stands in the way: it has won every vote and reached every index. So a
-configuration that is not joint is treated as a joint one without outgoing voters.
+An empty voter set never blocks a decision: it wins every vote and has reached every index. A
+non-joint configuration is therefore treated as a joint one without outgoing voters.
 
 Source: Raft dissertation 3.4 and 4.3; etcd-io/raft quorum/majority.go and quorum/joint.go.
 """
@@ -22,7 +21,7 @@ Value = TypeVar("Value", int, float)
 
 
 class VoteResult(Enum):
-    """How an election stands."""
+    """The state of an election: won, lost or undecided."""
 
     PENDING = "pending"
     WON = "won"
@@ -44,15 +43,15 @@ def majority(size: int) -> int:
 def quorum_reached(values: Sequence[Value], outgoing: Sequence[Value] = ()) -> Value:
     """Return the largest value that a quorum has reached.
 
-    Of the last indexes that are durable on each voter, that is the index that may be committed.
+    Given the last durable index of each voter, the result is the index that may be committed.
 
     Args:
         values: The value that each voter has reached (an index, a round of heartbeats, a time); in
             a joint configuration each voter of the new one.
-        outgoing: The same of the voters of the old configuration; empty unless joint.
+        outgoing: The values of the voters of the old configuration; empty unless joint.
 
     Returns:
-        The smaller one of both halves' values; `INFINITY` if there are no voters at all.
+        The smaller of the two voter sets' results; `INFINITY` if there are no voters.
 
     >>> quorum_reached([9, 5, 7])
     7
@@ -67,15 +66,15 @@ def quorum_reached(values: Sequence[Value], outgoing: Sequence[Value] = ()) -> V
 def vote_result(
     votes: Mapping[str, bool], voters: Iterable[str], outgoing: Iterable[str] = ()
 ) -> VoteResult:
-    """Return how an election stands.
+    """Return whether an election is won, lost or undecided.
 
     Args:
-        votes: The answers by server; those of servers that are not voters don't count.
-        voters: The configuration's voters, in a joint one those of the new configuration.
+        votes: The responses by server; responses from non-voters are ignored.
+        voters: The voters; in a joint configuration, the voters of the new configuration.
         outgoing: Voters of the old configuration; empty unless joint.
 
     Returns:
-        Won if both halves have a majority of grants, lost if one half can't reach it any more.
+        Won if a majority of each voter set granted its vote; lost if that is no longer possible.
 
     >>> vote_result({"n1": True, "n2": False}, ("n1", "n2", "n3")).name
     'PENDING'

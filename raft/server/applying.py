@@ -1,21 +1,22 @@
-"""From committed to applied: what is handed to the application, and when configurations switch.
+"""Delivery of committed entries to the application, and activation of configurations.
 
-Owns the progress of the commit index and the `EntriesCommitted`s. Knows nothing of how an entry
-came to be committed, or of what a new configuration changes for a leader.
+This module advances the commit index and emits `EntriesCommitted`.
 
-Entries are handed out once they are committed and durable here, so that an application whose own
-state is durable is never ahead of its log.
+Entries are delivered once they are committed and locally durable, so an application with durable
+state is never ahead of its log.
 
-A configuration comes into force when its entry is handed out. Quorums of two consecutive ones
-share a server, so the danger is an election by a configuration that is two behind. No server can
-win one:
-- a leader appends a configuration only when the one before is in force there, so committed;
+A configuration takes effect when its entry is delivered. Quorums of consecutive configurations
+overlap, so the only danger is an election under a configuration that is two changes old. No server
+can win such an election:
+- a leader appends a configuration only after the previous one has taken effect on the leader, and
+  is therefore committed;
 - a server with the later entry therefore learned from the same message that the earlier one is
-  committed, and wrote both down in the same `Persist`;
-- no server campaigns, or takes office, while a configuration that it knows to be committed is not
-  in force;
-- so a candidate two behind lacks the later entry; the quorum that committed that entry shares a
-  server with the candidate's quorum, and this server refuses, as its log is more up to date.
+  committed, and stored both in the same `Persist`;
+- no server campaigns or becomes leader while a configuration that it knows to be committed has not
+  taken effect;
+- so a candidate that is two changes behind lacks the later entry. The quorum that committed that
+  entry overlaps the candidate's quorum, and the common server denies its vote because its log is
+  more up to date.
 
 Source: Raft paper 5.3 (commit and last applied); etcd-io/raft for switching at application.
 Deviation: the dissertation (4.1) switches as soon as the entry is in the log.
@@ -34,13 +35,13 @@ from raft.stored import Snapshot, for_application
 
 
 class Applying:
-    """Hands out what is committed, in order, each index once.
+    """Delivers committed entries in order, each exactly once.
 
     Args:
         core: The state that all parts share.
         durability: Knows how much of our log is durable.
-        switched: Called when a configuration came into force, with the one before it.
-        applied: Called when more was handed out.
+        switched: Called with the previous configuration when a new one takes effect.
+        applied: Called when more entries were delivered.
 
     Attributes:
         fetched: The last index that `poll` has returned, in entries or in a snapshot.
@@ -64,14 +65,14 @@ class Applying:
         self._render: Callable[[list[int]], EntriesCommitted] = self._render_batch
 
     def commit(self, index: int) -> None:
-        """Note that everything up to `index`, which is news and in the log, is committed."""
+        """Advance the commit index to `index`, which must be higher and within the log."""
         core = self._core
         assert core.commit < index <= core.log.last_index
         core.commit = index
         self.apply()
 
     def apply(self) -> None:
-        """Hand out what is committed and durable."""
+        """Deliver the entries that are committed and durable."""
         core, durability = self._core, self._durability
         upto, applied = core.commit, core.applied
         if upto > durability.index:  # noqa: PLR1730  # on the hottest path, `min` is a call too many
@@ -112,7 +113,7 @@ class Applying:
     def _switch(self, configuration: Configuration, index: int, context: bytes = b"") -> None:
         """Bring a configuration into force."""
         core = self._core
-        # Entries after this one go into a new batch, behind ConfigurationChanged.
+        # Entries after this one go into a new batch, after ConfigurationChanged.
         self._open = None
         previous = core.configuration
         core.configuration = configuration
@@ -165,7 +166,7 @@ class Applying:
             )
 
     def installed(self, snapshot: Snapshot) -> None:
-        """Hand out a leader's snapshot that is durable now."""
+        """Deliver a leader's snapshot that has become durable."""
         core = self._core
         self._open = None
         core.applied = snapshot.index
@@ -174,7 +175,7 @@ class Applying:
         self._switch(snapshot.configuration, snapshot.configuration_index)
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the internal invariants; for tests."""
         core = self._core
         assert self.fetched <= core.applied <= core.commit <= core.log.last_index
         assert core.configuration_index <= core.applied

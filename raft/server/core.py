@@ -1,9 +1,9 @@
-"""What every part of one machine shares: the state of the paper's figure 2, and the outputs.
+"""The state that all components of a server share: figure 2 of the paper, and the outputs.
 
-Owns the queue of outputs, the time and the present leader. Knows nothing of rules.
+This module holds the output queue, the time and the current leader, but no protocol rules.
 
 The queue holds outputs and intents. An intent is a pair of a function and its argument, which
-makes the output when it is fetched, from the state of that moment; it returns None if no output is
+builds the output when it is polled, from the state of that moment; it returns None if no output is
 needed any more.
 """
 
@@ -27,32 +27,32 @@ Intent: TypeAlias = tuple[Callable[[Any], Output | None], Any]
 
 
 class Core:
-    """The state that all parts of a machine share; in brackets its names in the paper's figure 2.
+    """The shared state of a server. Names in parentheses are from figure 2 of the paper.
 
     Attributes:
-        id: Our own.
-        config: The machine's settings.
-        rng: Our own random numbers.
+        id: This server's ID.
+        config: The server's settings.
+        rng: This server's private random number generator.
         now: The latest time of any input, seconds; it never goes back.
-        term: Latest term we have been in (currentTerm). Persistent.
+        term: The current term (currentTerm). Persistent.
         voted_for: The server that we voted for in `term`, or None (votedFor). Persistent.
         regressed: Whether we lost acknowledged entries. Persistent.
         log: The entries. Persistent.
         snapshot: The last snapshot. Persistent.
         commit: Index up to which the log is known to be committed (commitIndex).
-        applied: Index up to which the log was handed out (lastApplied); at most `commit`.
-        configuration: That of `applied`; it decides who votes and who is sent entries.
+        applied: Index up to which the log was delivered (lastApplied); at most `commit`.
+        configuration: The configuration as of `applied`, which determines the voters and followers.
         configuration_index: Index of the entry with that configuration.
         cluster_id: The ID of this server's cluster, or "" while it is unknown.
         streaming: Whether snapshots from leaders are written to files.
         nonce: A random number that is drawn once per start.
         role: Follower, pre-candidate, candidate or leader.
         leader: The leader of `term`, or None if it is not known.
-        leader_heard_at: When that leader was last heard, seconds.
+        leader_heard_at: Time of the last message from that leader, in seconds.
         quiescent: Whether the group sleeps: no heartbeats, no timers.
         down: Members that the driver reported as unreachable and that have sent nothing since.
         outputs: Not yet fetched outputs and intents, oldest first.
-        stats: The machine's counters.
+        stats: The server's counters.
     """
 
     def __init__(
@@ -85,10 +85,10 @@ class Core:
         self._number = 0
 
     def begin_stream(self, rng: Random) -> None:
-        """Seed our own random numbers, with one number of `rng` and our id.
+        """Seed the private generator with one number from `rng` and the server's ID.
 
-        Servers that were given equal seeds would else draw equal election timeouts, and split
-        every vote.
+        Otherwise, servers with equal seeds would choose equal election timeouts and split every
+        vote.
         """
         self.rng = Random(f"{rng.getrandbits(64):x} {self.id}")
         # Responses to requests from before a restart may still arrive: start at a random number,
@@ -108,7 +108,7 @@ class Core:
         self.outputs.append(output)
 
     def send(self, message: Message) -> None:
-        """Queue a message that depends on nothing durable."""
+        """Queue a message that does not have to wait for a disk write."""
         self.outputs.append(SendMessage(message))
 
     def reject(self, message: Any, reason: str) -> None:
@@ -125,14 +125,14 @@ class Core:
             self._leader_changed(leader)
 
     def next_number(self) -> int:
-        """Return a number for a request; it is new, most likely even after a restart."""
+        """Return a new request number, which is very likely unique across restarts too."""
         self._number += 1
         return self._number
 
     def configuration_at(self, index: int) -> tuple[int, Configuration]:
-        """Return where the last configuration up to `index` stands, and that configuration.
+        """Return the index and the value of the last configuration at or before `index`.
 
-        `index` is not before the snapshot's.
+        `index` must not be below the snapshot's index.
         """
         found, last = self.log.configuration_at(index), self.snapshot
         if found is None and last is not None:

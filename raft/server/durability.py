@@ -1,18 +1,19 @@
 """Writes to the disk, and the messages that have to wait for them.
 
-Owns the `Persist`s and the gate behind which messages wait. Knows nothing of what messages mean.
+This module builds the `Persist`s and withholds the messages that depend on them.
 
-Whatever a message claims has to be durable before the message leaves: terms and votes, entries
-that are acknowledged, and the whole log that a candidate claims to have. So a message that is given
-to `send_when_durable` waits for everything that is not durable at that moment. All else, above
-all a leader's entries, leaves at once: the disks of leader and followers work side by side.
+The state that a message reports must be durable before the message is sent: terms, votes,
+acknowledged entries, and a candidate's whole log. A message passed to `send_when_durable` therefore
+waits for all writes that are pending at that moment. Other messages, notably a leader's entries,
+are sent immediately, so the leader and the followers write in parallel.
 
 After a truncation, earlier writes no longer count for the entries that it removed: an entry of the
 same index and term may come again, and only its own write counts (no ABA).
 
 Source: Raft paper figure 2 ("updated on stable storage before responding"); dissertation 10.2.1;
-etcd-io/raft's asynchronous storage writes. Deviation: etcd's let vote requests leave before what
-they claim is durable; a candidate that crashes then can be elected without what its voters have.
+etcd-io/raft's asynchronous storage writes. Deviation: etcd sends vote requests before the log that
+they report is durable; a candidate that then crashes can be elected without entries that its voters
+have.
 """
 
 from __future__ import annotations
@@ -31,13 +32,13 @@ from raft.stored import HardState, Snapshot, SnapshotChunk
 
 
 class Durability:
-    """The machine's writes, in order, and the messages that wait for them.
+    """The server's writes, in order, and the messages that wait for them.
 
     Attributes:
-        index: Up to here the log is durable. Invariant: index <= log.last_index, except while a
-            snapshot that replaces the log is on its way.
-        snapshot_due: A leader's snapshot that is not durable yet: the log behind it can't be
-            handed out.
+        index: The last durable index. Invariant: index <= log.last_index, except while a snapshot
+            that replaces the log is being written.
+        snapshot_due: A leader's snapshot that is not yet durable; later entries cannot be delivered
+            until it is.
     """
 
     def __init__(self, core: Core, deliver: Callable[[Message], None]) -> None:
@@ -82,7 +83,7 @@ class Durability:
 
     @property
     def is_behind(self) -> bool:
-        """Whether so much waits for the disk that no more should be accepted."""
+        """Whether the write backlog is so large that no more entries should be accepted."""
         config = self._core.config
         return (
             self._core.log.last_index - self.index >= config.uncommitted_entries_max
@@ -111,12 +112,12 @@ class Durability:
         self.changed()
 
     def truncated(self, index: int) -> None:
-        """Note that the log's entries from `index` on were removed."""
+        """Record that the entries from `index` on were removed."""
         self._take_back(index - 1)
         self._unsaved_from = min(self._unsaved_from, index)
 
     def compacted(self, snapshot: Snapshot) -> None:
-        """Queue a write of our own snapshot; the log behind it stays as it is."""
+        """Queue a write of a local snapshot; the entries after it are unchanged."""
         self._snapshot = snapshot
         self._compaction = self._seq + 1, len(snapshot.data)
         self.changed()
@@ -128,7 +129,7 @@ class Durability:
         return size if seq > self._confirmed else 0
 
     def replaced(self, snapshot: Snapshot, kept: int) -> None:
-        """Queue a write of a leader's snapshot in place of the log, which matched up to `kept`."""
+        """Queue a write of a leader's snapshot to replace the log, which matched up to `kept`."""
         self._take_back(kept)
         self._snapshot = self.snapshot_due = snapshot
         self._snapshot_seq = self._seq + 1
@@ -177,11 +178,11 @@ class Durability:
         return Persist(seq, state, entries, snapshot, truncate_from, chunks, obsolete)
 
     def send_when_durable(self, message: Message) -> None:
-        """Queue a message as soon as everything that is new now is durable.
+        """Queue a message once all currently pending writes are durable.
 
-        A message to ourselves is our vote in a term that just began; it is delivered then, so that
-        it counts no earlier than others'. If too many messages wait, this one is dropped, except
-        for our own vote: there is only one of these.
+        A message to this server is its own vote in a new term, which counts only once it is
+        durable, like any other vote. If too many messages are waiting, the message is dropped,
+        unless it is that vote (of which there is only one).
         """
         core, seq = self._core, self._seq + self._dirty
         if seq <= self._confirmed:
@@ -194,7 +195,7 @@ class Durability:
     def acknowledge(self, leader: str, index: int) -> None:
         """Acknowledge to the leader that everything up to `index` is durable here, once it is.
 
-        Of acknowledgements that wait for the same write, only the highest is sent.
+        Of the acknowledgements that wait for the same write, only the highest is sent.
         """
         core, gate = self._core, self._gate
         if gate and gate[-1][0] == self._seq + self._dirty:
@@ -213,13 +214,13 @@ class Durability:
     # --- in
 
     def confirm(self, seq: Any, now: Time) -> Snapshot | None:
-        """Note that everything up to a Persist is durable.
+        """Record that everything up to a `Persist` is durable.
 
         Returns:
-            The leader's snapshot that has become durable by this, if one has.
+            The leader's snapshot that this write made durable, if any.
 
         Raises:
-            UnknownSequence: `seq` was never handed out.
+            UnknownSequence: `seq` was never returned by `poll`.
         """
         if type(seq) is not int or not 0 < seq <= self._seq:
             raise UnknownSequence(
@@ -249,7 +250,7 @@ class Durability:
                 core.outputs.append(SendMessage(message))
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the internal invariants; for tests."""
         log = self._core.log
         assert self.index <= max(log.last_index, self._core.commit)
         assert self._unsaved_from <= log.last_index + 1

@@ -1,10 +1,10 @@
-"""Messages that overtook entries which they need, kept until these are here.
+"""A buffer for messages that arrive before the entries that they depend on.
 
-Owns these messages and how long a gap may last. Knows nothing of what they do to the log.
+This module holds those messages and limits how long a gap may last.
 
-Transports that use several connections, or datagrams, reorder. Without this part each message
-that comes early would be refused, and the leader would send again all that is under way. To keep
-a message is the same as to receive it later, so nothing changes for the protocol.
+Datagrams and multi-connection transports reorder messages. Without this buffer, each early message
+would be rejected, and the leader would resend everything in flight. Buffering a message is
+equivalent to receiving it later, so the protocol is unaffected.
 
 A gap that lasts longer than a heartbeat interval counts as a loss, and is reported to the leader.
 """
@@ -16,11 +16,11 @@ from raft.server.core import Core
 
 
 class EarlyMessages:
-    """The messages of the present leader that wait for entries.
+    """The messages of the current leader that wait for entries.
 
     Attributes:
         messages: The messages with their sizes, by the index that the log has to reach first. At
-            most as many as a leader has under way: `Config.inflight_messages_max`, with
+            most as many as a leader has in flight: `Config.inflight_messages_max`, with
             `Config.inflight_size_max` bytes.
     """
 

@@ -1,7 +1,7 @@
 """Elections: timers, campaigns and votes.
 
-Owns the term, the vote and the role: all three change here only. Knows nothing of entries beyond
-what makes a log more up to date than another, nor of what a leader does.
+The term, the vote and the role change only in this module. It uses the log only to decide which of
+two logs is more up to date.
 
 Source: Raft paper 5.2 and 5.4.1; dissertation 3.10 (transfer), 4.2.3 and 6.2 (stickiness), 9.6
 (pre-vote); raft-rs for priorities and for the commit index in votes, without which two servers
@@ -35,11 +35,11 @@ NO_REFUSAL, NOT_A_MEMBER = Refusal.NONE, Refusal.NOT_A_MEMBER
 
 
 class Elections:
-    """Campaigns when no leader is heard, and votes for other candidates.
+    """Campaigns after an election timeout, and votes for other candidates.
 
     Args:
         core: The state that all parts share.
-        durability: Holds votes and requests back until what they claim is durable.
+        durability: Withholds votes and requests until the state that they report is durable.
         applying: Notified of the commit indexes that votes carry.
         begin_leading: Called when an election is won.
         end_leading: Called before a leader becomes a follower.
@@ -64,11 +64,11 @@ class Elections:
         self._begin_leading = begin_leading
         self._end_leading = end_leading
         self._not_a_member = not_a_member
-        # The first answer of each voter: whether it granted the vote, and why not.
+        # The first response of each voter: whether it granted the vote, and why not.
         self._votes: dict[str, tuple[bool, Refusal]] = {}
         config = core.config
-        # Before its restart this server may have answered a leader's heartbeat, and the leader's
-        # lease relies on our not voting for an election timeout after that.
+        # Before its restart this server may have responded to a leader's heartbeat, and the
+        # leader's lease relies on our not voting for an election timeout after that.
         patience = config.election_timeout if config.lease_reads and restarted else 0.0
         self._patient_until = core.now + patience
         self._draw_timeout()
@@ -80,8 +80,8 @@ class Elections:
 
         The timer restarts with a new random time, even if the later term came from a candidate that
         does not get our vote (as in etcd; the paper lets the timer run on). A new term is a new
-        election: its candidate gets time to win, and candidates that split the last vote draw other
-        times. A candidate cannot delay us for long this way: each delay costs it a term, and a
+        election: its candidate gets time to win, and candidates that split the last vote choose new
+        timeouts. A candidate cannot delay us for long this way: each delay costs it a term, and a
         pre-vote.
         """
         core = self._core
@@ -135,7 +135,7 @@ class Elections:
     def _draw_timeout(self) -> None:
         """Restart the timer with a random time, which hardly any other server draws (paper 5.2).
 
-        We campaign when that time has passed since now, or since a leader was heard.
+        We campaign when that timeout has elapsed, counted from now or from a leader's last message.
         """
         core = self._core
         low, high = core.config.election_timeout, core.config.election_timeout_limit
@@ -143,7 +143,7 @@ class Elections:
         self._waiting_since = core.now
 
     def on_reload(self, before: Config) -> None:
-        """Draw another time if its range changed, and count it from the same moment on."""
+        """Choose a new election timeout if its range changed, keeping its start time."""
         config, since = self._core.config, self._waiting_since
         timeouts = (before.election_timeout, before.election_timeout_limit)
         if timeouts != (config.election_timeout, config.election_timeout_limit):
@@ -151,14 +151,14 @@ class Elections:
             self._waiting_since = since
 
     def _follow(self, leader: str | None) -> None:
-        """Set the leader; unless it is None, it was heard just now."""
+        """Set the leader and, unless it is None, record contact with it now."""
         core = self._core
         if leader is not None:
             core.leader_heard_at = core.now
         core.follow(leader)
 
     def heard(self, leader: str) -> None:
-        """Note a message of the term's leader, and follow it."""
+        """Record a message from the current term's leader, and follow that leader."""
         core = self._core
         if core.role is FOLLOWER:
             self._follow(leader)
@@ -166,12 +166,12 @@ class Elections:
             self.become_follower(core.term, leader, Cause.LEADER_HEARD)
 
     def rearm(self) -> None:
-        """Restart the timer with the same time."""
+        """Restart the timer with the same timeout."""
         self._waiting_since = self._core.now
 
     @property
     def is_promotable(self) -> bool:
-        """Whether we may campaign: we are a voter that may lead, and our log lacks nothing."""
+        """Whether we may campaign: we are an electable voter, and our log has not regressed."""
         core = self._core
         return (
             core.configuration.is_electable(core.id)
@@ -190,7 +190,7 @@ class Elections:
         return max(self._waiting_since, core.leader_heard_at) + self._timeout
 
     def handle_timeout(self) -> None:
-        """Campaign if no leader was heard in time."""
+        """Campaign if the election timeout has elapsed."""
         core, due = self._core, self.next_timeout()
         if due is None or due > core.now:
             return
@@ -206,14 +206,14 @@ class Elections:
     def _has_unapplied_configuration(self) -> bool:
         """Return whether a committed configuration is not yet in force here.
 
-        By the configuration before it we might be elected while a majority of the new one elects
+        Under the previous configuration, we might be elected while a majority of the new one elects
         another server (etcd issue 12133).
         """
         core = self._core
         return core.log.has_configuration(core.applied + 1, core.commit)
 
     def may_campaign(self, now: float) -> str:
-        """Return why we may not campaign at `now` on our own account, or "" if we may."""
+        """Return why we may not start an election at `now`, or "" if we may."""
         core = self._core
         if core.role is LEADER:
             return "this server is already the leader"
@@ -224,11 +224,11 @@ class Elections:
         return ""
 
     def may_take_over(self) -> bool:
-        """Return whether we may campaign if the leader wants it."""
+        """Return whether we may campaign at the leader's request."""
         return self.is_promotable and not self._has_unapplied_configuration()
 
     def campaign(self, cause: Cause) -> None:
-        """Try to be elected; without a pre-vote if the leader hands over to us."""
+        """Start an election; a leadership transfer skips the pre-vote."""
         transfer = cause is Cause.TRANSFER
         if self._core.config.pre_vote and not transfer:
             self._ask_in_advance(cause)
@@ -236,7 +236,7 @@ class Elections:
             self._ask(cause, transfer=transfer)
 
     def _ask_in_advance(self, cause: Cause) -> None:
-        """Ask who would vote for us (dissertation 9.6)."""
+        """Send pre-vote requests (dissertation 9.6)."""
         core = self._core
         core.stats.pre_votes += 1
         self._become_pre_candidate(cause)
@@ -269,18 +269,18 @@ class Elections:
         self._learn_commit(message.commit, message.commit_term)
         core = self._core
         if core.role is not PRE_CANDIDATE or message.term != core.term + message.granted:
-            return  # An answer to an earlier request: it does not count in this election.
+            return  # A response to an earlier request does not count in this election.
         if self._wins_by(message):
             self._ask(Cause.PRE_VOTE_WON)
 
     def on_vote_response(self, message: RequestVoteResponse) -> None:
-        """Lead if a quorum voted for us."""
+        """Become the leader if a quorum voted for us."""
         self._learn_commit(message.commit, message.commit_term)
         if self._core.role is CANDIDATE and self._wins_by(message):
             self._become_leader()
 
     def _wins_by(self, message: RequestVoteResponse | RequestPreVoteResponse) -> bool:
-        """Count the first answer of each voter, and return whether we have won by this one.
+        """Count each voter's first response, and return whether this one wins the election.
 
         If we have lost, we wait for a leader, or for the next timeout.
         """
@@ -309,7 +309,7 @@ class Elections:
     # --- voters
 
     def _hears_leader(self, now: float) -> bool:
-        """Return whether a leader was heard within the last election timeout."""
+        """Return whether a leader contacted us within the last election timeout."""
         core = self._core
         if core.role is LEADER:
             return True
@@ -319,10 +319,11 @@ class Elections:
     def sticky_refusal(self, message: RequestVote | RequestPreVote) -> Refusal:
         """Return why a candidate of a later term is not even considered (dissertation 4.2.3).
 
-        A request of the leader itself, or one that it caused by a transfer, is considered. Without
-        check-quorum every request is, pre-votes too (so in etcd; dissertation 9.6 has it there
-        always): a leader that has lost its quorum then leads on, and the few servers that still
-        hear it would keep the majority from electing another.
+        A request from the leader itself, or one caused by a leadership transfer, is considered.
+        Without check-quorum, every request is considered, including pre-votes (as in etcd;
+        dissertation 9.6 always applies stickiness). The reason is that a leader without a quorum
+        then never steps down, and the few servers still in contact with it would block a new
+        election.
         """
         core = self._core
         transfer = type(message) is RequestVote and message.transfer
@@ -373,12 +374,11 @@ class Elections:
         return NO_REFUSAL
 
     def answer(self, message: RequestVote | RequestPreVote, refusal: Refusal) -> None:
-        """Answer a candidate, once our term and vote are durable.
+        """Respond to a candidate once our term and vote are durable.
 
-        A granted pre-vote repeats the request's term, which is not ours, or it would be stale to
-        the candidate; a refusal has our own, so that a candidate in an earlier term learns
-        of it. A refused vote belongs to the election that it was asked for, unless we are in a
-        later term.
+        A granted pre-vote carries the request's term, because the candidate would discard our term
+        as stale. A denial carries our term, so that a candidate in an earlier term learns it. A
+        denied vote carries the term of its election, unless we are in a later term.
         """
         core = self._core
         granted = refusal is NO_REFUSAL
@@ -398,7 +398,7 @@ class Elections:
             self._applying.commit(commit)
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the internal invariants; for tests."""
         core = self._core
         assert core.role is not CANDIDATE or core.voted_for == core.id
         assert core.role is not LEADER or (core.leader, core.voted_for) == (core.id, core.id)

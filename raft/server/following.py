@@ -1,7 +1,6 @@
-"""The follower's side of replication: append what the leader sends, if it fits the log here.
+"""The follower's side of replication: append the leader's entries if the logs match.
 
-Owns the consistency check, truncation and acknowledgements. Knows nothing of how a leader uses
-the answers.
+This module implements the consistency check, truncation and acknowledgements.
 
 Source: Raft paper 5.3 and figure 2 (AppendEntries); etcd-io/raft log.go for hints.
 """
@@ -18,7 +17,7 @@ from raft.server.elections import Elections
 
 
 class Following:
-    """Keeps the log equal to the leader's. All messages are of the present term and its leader.
+    """Keeps the log in sync with the leader's. All messages are from the current term's leader.
 
     Attributes:
         early: Messages that overtook entries which they need.
@@ -38,7 +37,7 @@ class Following:
     # --- entries
 
     def on_append(self, message: AppendEntries) -> None:  # noqa: C901  # hot: no further calls
-        """Append what follows our log, replace what conflicts, and acknowledge it."""
+        """Append new entries, replace conflicting entries, and acknowledge them."""
         core, entries = self._core, message.entries
         count = len(entries.payloads)
         if count and not self._is_sound(message):
@@ -69,8 +68,8 @@ class Following:
             else:
                 self._merge(message)
         if message.commit > core.commit:
-            # At most up to the new entries: what our log has behind them may not be in the
-            # leader's.
+            # Commit no further than the new entries: our later entries may not be in the leader's
+            # log.
             commit = min(message.commit, last_new)
             if commit > core.commit:
                 self._applying.commit(commit)
@@ -87,7 +86,7 @@ class Following:
         """Return whether the entries only overtook others, and are kept until these are here.
 
         The leader sends several messages at a time only once it knows where the logs agree. Until
-        then it waits for an answer, so a mismatch is not a matter of order.
+        then it waits for a response, so a mismatch cannot be due to reordering.
         """
         return (
             self._agreed_term == message.term
@@ -140,7 +139,7 @@ class Following:
     # --- heartbeats
 
     def on_heartbeat(self, message: Heartbeat) -> None:
-        """Follow the leader, and commit what it knows that we have."""
+        """Follow the leader, and commit the entries that it knows we have."""
         core = self._core
         if message.commit > message.match:
             core.reject(message, "unsound heartbeat")

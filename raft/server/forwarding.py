@@ -1,8 +1,7 @@
 """Proposals that a follower forwards to its leader, until their outcome is known.
 
-Owns the requests that wait. Knows nothing of what is proposed. The network may lose a request or
-its answer. If it delivers a request twice, its proposals are applied twice, which only sessions can
-prevent.
+This module tracks the pending requests. The network may lose a request or its response. If it
+duplicates a request, the proposals are applied twice; only sessions prevent that.
 
 Source: Raft dissertation 6.2; etcd-io/raft (MsgProp). Deviation: every batch ends in an outcome.
 """
@@ -34,9 +33,9 @@ class Forwarding:
     """The forwarded batches of one server.
 
     Attributes:
-        leader: This server's leadership, or None; set by the machine.
-        batches: Those that wait for their outcome, by the numbers of their requests, in order of
-            deadlines, as all wait equally long.
+        leader: This server's leadership, or None; set by the server.
+        batches: The pending batches by request number. All have the same timeout, so they are in
+            order of deadline.
     """
 
     def __init__(self, core: Core) -> None:
@@ -45,10 +44,10 @@ class Forwarding:
         self.batches: dict[int, _Batch] = {}
 
     def forward(self, payloads: tuple[bytes, ...], size: int, now: Time) -> int:
-        """Propose here if we lead, else at the leader; return the number of the request.
+        """Propose locally if we are the leader, else forward; return the request number.
 
         Raises:
-            ProposalDropped: Forwarding is off, too many wait, or no leader is known.
+            ProposalDropped: Forwarding is off, too many batches are pending, or no leader is known.
         """
         core = self._core
         if not core.config.forwarding:
@@ -68,7 +67,7 @@ class Forwarding:
         return number
 
     def on_propose(self, message: Propose) -> None:
-        """Propose what a follower forwards, and answer with its place in the log."""
+        """Propose a follower's forwarded batch, and respond with its position in the log."""
         core = self._core
         answer = ProposeResponse(message.source, core.id, core.term, message.request)
         try:
@@ -97,10 +96,10 @@ class Forwarding:
         return LogIds(self._core.term, first, first + len(payloads) - 1)
 
     def on_propose_response(self, message: ProposeResponse) -> None:
-        """Note where a batch stands, or report that it was dropped."""
+        """Record a batch's position in the log, or report that it was dropped."""
         batch = self.batches.get(message.request)
         if batch is None or batch.ids is not None or batch.leader != message.source:
-            return  # An answer that came twice, or too late.
+            return  # A duplicate or late response.
         if message.reason is not None:
             self._finish(message.request, Outcome.DROPPED, reason=message.reason)
             return
@@ -109,7 +108,7 @@ class Forwarding:
         self.on_applied()
 
     def on_applied(self) -> None:
-        """Report the outcome of batches whose place in the log is applied."""
+        """Report the outcome of batches whose indexes have been applied."""
         core = self._core
         for number, batch in list(self.batches.items()):
             ids = batch.ids

@@ -1,7 +1,7 @@
-"""What a leader does beside replication: proposals, changes, timers, transfers, quiescence.
+"""A leader's tasks other than replication: proposals, changes, timers, transfers, quiescence.
 
-Owns everything that exists only while leading: it is made anew for each term led, so nothing of
-one leadership can leak into the next. Knows nothing of elections.
+This module holds all leader-only state. A new `Leader` is created for each term won, so no state
+leaks from one leadership into the next.
 
 Source: Raft paper 5.2 and 8; dissertation 3.10, 4.1 to 4.3 and 6.2.
 """
@@ -38,9 +38,9 @@ class Leader:
         core: The state that all parts share.
         durability: Knows how much of our own log is durable.
         applying: Notified of the commit index.
-        transfer: The transfer of leadership, if one was asked for.
+        transfer: The transfer of leadership, if one was requested.
         step_down: Ends this leadership.
-        confirmed: Called with the latest round of heartbeats that a quorum answered.
+        confirmed: Called with the latest round of heartbeats that a quorum acknowledged.
 
     Attributes:
         first_index: Index of the empty entry that begins the term.
@@ -83,13 +83,13 @@ class Leader:
     # --- proposals
 
     def propose(self, payloads: tuple[bytes, ...], size: int, now: Time) -> int:
-        """Append proposals of `size` bytes to the log and have them replicated.
+        """Append proposals of `size` bytes to the log and start replicating them.
 
         Returns:
-            The index of the first.
+            The index of the first entry.
 
         Raises:
-            ProposalDropped: Leadership is being transferred, or too much is under way already.
+            ProposalDropped: Leadership is being transferred, or the backlog is full.
         """
         core, log = self._core, self._core.log
         if core.applied < log.last_index or self._transfer.to is not None:
@@ -129,7 +129,7 @@ class Leader:
             raise ProposalDropped(Drop.TRANSFERRING, self._transfer.to)
 
     def _appended(self, size: int) -> None:
-        """Have new entries written and sent."""
+        """Schedule the write and the replication of new entries."""
         self._backlog_size += size
         self._backlog.append((self._core.log.last_index, size))
         self._durability.changed(size)
@@ -142,9 +142,9 @@ class Leader:
 
         Raises:
             ProposalDropped: As for proposals.
-            ChangePending: An earlier change may not be in force yet.
-            ConfigurationMismatch: The configuration in force is not that of `expected_index`.
-            ChangeRefused: The configuration in force doesn't allow the change.
+            ChangePending: An earlier change may not have taken effect yet.
+            ConfigurationMismatch: The current configuration's index is not `expected_index`.
+            ChangeRefused: The current configuration doesn't allow the change.
         """
         core = self._core
         self._check_no_transfer()
@@ -171,12 +171,12 @@ class Leader:
             self._leave_joint()
 
     def _leave_joint(self) -> None:
-        """Propose to leave the joint configuration; after a transfer, if one is under way."""
+        """Propose to leave the joint configuration; after a transfer, if one is pending."""
         if self._transfer.to is None:
             self.change(Change.leave_joint(), None, self._core.now)
 
     def on_configuration(self) -> None:
-        """Use the configuration that came into force, or step down if we may not lead by it."""
+        """Apply a new configuration, or step down if we are not electable under it."""
         core, replication = self._core, self.replication
         replication.update_members(core.log.last_index + 1)
         if not core.configuration.is_electable(core.id):
@@ -190,9 +190,10 @@ class Leader:
         self.rounds.confirm()
 
     def _leave(self) -> None:
-        """Step down as we may not lead any more, after sending others the commit index.
+        """Send the followers the commit index and step down, because we are no longer electable.
 
-        The follower with the longest log takes over at once: the others need not time out first.
+        The follower with the longest log takes over immediately, so the others need not time out
+        first.
         """
         core, peers = self._core, self.replication.peers.values()
         for peer in peers:
@@ -203,7 +204,7 @@ class Leader:
         self._step_down(Cause.REMOVED)
 
     def _ask_to_take_over(self, heirs: list[Progress]) -> None:
-        """Ask one of `heirs` to campaign at once: the one that was sent most entries.
+        """Ask the heir that was sent the most entries to campaign immediately.
 
         It is sent the rest first, as others vote only for a log that is as long as theirs.
         """
@@ -212,7 +213,7 @@ class Leader:
         self._core.send(TimeoutNow(heir.id, self._core.id, self._core.term, heir.next - 1))
 
     def _heirs(self) -> list[Progress]:
-        """Return the followers that may lead."""
+        """Return the followers that are electable."""
         is_electable = self._core.configuration.is_electable
         return [peer for peer in self.replication.peers.values() if is_electable(peer.id)]
 
@@ -224,7 +225,7 @@ class Leader:
         return self._core.commit >= self.first_index
 
     def on_heartbeat_response(self, message: HeartbeatResponse) -> None:
-        """Note that a follower hears us."""
+        """Handle a follower's heartbeat response."""
         peer = self.replication.peer_of(message)
         if peer is not None:
             if message.round > self.rounds.latest:
@@ -247,7 +248,7 @@ class Leader:
         return min(due, self._quorum_due) if self._core.config.check_quorum else due
 
     def handle_timeout(self) -> None:
-        """Do what is due."""
+        """Fire the timers that are due."""
         core = self._core
         if core.quiescent:
             return
@@ -278,10 +279,10 @@ class Leader:
     # --- handing over
 
     def transfer(self, to: str, now: Time) -> None:
-        """Hand leadership to `to`, as soon as it has all entries (dissertation 3.10).
+        """Transfer leadership to `to`, as soon as it has all entries (dissertation 3.10).
 
         Raises:
-            TransferRefused: `to` can't lead.
+            TransferRefused: `to` cannot be the leader.
         """
         core = self._core
         if to == core.id:
@@ -301,7 +302,7 @@ class Leader:
             self.replication.nudge(peer)
 
     def resign(self, cause: Cause) -> None:
-        """Stop leading, and ask a follower that was heard lately to take over at once."""
+        """Step down, and ask a recently responsive follower to take over immediately."""
         core = self._core
         since = core.now - core.config.election_timeout
         reachable = [
@@ -355,7 +356,7 @@ class Leader:
         return idle
 
     def wake(self) -> None:
-        """Resume heartbeats. Reachable followers count as heard: no responses were expected."""
+        """Resume heartbeats. Reachable followers count as active: no responses were expected."""
         core = self._core
         for peer in self.replication.peers.values():
             if peer.id not in core.down:
@@ -365,7 +366,7 @@ class Leader:
         self.rounds.begin()
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the internal invariants; for tests."""
         core = self._core
         self.replication.check_invariants()
         assert core.log.term_at(self.first_index) in (core.term, None)

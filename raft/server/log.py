@@ -1,8 +1,8 @@
 """The log in memory: terms, slices, conflicts.
 
-Owns the entries behind a base (the last one that was compacted), as a list of payloads beside
-runs of terms, so that appending, slicing and comparing thousands of entries are a few steps.
-Knows nothing of who commits or stores them.
+The log holds the entries after a base, which is the last compacted entry. Payloads are in one list
+and terms are stored as runs, so appending, slicing or comparing thousands of entries takes a few
+operations.
 
 Source: Raft paper figure 2 and 5.3; etcd-io/raft log.go for the search by term.
 """
@@ -29,14 +29,14 @@ ENTRY_OVERHEAD = 48
 
 
 class Log:
-    """Consecutive entries behind a base whose term is known.
+    """Consecutive entries after a base whose term is known.
 
     Attributes:
         base_index: Index before the first entry here; 0 if nothing was compacted.
-        base_term: Term of the entry there; 0 at 0.
+        base_term: Term of the entry at `base_index`; 0 at 0.
         last_index: Index of the last entry; `base_index` if there is none.
         last_term: Its term.
-        last_mark: Index of the last entry that is not the application's; 0 if none is here.
+        last_mark: Index of the last internal entry; 0 if there is none in memory.
     """
 
     def __init__(self, base_index: int = 0, base_term: int = 0) -> None:
@@ -53,7 +53,7 @@ class Log:
 
     @property
     def first_index(self) -> int:
-        """Index of the first entry that is here, or would be."""
+        """Index of the first entry in memory; `last_index + 1` if there is none."""
         return self.base_index + 1
 
     def term_at(self, index: int) -> int | None:
@@ -68,7 +68,7 @@ class Log:
         return runs[bisect_right(runs, index, key=index_of) - 1][1]
 
     def entries(self, first: int, last: int) -> Entries:
-        """Return the entries from `first` to `last`, both included and here."""
+        """Return the entries from `first` to `last` inclusive, which must be in memory."""
         memo = self._memo
         if memo.first_index == first and len(memo.payloads) == last - first + 1:
             return memo
@@ -160,7 +160,7 @@ class Log:
     def first_missing(self, entries: Entries) -> int:
         """Return the index of the first of `entries` that is not here, or 0 if all are.
 
-        Terms never fall along a log: where both ends of a run agree, all of it does. `entries` must
+        Terms never decrease along a log, so a run matches if both of its ends match. `entries` must
         not be empty, and the entry before its first must be here.
         """
         ends = [*(first - 1 for first, _ in entries.runs[1:]), entries.last_index]
@@ -188,7 +188,7 @@ class Log:
         self._memo = entries
 
     def truncate(self, index: int) -> None:
-        """Remove the entry at `index` and all behind it."""
+        """Remove the entry at `index` and all later entries."""
         assert self.base_index < index <= self.last_index
         del self._payloads[index - self.base_index - 1 :]
         del self._runs[bisect_left(self._runs, index, key=index_of) :]
@@ -201,7 +201,8 @@ class Log:
     def last_not_above(self, index: int, term: int) -> tuple[int, int]:
         """Return the last index at or before `index` whose term is not above `term`, and its term.
 
-        It is where two logs may agree at best; the term is 0 if it is compacted.
+        That is the highest index at which two logs can match. The term is 0 if the entry is
+        compacted.
         """
         index = min(index, self.last_index)
         found = self.term_at(index)
@@ -216,7 +217,7 @@ class Log:
     # --- shrinking
 
     def compact(self, index: int) -> None:
-        """Forget the entries up to `index`, which is here."""
+        """Discard the entries up to `index`, which must be in memory."""
         term = self.term_at(index)
         assert term is not None
         count = index - self.base_index
@@ -231,7 +232,7 @@ class Log:
         self.base_term = term
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the internal invariants; for tests."""
         assert self.last_index == self.base_index + len(self._payloads)
         indexes = [index for index, _ in self._runs]
         terms = [term for _, term in self._runs]

@@ -194,7 +194,7 @@ class Progress:
         self.inflight_size = 0
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the internal invariants; for tests."""
         assert self.match < self.next, f"{self.id}: match {self.match}, next {self.next}"
         assert self.inflight_size == sum(self._sizes)
         assert len(self.ends) == len(self._sizes)

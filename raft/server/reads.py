@@ -273,7 +273,7 @@ class Reads:
             self._joinable = None
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the internal invariants; for tests."""
         assert not self._deadlines or self._deadlines[0][1] in self.pending
         assert {number for _, number in self._deadlines} >= self.pending
         assert self.leader is not None or not (self.postponed or self.unconfirmed)

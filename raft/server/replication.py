@@ -452,7 +452,7 @@ class Replication:
             peer.probe()
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the internal invariants; for tests."""
         core = self._core
         assert list(self.peers) == [m for m in core.configuration.members if m != core.id]
         for peer in self.peers.values():

@@ -101,7 +101,7 @@ class Rounds:
         self._lease_void = True
 
     def check_invariants(self, *, transferring: bool) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the internal invariants; for tests."""
         assert not transferring or self._lease_void
         assert list(self._times) == sorted(self._times)
         assert all(number <= self.latest for number, _ in self._times)

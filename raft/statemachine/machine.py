@@ -151,7 +151,7 @@ class ReplicatedStateMachine:
         return self._applied
 
     def check_invariants(self) -> None:
-        """Assert what must always hold; for tests."""
+        """Assert the internal invariants; for tests."""
         self.raft.check_invariants()
         assert self._applied <= self._dispatched <= self.raft.applied_index
 
