@@ -79,17 +79,17 @@ def _described() -> Command:
     """Return the command with its options, for the help; `Settings` describes them."""
     lines = inspect.getdoc(Settings) or ""
     found = re.findall(r"^    (\w+): (.+(?:\n {8}.+)*)", lines, re.MULTILINE)
-    abouts = {"bootstrap": "Found a cluster of this server alone."}
+    abouts = {"bootstrap": "Bootstrap a cluster with only this server."}
     abouts |= {name: " ".join(text.split()) for name, text in found}
     options = [Option(key.flag, abouts.get(key.name, ""), key.takes) for key in KEYS if key.flag]
     options += [
         Option("config-dir", "A folder with configuration files.", "path"),
         Option("config-file", "A configuration file in JSON or HCL.", "path"),
         Option("config-format", "The format of all files, whatever they are called.", "hcl|json"),
-        Option("hcl", "Settings in HCL, which win over all others.", "text"),
+        Option("hcl", "Settings in HCL, which override all others.", "text"),
         Option("dev", "Run a single server for development, which stores nothing."),
     ]
-    about = "Runs an agent until it is told to end. Its files may have more settings."
+    about = "Runs an agent until it is stopped. Configuration files support more settings."
     return Command(run=lambda _: 0, about=about, options=options, asks=False)
 
 
