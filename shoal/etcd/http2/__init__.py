@@ -1,5 +1,8 @@
 """The part of HTTP/2 that a gRPC server needs, without sockets.
 
-`connection` takes what a client sends, and has it answered by `sending`; `frames` and `headers` are
-read and written there.
+`connection` parses what a client sends and `sending` writes the responses; both use `frames` and
+`headers`.
+
+The `h2` package is not used here because, at 64 clients, a server built on `h2` handled
+a third as many requests, and grpcio's server a fifth. It also lets the JSON gateway share the port.
 """
