@@ -1,10 +1,11 @@
-"""What the rules of some policies grant together, compiled for fast answers.
+"""The combined permissions of a set of policies, compiled for fast decisions.
 
-Owns precedence: an exact rule beats any prefix, of prefixes the longest wins whatever its level,
-and of rules for one label deny beats write beats list beats read; the order of policies and of
-rules never matters. Knows no tokens (access.py) and no time.
+This module defines precedence. An exact rule overrides any prefix rule. Among prefix rules, the
+longest wins, regardless of its level. Among rules for the same label, the order is deny, write,
+list, read. The order of policies and rules never matters. Tokens and their expiry are handled in
+access.py.
 
-Rules are held in a dict by label with the lengths of the prefixes in it, longest first: a
+Rules are stored in a dict by label, together with the prefix lengths in descending order. A
 decision slices the label a few times instead of walking a tree.
 
 Source: Consul acl/policy_authorizer.go, acl/policy_merger.go, acl/static_authorizer.go.
@@ -25,18 +26,19 @@ from kvstore.keys import prefix_end
 
 _DENY, _READ, _WRITE = Level.DENY, Level.READ, Level.WRITE
 _LEVELS: Final = tuple(Level)
-#: Keys whose level an authorizer remembers, and the characters of all of them; beyond either it
-#: forgets them all. Clients choose the keys, so that this bounds the memory to about a megabyte.
+#:Maximum number of keys whose level an authorizer caches, and maximum length of a cached key. A
+#:full cache is cleared. Clients choose the keys, so these limits bound memory use to about a
+#:megabyte.
 _MEMO_SIZE: Final = 4096
 _MEMO_LENGTH: Final = 128
 
-#: The resources that an actor can ask about: those with rules, and a service's intentions, whose
-#: level can follow from the service's.
+#:The resources that can be checked: those that have rules, and service intentions, whose level can
+#:be derived from the service's level.
 RESOURCES: Final = frozenset((*LABELLED, *UNLABELLED, "intention"))
 
 
 class Cause(Enum):
-    """What decided whether something is granted."""
+    """The reason why a permission was granted or denied."""
 
     RULE = "a rule"
     DEFAULT = "the default, as no rule covers it"
@@ -53,12 +55,12 @@ class Decision:
 
     Attributes:
         allowed: Whether it is granted.
-        resource: The kind of thing that the right is on, such as `key`.
-        label: Its name: a key, the first key of a range, a node's name.
-        needed: The level that was asked for.
+        resource: The kind of resource, such as `key`.
+        label: The resource's name: a key, the first key of a range, a node's name.
+        needed: The requested level.
         cause: What decided: a rule, or something else.
         rule: The rule that decided, if one did.
-        policy: The name of its policy; of a token's own rule, the token's accessor id.
+        policy: The name of the rule's policy; for a token's own rule, the token's accessor ID.
     """
 
     allowed: bool
@@ -105,14 +107,14 @@ class _Table:
         self._prefixes = prefixes
         self._lengths = tuple(sorted({len(label) for label in prefixes}, reverse=True))
         both = [*exact.items(), *prefixes.items()]
-        # For each level the labels whose rules grant less than it, in order, so that bisection
-        # finds one in a range.
+        # For each level, the sorted labels whose rules grant less than that level, so that
+        # bisection can find one in a range.
         weak = [sorted((i for i in both if i[1][0] < level), key=_first) for level in _LEVELS]
         self._weak = [[label for label, _ in items] for items in weak]
         self._weak_grants = [[grant for _, grant in items] for items in weak]
 
     def find(self, label: str) -> _Grant | None:
-        """Return the rule that applies to a label: its own, or that of the longest prefix."""
+        """Return the rule that applies to a label: its exact rule, or the longest prefix rule."""
         found = self._exact.get(label)
         if found is None:
             prefixes, size = self._prefixes, len(label)
@@ -124,10 +126,10 @@ class _Table:
         return found
 
     def find_range(self, start: str, end: str | None, level: int) -> _Grant | None:
-        """Return the rule that decides on all labels from `start` to below `end`, None for no end.
+        """Return the deciding rule for the labels from `start` to `end` (exclusive, or None).
 
-        That is a rule that covers a part of them and grants less than `level`; else the rule of the
-        longest prefix that covers them all; else None.
+        That is a rule that covers part of the range and grants less than `level`; otherwise the
+        longest prefix rule that covers the whole range; otherwise None.
         """
         size = len(start)
         covering = None
@@ -149,10 +151,10 @@ class _Table:
         return covering
 
     def reach(self) -> list[tuple[str, str | None]]:
-        """Return ranges, in order and apart, outside of which nothing is granted."""
+        """Return sorted, disjoint ranges outside of which nothing is granted."""
         found: list[tuple[str, str | None]] = []
         readable = [(label, prefix_end(label)) for label in self._granting(self._prefixes)]
-        # No key holds a NUL behind its first character, so that this is the first text above the
+        # A key has no NUL after its first character, so this is the smallest string above the
         # label.
         readable += [(label, label + "\0") for label in self._granting(self._exact)]
         for low, high in sorted(readable, key=_first):
@@ -166,7 +168,7 @@ class _Table:
 
 
 class Authorizer:
-    """Answers what some policies grant, and why.
+    """Decides what a set of policies grants, and why.
 
     Args:
         policies: The policies, in any order.
@@ -200,7 +202,7 @@ class Authorizer:
         self._reach: list[tuple[str, str | None]] | None = None
 
     def allows_key(self, key: str, level: int) -> bool:
-        """Return whether a level is granted on a key; what `decide` says, in less time."""
+        """Return whether a level is granted on a key; a faster form of `decide`."""
         granted = self._levels.get(key)
         if granted is None:
             found = self._keys.find(key)
@@ -214,8 +216,8 @@ class Authorizer:
     def reach(self, start: str, end: str | None) -> list[tuple[str, str | None]]:
         """Return the parts of a range, in order, outside of which no key may be read.
 
-        Within them some keys may not be read either. So a read costs as much as the actor may
-        read, not as much as the store holds.
+        The parts may still contain unreadable keys. They make the cost of a read depend on what the
+        actor may read, not on the size of the store.
 
         Complexity: O(rules) the first time, then O(parts + log rules).
         """
@@ -240,7 +242,7 @@ class Authorizer:
         return (self._default if found is None else found[0]) >= level
 
     def filter_keys(self, keys: Iterable[str], level: int = _READ) -> list[str]:
-        """Return those of some keys on which a level is granted, in their order."""
+        """Return the keys on which a level is granted, in their original order."""
         allows = self.allows_key
         return [key for key in keys if allows(key, level)]
 
@@ -249,8 +251,8 @@ class Authorizer:
 
         Args:
             resource: One of `RESOURCES`.
-            label: Of the resource; empty for those without.
-            level: What is asked for; at least `READ`.
+            label: The resource's name; empty for resources without labels.
+            level: The requested level; at least `READ`.
 
         Raises:
             ValueError: There is no such resource.
@@ -271,8 +273,8 @@ class Authorizer:
 
         Args:
             start: The first key.
-            end: The first key after it, None for no end.
-            level: What is asked for; at least `READ`.
+            end: The exclusive end of the range, or None for no upper bound.
+            level: The requested level; at least `READ`.
 
         Source: Consul acl/policy_authorizer.go KeyWritePrefix.
         """
@@ -303,7 +305,7 @@ def _merge(policies: Iterable[Policy]) -> dict[tuple[str, bool], dict[str, _Gran
     def add(resource: str, level: Level, rule: Rule, policy: str) -> None:
         grants = merged.setdefault((resource, rule.prefix), {})
         known = grants.get(rule.label)
-        # Of equal rules the policy with the least name is reported, whatever the order of policies.
+        # Among equal rules, report the policy whose name sorts first, regardless of policy order.
         if known is None or (-_rank(level), policy) < (-_rank(known[0]), known[2]):
             grants[rule.label] = (level, rule, policy)
 

@@ -1,13 +1,15 @@
-r"""HCL, the language of HashiCorp's files, in its first version, and JSON.
+r"""A parser for version 1 of HCL, HashiCorp's configuration language, and for JSON.
 
-A text is a list of items: a name with a value (`port = 80`) or with a block (`check { ... }`). A
-block may have labels (`key "web/" { ... }`). This module knows no names and no meaning.
+A document is a list of items: a name with a value (`port = 80`) or with a block (`check { ... }`).
+A block may have labels (`key "web/" { ... }`). This module parses syntax only and does not
+interpret names.
 
-In texts, what stands between `${` and its brace is kept as it is, quotes and line ends included:
-shells and other programs read it. `%{` means nothing.
+Within a string, everything between `${` and its closing brace is kept unchanged, including quotes
+and newlines, because shells and other programs interpret it. `%{` has no special meaning.
 
-Deviation: more is read than the original reads, never less: JSON may have comments, and `\/` is
-an escape. What follows a JSON object, or a missing last brace, is refused instead of ignored.
+Deviation: the parser accepts a superset of HashiCorp's syntax: JSON may have comments, and `\/` is
+an escape. However, text after a JSON object and a missing final brace are errors instead of being
+ignored.
 
 Source: github.com/hashicorp/hcl 1.0.0, hcl/{scanner,parser,strconv}, json/parser.
 """
@@ -49,7 +51,7 @@ _ESCAPES: Final = {
     "/": "/",
 }
 
-#: Longer numbers are refused: none of 64 bits is longer, and reading them costs time.
+#:Longer numbers are rejected: no 64-bit number needs more digits, and parsing them is slow.
 _DIGITS_MAX: Final = 40
 
 
@@ -67,11 +69,11 @@ Value: TypeAlias = "str | int | float | list[Value] | tuple[Item, ...] | None"
 
 
 class Reader:
-    """Reads one text.
+    """Parses one document.
 
     Args:
         text: HCL, or JSON if it begins with a brace.
-        depth_max: The most objects and lists within each other.
+        depth_max: The maximum nesting depth of objects and lists.
     """
 
     def __init__(self, text: str, depth_max: int) -> None:
@@ -85,7 +87,7 @@ class Reader:
         """Return the items of the whole text.
 
         Raises:
-            RulesError: It is neither HCL nor JSON; the error has the place.
+            RulesError: The text is neither HCL nor JSON; the error has the line and column.
         """
         items = self._object(1) if self._is_json else tuple(self._items(0, ""))
         if self._offset < len(self._text):
@@ -93,7 +95,7 @@ class Reader:
         return items
 
     def error(self, what: str, offset: int | None = None) -> RulesError:
-        """Return an error at an offset, by default that of the reader."""
+        """Return an error at an offset, by default the reader's current offset."""
         at = self._offset if offset is None else offset
         before = self._text[:at]
         return RulesError(what, before.count("\n") + 1, at - before.rfind("\n"))
@@ -120,7 +122,7 @@ class Reader:
             raise self.error(f"{mark!r} is missing")
 
     def _take(self, pattern: re.Pattern[str]) -> re.Match[str] | None:
-        """Return what a pattern finds here, and go behind it and the space that follows."""
+        """Match a pattern at the current offset, and skip the match and any space after it."""
         match = pattern.match(self._text, self._offset)
         if match is not None:
             self._offset = match.end()
@@ -130,7 +132,7 @@ class Reader:
     # --- items
 
     def _items(self, depth: int, end: str) -> Iterator[Item]:
-        """Yield the items up to `end`, without reading it; an empty one is the text's end."""
+        """Yield the items up to `end`, without consuming it; "" means the end of the text."""
         while self._offset < len(self._text) and not (end and self._at(end)):
             yield self._member(depth) if self._is_json else self._item(depth)
             self._accept(",")
@@ -227,7 +229,7 @@ class Reader:
         raise self.error(f"{digits:.40} is not a number", offset)
 
     def _heredoc(self) -> str:
-        """Read the lines from `<<NAME` to `NAME`; after `<<-`, less the indent of the latter."""
+        """Read the lines from `<<NAME` to `NAME`; `<<-` strips the closing line's indent."""
         offset = self._offset
         head = _HEREDOC.match(self._text, offset)
         if head is None:
@@ -239,7 +241,7 @@ class Reader:
         self._skip()
         body, indent = self._text[head.end() : last.start()], last[1]
         if not head[1]:
-            return body + indent  # as the original has it
+            return body + indent  # as HashiCorp's parser does
         lines = body.split("\n")[:-1]
         if all(line.startswith(indent) for line in lines):
             return "".join(f"{line.removeprefix(indent)}\n" for line in lines)
@@ -262,7 +264,7 @@ class Reader:
         return "".join(parts)
 
     def _end_of_braces(self, at: int) -> int:
-        """Return the offset behind the brace that closes `${`, or that of the text's end."""
+        """Return the offset after the brace that closes `${`, or the length of the text."""
         depth = 1
         for found in _BRACE.finditer(self._text, at):
             depth += {"{": 1, "}": -1}.get(found.group(), 0)

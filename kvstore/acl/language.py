@@ -1,8 +1,8 @@
-"""The language in which access rules are written: text to rules, in HCL or JSON.
+"""A parser for access control rules written in HCL or JSON.
 
-It reads both generations of the language: that of Consul 1.4 and later, and that of 2014 to 1.11,
-in which every rule covers a prefix. A text is bounded in size and depth, and every error has its
-line.
+It reads both generations of the language: the syntax of Consul 1.4 and later, and the legacy syntax
+(2014 to Consul 1.11), in which every rule covers a prefix. Input is limited in size and depth, and
+every error includes its line number.
 
 Deviation: unknown names and fields are refused. Consul ignores them, so that a misspelt rule
 silently grants too much or too little.
@@ -19,7 +19,7 @@ from kvstore.acl.hcl import Item, Reader, Value
 from kvstore.acl.rules import LABELLED, RULES_MAX, UNLABELLED, Level, Rule
 from kvstore.errors import RulesError
 
-#: Most characters of a text, and most levels of nested objects.
+#:Maximum length of the input in characters, and maximum nesting depth of objects.
 TEXT_LENGTH_MAX: Final = 1 << 20
 DEPTH_MAX: Final = 8
 
@@ -32,15 +32,15 @@ _LEVELS: Final = {level.name.lower(): level for level in Level}
 
 
 def parse_rules(text: str, *, legacy: bool = False) -> tuple[Rule, ...]:
-    r"""Return the rules that a text holds, in its order.
+    r"""Parse rules, and return them in their original order.
 
     Args:
         text: HCL, or JSON if it begins with a brace; at most `TEXT_LENGTH_MAX` characters.
-        legacy: Whether it is of the generation before Consul 1.4: `key "web/"` then means the
-            prefix, and the last of several rules for one label holds.
+        legacy: Whether to use the syntax from before Consul 1.4, in which `key "web/"` covers the
+            prefix and the last of several rules for a label wins.
 
     Raises:
-        RulesError: It is neither HCL nor JSON, or has a name that no rule has.
+        RulesError: The text is neither HCL nor JSON, or contains an unknown rule name.
 
     >>> [str(rule) for rule in parse_rules('key_prefix "web/" { policy = "read" }')]
     ['key_prefix "web/" { policy = "read" }']
@@ -52,16 +52,16 @@ def parse_rules(text: str, *, legacy: bool = False) -> tuple[Rule, ...]:
     reader = Reader(text, DEPTH_MAX)
     rules = list(_rules(reader, reader.document(), legacy=legacy))
     if legacy:
-        # If a label has several rules, the last one counts, at the place of the first.
+        # If a label has several rules, the last one wins, at the position of the first.
         rules = list({(rule.resource, rule.label): rule for rule in rules}.values())
     return tuple(rules)
 
 
 def read_items(text: str, depth_max: int = DEPTH_MAX) -> tuple[Item, ...]:
-    """Return the names and values of a text, for callers that have other rules.
+    """Parse a document into names and values, for callers with a different rule schema.
 
     Raises:
-        RulesError: It is neither HCL nor JSON.
+        RulesError: The text is neither HCL nor JSON.
 
     >>> read_items('operator = "read"')
     (Item(name='operator', value='read', offset=0),)
@@ -70,7 +70,7 @@ def read_items(text: str, depth_max: int = DEPTH_MAX) -> tuple[Item, ...]:
 
 
 def fields(value: Value) -> tuple[Item, ...] | None:
-    """Return the items of an object, or of a list of them, which stands for all; None for others.
+    """Return the items of an object, or of all objects in a list; None for any other value.
 
     >>> [item.name for item in fields(read_items('a = [{ b = 1 }, { c = 2 }]')[0].value)]
     ['b', 'c']
@@ -83,7 +83,7 @@ def fields(value: Value) -> tuple[Item, ...] | None:
 
 
 def _rules(reader: Reader, items: tuple[Item, ...], *, legacy: bool) -> Iterator[Rule]:
-    """Yield the rules of a document's items, counted."""
+    """Yield the rules of a document's items, up to `RULES_MAX`."""
     known = _LEGACY if legacy else _CURRENT
     count = 0
     for item in items:

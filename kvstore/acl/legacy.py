@@ -1,7 +1,8 @@
-"""Access control as it was from 2014 to Consul 1.11: entries whose id is the secret.
+"""Legacy ACLs (2014 to Consul 1.11), in which the ID of an entry is also its secret.
 
-Owns how such an entry becomes a token of the present model: each `key "web/"` is a rule for the
-prefix, a `client` has rules of its own above the default, a `management` entry may do all.
+This module converts such an entry to a token of the current model. Each `key "web/"` becomes a
+prefix rule. A `client` entry has its own rules on top of the default policy, and a `management`
+entry has all permissions.
 
 Source: Consul agent/consul/acl_endpoint_legacy.go, acl/policy.go parseLegacy,
 agent/structs/acl_legacy.go (Convert).
@@ -28,13 +29,13 @@ def legacy_token(
     type: str = CLIENT,  # noqa: A002
     rules: str = "",
 ) -> Token:
-    """Return the token that an entry of before Consul 1.4 stands for.
+    """Return the token that is equivalent to an ACL entry from before Consul 1.4.
 
     Args:
-        id: Its id, which is its secret as well; `anonymous` for clients without a token.
+        id: The entry's ID, which is also its secret; `anonymous` for clients without a token.
         name: For people.
         type: `client` or `management`.
-        rules: In the language of its time; those of a management entry are checked and ignored.
+        rules: Rules in the legacy syntax. A management entry's rules are validated and ignored.
 
     Raises:
         ValueError: The id is a built-in policy's or empty, or the type is unknown.

@@ -1,11 +1,11 @@
 """The parts of access control: levels, rules, policies, roles and tokens, as plain values.
 
-Owns their limits and checks, and nothing else: how rules are written as text is language.py's,
-what they grant together authorizer.py's.
+This module defines only their limits and validation. language.py parses rules, and authorizer.py
+combines them.
 
-Source: Consul 1.4 and later (acl/policy.go, agent/structs/acl.go). Its names are kept, with the
-resources that a key-value store alone does not have, so that policies of a running Consul can
-be taken over unchanged.
+Source: Consul 1.4 and later (acl/policy.go, agent/structs/acl.go). Consul's names are kept,
+including resources that a key-value store does not have, so that existing Consul policies can be
+used unchanged.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from unicodedata import ucd_3_2_0
 
 from attrs import Attribute, converters, field, frozen
 
-#: Bytes of UTF-8 in a label, a name or an id, and characters of a description.
+#:Maximum sizes: of a label, a name or an ID in UTF-8 bytes, and of a description.
 LABEL_SIZE_MAX: Final = 4096
 NAME_SIZE_MAX: Final = 256
 DESCRIPTION_LENGTH_MAX: Final = 4096
-#: Rules in one policy, links of one token or role.
+#:Maximum number of rules in a policy, and of links from a token or role.
 RULES_MAX: Final = 10_000
 LINKS_MAX: Final = 1000
 
@@ -47,11 +47,11 @@ _WORDS: Final = {level: level.name.lower() for level in Level}
 
 
 def check_text(name: str, value: str, size_max: int, *, empty: bool = True) -> None:
-    """Refuse a text that is too long or cannot be encoded, and an empty one unless `empty`.
+    """Raise if a string is too long, cannot be encoded, or is empty while `empty` is false.
 
     Raises:
-        TypeError: It is not text.
-        ValueError: It breaks a limit; a lone surrogate is a `UnicodeEncodeError`.
+        TypeError: `value` is not a `str`.
+        ValueError: `value` violates a limit; a lone surrogate raises a `UnicodeEncodeError`.
     """
     # An instance of a subclass of `str` cannot be written to a snapshot.
     if type(value) is not str:
@@ -103,7 +103,7 @@ class Rule:
             without labels.
         level: What is granted; `LIST` is for keys only.
         prefix: Whether the rule covers every label that begins with `label`.
-        intentions: For services: what is granted on intentions; None lets it follow from `level`.
+        intentions: For services: what is granted on intentions; None derives it from `level`.
 
     Raises:
         TypeError: A field is of another type.
@@ -138,11 +138,11 @@ class Rule:
 
     @property
     def form(self) -> str:
-        """The name of such a rule in the language of rules: `key`, `key_prefix`, ..."""
+        """The keyword for this rule in the rule language, such as `key` or `key_prefix`."""
         return f"{self.resource}_prefix" if self.prefix else self.resource
 
     def __str__(self) -> str:
-        """The rule in the language of rules (HCL), as language.py reads it."""
+        """The rule in the rule language (HCL), as language.py reads it."""
         if self.resource in UNLABELLED:
             return f'{self.resource} = "{_WORDS[self.level]}"'
         fields = f'policy = "{_WORDS[self.level]}"'
@@ -152,7 +152,7 @@ class Rule:
 
 
 def quote(text: str) -> str:
-    r"""Return a text as the language of rules writes it, the same with every version of Python.
+    r"""Quote a string for the rule language, identically on every version of Python.
 
     >>> print(quote('a"b\n'))
     "a\"b\u000a"
@@ -162,8 +162,8 @@ def quote(text: str) -> str:
 
 
 def _is_printable(character: str) -> bool:
-    # By Unicode 3.2, which every Python has: refusals in a log quote rules, and have to be the same
-    # on all replicas.
+    # Use Unicode 3.2, which every Python version has: refusals quote rules, and must be the same on
+    # all replicas.
     return character == " " or ucd_3_2_0.category(character)[0] not in "CZ"
 
 
@@ -178,8 +178,8 @@ class Policy:
 
     Attributes:
         name: 1 to `NAME_SIZE_MAX` bytes; names the policy in links and explanations.
-        rules: At most `RULES_MAX`; of two for one label the stricter one holds, as between
-            policies (`Authorizer`).
+        rules: At most `RULES_MAX` rules. Rules for the same label have the same precedence as rules
+            of different policies (see `kvstore.acl.authorizer`).
         description: For people.
     """
 
@@ -205,19 +205,19 @@ class Role:
 
 @frozen
 class Token:
-    """An actor, and what it may do: policies, roles, and rules of its own.
+    """An actor and its permissions: policies, roles and inline rules.
 
     Attributes:
         accessor: The public id, which commands name as their actor; 1 to `NAME_SIZE_MAX` bytes.
-        secret: The text by which a client proves that the token is its own, or a digest of it;
-            empty for none. It is part of the store's state and of its snapshots.
-        policies: Names of policies, at most `LINKS_MAX`. Names that no policy has (any more)
-            grant nothing and forbid nothing.
-        roles: Names of roles, likewise.
-        rules: Rules of its own, as tokens had before Consul 1.4.
-        management: Whether everything is granted, whatever the rules: the `management` type of
-            before 1.4.
-        expires: Logical milliseconds from which on the token is refused, or None.
+        secret: The string with which a client authenticates, or a digest of that string; empty for
+            none. It is part of the store's state and of its snapshots.
+        policies: Names of policies, at most `LINKS_MAX`. The name of a policy that does not exist
+            has no effect.
+        roles: Names of roles, with the same limit and behaviour as `policies`.
+        rules: Inline rules, as tokens had before Consul 1.4.
+        management: Whether everything is granted regardless of rules, like the `management` token
+            type before Consul 1.4.
+        expires: Logical time in milliseconds at which the token expires, or None.
         description: For people.
     """
 

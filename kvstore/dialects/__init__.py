@@ -1,21 +1,22 @@
-"""The store with the interfaces of its peers: Consul, etcd and ZooKeeper.
+"""The APIs of Consul, etcd and ZooKeeper on top of the store.
 
-Each folder is a façade over `kvstore.Store` with the peer's verbs, fields, error texts and numbers,
-and without a network. They serve programs that come from a peer, and stand in for one in tests.
-They take requests and return answers as plain values, and run over a store of their own or one that
-is given.
+Each subpackage is a compatibility layer over `kvstore.Store`, with that system's operations,
+fields, error messages and error codes, but without a network. Use a dialect to port a program, or
+to replace the real server in tests. A dialect takes requests and returns responses as plain values,
+and either creates its own store or uses one that you pass.
 
-- Time is the `now` (milliseconds) of requests. Leases, sessions and times to live end by
-  `tick(now)`.
-- Several servers of one store: what the original replicates is in the store, so façades on the same
-  store, on replicas of it and on restored copies answer alike. Make the store with the façade's
-  `CONFIG`. That can differ between releases: replicas that replay a log from its beginning need the
-  values with which it began, written out; a snapshot has its own. A command that others applied
-  goes to `publish` (ZooKeeper); before others compact, call `note_changes` (etcd), so that watches
-  keep what they have not fetched.
+- Time comes from the `now` (milliseconds) of requests. Leases, sessions and TTLs expire when you
+  call `tick(now)`.
+- Several servers can share one store. Everything that Consul, etcd or ZooKeeper replicates is in
+  the store, so dialects on the same store, on its replicas and on restored copies respond
+  identically. Create the store with the dialect's `CONFIG`. `CONFIG` can differ between releases,
+  so a replica that replays a log from its first entry must specify the values that the log started
+  with; a snapshot contains its configuration. For ZooKeeper, pass each command that other code
+  applied to `publish`. For etcd, call `note_changes` before other code compacts the store, so that
+  watches keep the changes that they have not fetched.
 
-The tests hold etcd 3.4 and ZooKeeper 3.8 beside them, over random steps; Consul's texts and rules
-are those that a Consul 1.10 was seen to have. Each folder lists how it differs. None has members,
-authentication, alarms or maintenance, and all lists are in order, where the originals return some
-in the order of a hash table.
+The tests compare the dialects with real etcd 3.4 and ZooKeeper 3.8 servers on random operations.
+Consul's messages and rules were observed on Consul 1.10. Each subpackage lists its differences. No
+dialect has membership, authentication, alarms or maintenance. All lists are sorted, although the
+real servers return some in hash table order.
 """

@@ -1,4 +1,4 @@
-"""`kvstore.dialects.consul.messages` under the name that it had in earlier releases."""
+"""An alias of `kvstore.dialects.consul.messages`, kept for compatibility."""
 
 from sys import modules
 

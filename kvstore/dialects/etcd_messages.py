@@ -1,4 +1,4 @@
-"""`kvstore.dialects.etcd.messages` under the name that it had in earlier releases."""
+"""An alias of `kvstore.dialects.etcd.messages`, kept for compatibility."""
 
 from sys import modules
 

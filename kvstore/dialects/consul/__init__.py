@@ -1,19 +1,20 @@
-"""Consul's key-value store and sessions over the store: its verbs, fields, texts and numbers.
+"""Consul's key-value and session API on top of the store.
 
-`Consul` is the server, `messages` has its requests and answers. HTTP is left to the caller: the
-contents of headers and bodies are plain values here.
+`Consul` is the server, and `messages` has its requests and responses. HTTP is left to the caller:
+the contents of headers and bodies are plain values here.
 
 It differs from Consul 1.10:
 
-- a session needs a registered node, and checks that pass, only once any node was registered;
-- ids of sessions are made from the log, and may be any text; Consul's are UUIDs;
-- the lock-delay is in the store, and outlives a change of servers; Consul's is in each server's
-  memory;
-- an index never goes back, and changes of other keys never end a blocking query for an absent key;
-  in Consul both can happen;
-- keys have 1,024 bytes at most; Consul's are as long as a URL;
-- the size of a transaction is that of the shortest JSON for it, not that of its body;
-- `get-or-empty` is there, which Consul has from 1.13 on.
+- a session requires a registered node and passing checks only after the first node has been
+  registered;
+- session IDs are derived from the log and may be any string; Consul's are UUIDs;
+- lock delays are stored in the store and survive a change of servers; Consul keeps them in each
+  server's memory;
+- an index never decreases, and changes to other keys never complete a blocking query for an absent
+  key; in Consul both can happen;
+- keys are limited to 1,024 bytes; Consul's are limited only by the length of a URL;
+- a transaction's size is the size of its shortest JSON encoding, not of the request body;
+- `get-or-empty` is supported, which Consul added in 1.13.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Commands and reads by the rights of a token, and refusals in Consul's words."""
+"""Runs commands and reads with a token's permissions; converts refusals to Consul's errors."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ CONFIG: Final = Config(
 )
 """The configuration of a store for `Consul`: Consul's limits."""
 
-# Refusals to which Consul answers `false`.
+# Refusals for which Consul responds with `false`.
 _FALSE: Final = (CasMismatch, Held, Delayed, NotHeld)
 
 
@@ -78,7 +78,7 @@ def accepted(result: Result) -> Result:
 
 
 def words_of(refusal: Refusal) -> str:
-    """Return Consul's words for a refusal; where it has none, the store's."""
+    """Return Consul's message for a refusal, or the store's if Consul has no equivalent."""
     match refusal:
         case Denied():
             return "Permission denied"

@@ -1,6 +1,7 @@
 r"""The nodes that sessions belong to, and their checks.
 
-Each is a hidden key of the store, "\0consul/nodes/NODE", so that all servers of it know the same.
+Each node is stored as a hidden key, "\0consul/nodes/NODE", so that all servers of the store have
+the same catalog.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ def checks_of(store: Store, node: str) -> dict[str, bool] | None:
 
 
 def check_session(store: Store, node: str, checks: Sequence[str]) -> None:
-    """Refuse a session without a registered node and passing checks, once any node is registered.
+    """Require a registered node and passing checks for a session, once any node is registered.
 
     Raises:
         ConsulError: The node or a check is not registered, or the check is critical.

@@ -1,4 +1,4 @@
-"""Requests and answers of Consul's HTTP interface, as plain values with its field names."""
+"""Requests and responses of Consul's HTTP interface, as plain values with its field names."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ Verb: TypeAlias = Literal[
 
 
 class ConsulError(Exception):
-    """An answer that reports a failure: nothing was changed.
+    """An error response. The request changed nothing.
 
     Attributes:
-        status: The status of HTTP.
-        message: Consul's text.
+        status: The HTTP status code.
+        message: Consul's error message.
     """
 
     def __init__(self, status: int, message: str) -> None:
@@ -41,7 +41,7 @@ class ConsulError(Exception):
 
 @attrs.frozen
 class KVPair:
-    """One entry. `value` is None if it is empty, or left out of the answer."""
+    """One entry. `value` is None if it is empty, or omitted from the response."""
 
     key: str
     value: bytes | None
@@ -68,7 +68,7 @@ class SessionEntry:
 
 @attrs.frozen
 class KVOp:
-    """One operation of a transaction; `index` is of cas, delete-cas and check-index."""
+    """One operation of a transaction; `index` is used by cas, delete-cas and check-index."""
 
     verb: Verb
     key: str
@@ -80,7 +80,7 @@ class KVOp:
 
 @attrs.frozen
 class TxnError:
-    """The refusal of one operation; `what` says why."""
+    """The failure of one operation; `what` is the error message."""
 
     op_index: int
     what: str

@@ -1,8 +1,8 @@
-"""One Consul: keys, transactions, blocking queries and sessions over a store.
+"""A Consul server without a network: keys, transactions, blocking queries and sessions.
 
-For programs that come from Consul, and in its place in tests: answers, statuses and texts are those
-of Consul 1.10. The package lists what differs. Time passes by the `now` (milliseconds)
-that calls carry, and sessions end by `tick`.
+Use it to port a program from Consul, or to replace Consul in tests. Responses, status codes and
+messages match Consul 1.10; the package docstring lists the differences. Time advances with the
+`now` (milliseconds) of each call, and sessions expire in `tick`.
 
 Source: Consul agent/kvs_endpoint.go, agent/session_endpoint.go, agent/txn_endpoint.go,
 agent/consul/state/kvs.go and txn.go.
@@ -31,12 +31,12 @@ from kvstore.store import Store
 
 
 class Consul(Sessions):
-    """Consul's KV, transactions and sessions, over a store of its own or one that is given.
+    """Consul's KV, transaction and session API, on a new or an existing store.
 
     Args:
         store: The store, made with `CONFIG`; a new one if None.
-        token: The accessor id of the token that all calls carry; None is the anonymous one.
-            Several façades may share one store.
+        token: The accessor id of the token that all calls carry; None is the anonymous one. Several
+            `Consul` objects may share one store.
 
     >>> consul = Consul()
     >>> consul.kv_put("web/port", b"80")
@@ -48,21 +48,21 @@ class Consul(Sessions):
 
     def __init__(self, store: Store | None = None, *, token: str | None = None) -> None:
         super().__init__(Store(CONFIG) if store is None else store, token)
-        # The queries that block; they are answered by the rights of the token.
+        # The pending blocking queries; they run with the token's permissions.
         self._waits: dict[int, Get | Range] = {}
 
     # --- keys
 
     def kv_get(self, key: str, *, recurse: bool = False) -> tuple[int, tuple[KVPair, ...]]:
-        """Return the index to wait with, and the entries: none is Consul's 404.
+        """Return the index for a blocking query, and the entries (none where Consul has 404).
 
         Raises:
-            ConsulError: The key is missing or the token may not read it.
+            ConsulError: `key` is empty, or the token may not read it.
         """
         return _read(self._query(_get(key, recurse=recurse)))
 
     def kv_keys(self, prefix: str = "", *, separator: str = "") -> tuple[int, tuple[str, ...]]:
-        """Return the index to wait with, and the keys, folded behind each separator."""
+        """Return the index for a blocking query, and the keys, truncated after `separator`."""
         result = self._query(Keys(prefix, separator))
         assert isinstance(result, KeysOk)
         return max(1, result.index), result.names
@@ -78,20 +78,20 @@ class Consul(Sessions):
         release: str | None = None,
         now: int | None = None,
     ) -> bool:
-        """Write a key, and return whether it was done.
+        """Write a key, and return whether the write succeeded.
 
         Args:
             key: The key.
             value: Its value; an empty one reads back as None.
             flags: Opaque number.
-            cas: Only at this modify index; 0 only if the key is absent.
-            acquire: The session that shall hold its lock.
-            release: The session that shall free it.
+            cas: Write only if the key has this modify index; 0 requires the key to be absent.
+            acquire: The session that acquires the key's lock.
+            release: The session that releases the key's lock.
             now: The proposer's milliseconds.
 
         Raises:
-            ConsulError: The key is missing, parameters conflict, the session is unknown, the
-                value too large, or the token has no right.
+            ConsulError: `key` is empty, parameters conflict, the session is unknown, the value is
+                too large, or the token lacks permission.
         """
         _check_key(key)
         _check_flags(cas=cas, acquire=acquire, release=release)
@@ -109,12 +109,12 @@ class Consul(Sessions):
     def kv_delete(
         self, key: str, *, recurse: bool = False, cas: int | None = None, now: int | None = None
     ) -> bool:
-        """Delete a key, or every key that begins with it; return whether it was done.
+        """Delete a key, or every key that begins with it; return whether that succeeded.
 
-        An absent key is deleted already, whatever `cas` says; `cas` of 0 never deletes.
+        Deleting an absent key succeeds, regardless of `cas`. A `cas` of 0 never deletes.
 
         Raises:
-            ConsulError: The key is missing, parameters conflict, or the token has no right.
+            ConsulError: `key` is empty, parameters conflict, or the token lacks permission.
         """
         _check_flags(cas=cas, recurse="" if recurse else None)
         if recurse:
@@ -123,9 +123,9 @@ class Consul(Sessions):
         return self._done(Delete(key, cas), now)
 
     def txn(self, operations: Sequence[KVOp], *, now: int | None = None) -> TxnAnswer:
-        """Run operations as one: all of them, or none and every error.
+        """Run operations atomically. If any fails, none takes effect and all errors are returned.
 
-        A deletion has no result, a tree one for each entry, as in Consul.
+        As in Consul, a deletion has no result, and `get-tree` has one result for each entry.
 
         Raises:
             ConsulError: There are too many operations, or too many bytes.
@@ -148,18 +148,18 @@ class Consul(Sessions):
     def wait(
         self, key: str, index: int, now: float, *, recurse: bool = False, wait: float = 300.0
     ) -> int:
-        """Begin a blocking query; return its id, to be polled.
+        """Start a blocking query; return the ID to pass to `poll`.
 
         Args:
             key: The key, or the prefix.
-            index: The index of an earlier answer; below 1 the answer is ready at once.
+            index: The index of an earlier response; if it is below 1, the query is ready
+                immediately.
             now: Seconds on the caller's monotonic clock.
             recurse: Whether `key` is a prefix.
-            wait: Seconds until it answers in any case; 600 at most, as in Consul. Jitter is the
-                caller's.
+            wait: Timeout in seconds, capped at 600 as in Consul. The caller adds any jitter.
 
         Raises:
-            ConsulError: The key is missing.
+            ConsulError: `key` is empty.
         """
         query = _get(key, recurse=recurse)
         index = index if index >= 1 else -1
@@ -168,11 +168,11 @@ class Consul(Sessions):
         return number
 
     def poll(self, wait: int) -> tuple[int, tuple[KVPair, ...]] | None:
-        """Return the answer of a blocking query once it is ready, as `kv_get` does; else None.
+        """Return the result of a blocking query once it is ready, as `kv_get` does; else None.
 
         Raises:
-            ConsulError: The token may not read it.
-            UnknownWatch: There is no such blocking query, or its answer was fetched.
+            ConsulError: The token may not read the key.
+            UnknownWatch: There is no such blocking query, or its result was already fetched.
         """
         if self._hub.poll(wait) is None:
             return None
@@ -183,7 +183,7 @@ class Consul(Sessions):
         return self._hub.next_timeout()
 
     def handle_timeout(self, now: float) -> None:
-        """End the blocking queries whose time is over."""
+        """Complete the blocking queries whose timeout has expired."""
         self._hub.handle_timeout(now)
 
 

@@ -1,4 +1,4 @@
-"""Sessions, the nodes and checks that they depend on, and the passing of time."""
+"""Sessions, the nodes and checks that they depend on, and session expiry."""
 
 from __future__ import annotations
 
@@ -31,21 +31,22 @@ class Sessions(Calls):
         lock_delay: float = 15.0,
         now: int | None = None,
     ) -> str:
-        """Begin a session, and return its id.
+        """Create a session, and return its ID.
 
         Args:
-            node: The node it belongs to. Once any node is registered, this one must be, with
-                `checks`.
+            node: The session's node. Once any node is registered, this node must be registered too,
+                with `checks`.
             name: For people to read.
-            checks: Names of the node's checks that end it when they turn critical.
-            behavior: What its end does to the keys that it holds.
-            ttl: Seconds that it lasts without renewal: 10 to 86,400, or 0 for ever.
-            lock_delay: Seconds for which those keys cannot be locked afterwards; 60 at most.
+            checks: Names of the node's checks; the session ends if one becomes critical.
+            behavior: What happens to the keys that the session has locked when it ends.
+            ttl: Seconds that the session lasts without renewal: 10 to 86,400, or 0 for no expiry.
+            lock_delay: Seconds for which the session's keys cannot be locked after it ends; at most
+                60.
             now: The proposer's milliseconds.
 
         Raises:
-            ConsulError: The node or a check is not registered, a check is critical, the ttl is
-                out of its range, or the token has no right.
+            ConsulError: The node or a check is not registered, a check is critical, the TTL is out
+                of range, or the token lacks permission.
         """
         if behavior not in ("release", "delete"):
             raise ConsulError(500, f"Invalid Behavior setting '{behavior}'")
@@ -64,12 +65,12 @@ class Sessions(Calls):
         return self._expect(SessionOk, command, now).session.id
 
     def session_destroy(self, id: str, *, now: int | None = None) -> bool:  # noqa: A002
-        """End a session; an unknown one has ended already."""
+        """End a session. Destroying an unknown session succeeds."""
         self._expect(CloseOk, SessionClose(id), now)
         return True
 
     def session_renew(self, id: str, *, now: int | None = None) -> SessionEntry:  # noqa: A002
-        """Begin a session's time anew.
+        """Restart a session's TTL.
 
         Raises:
             ConsulError: The session is unknown.
@@ -98,16 +99,16 @@ class Sessions(Calls):
         """Register a node, with checks that pass. From then on every session needs such a node.
 
         Raises:
-            ConsulError: The token has no right.
+            ConsulError: The token lacks permission.
         """
         self._expect(PutOk, registration(node, dict.fromkeys(checks, True)), now)
 
     def check_passing(self, node: str, check: str, *, now: int | None = None) -> None:
-        """Note that a check of a registered node passes."""
+        """Record that a check of a registered node passes."""
         self._note_check(node, check, passes=True, now=now)
 
     def check_critical(self, node: str, check: str, *, now: int | None = None) -> tuple[str, ...]:
-        """Note that a check is critical: end the sessions that depend on it; return their ids."""
+        """Mark a check as critical and end the sessions that depend on it; return their IDs."""
         self._note_check(node, check, passes=False, now=now)
         return self._expect(CloseOk, Invalidate((f"check:{node}/{check}",)), now).sessions
 
@@ -120,7 +121,7 @@ class Sessions(Calls):
     # --- time
 
     def tick(self, now: int) -> tuple[str, ...]:
-        """Let time pass: end the sessions that are due; return their ids.
+        """Advance the time and expire the sessions that are due; return their IDs.
 
         Args:
             now: Milliseconds on the proposer's clock.

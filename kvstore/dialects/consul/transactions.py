@@ -1,4 +1,4 @@
-"""Consul's transactions: its verbs as operations of the store, and the answers back.
+"""Converts Consul's transaction verbs to store operations, and the results to responses.
 
 Source: Consul agent/consul/state/txn.go, agent/consul/txn_endpoint.go.
 """
@@ -37,10 +37,10 @@ from kvstore.results import (
 )
 from kvstore.store import Store
 
-#: Operations of a transaction at most.
+#:Maximum number of operations in a transaction.
 OPERATIONS_MAX: Final = 64
 
-#: Bytes of a transaction's body at most.
+#:Maximum size of a transaction's request body, in bytes.
 REQUEST_SIZE_MAX: Final = 512 * 1024
 
 _WITH_VALUE: Final = ("get", "get-or-empty", "get-tree")
@@ -81,7 +81,7 @@ _NEVER: Final = Check("\0consul/never")
 
 
 def _both(op: KVOp, check: Check) -> Txn:
-    """Check also that the key is there: to the store an absent key has the index 0."""
+    """Also check that the key exists, because the store gives an absent key the index 0."""
     return Txn(then=(Check(op.key), check))
 
 
@@ -91,14 +91,14 @@ def operation(op: KVOp) -> Operation:
 
 
 def _fault(op: KVOp) -> str | None:
-    """Return what is wrong with an operation whatever the store holds, None if nothing is."""
+    """Return an operation's error that does not depend on the store's contents, or None."""
     if op.verb not in _OPERATIONS:
         return f'unknown KV verb "{op.verb}"'
     return "missing session" if op.verb in ("lock", "unlock") and not op.session else None
 
 
 def request_size(operations: Sequence[KVOp]) -> int:
-    """Return the bytes of the shortest JSON with some operations.
+    """Return the size in bytes of the shortest JSON encoding of the operations.
 
     >>> request_size([KVOp("set", "a", b"1")])
     48
@@ -132,7 +132,7 @@ def pre_check(store: Store, operations: Sequence[KVOp]) -> tuple[TxnError, ...]:
 
 
 def answer(operations: Sequence[KVOp], result: TxnOk | TxnFailed) -> TxnAnswer:
-    """Return Consul's answer to a transaction."""
+    """Return Consul's response to a transaction."""
     if isinstance(result, TxnOk):
         pairs = (
             pair(entry, with_value=op.verb in _WITH_VALUE)
@@ -156,7 +156,7 @@ def _entries(op: KVOp, result: Result) -> tuple[Entry, ...]:
         case RangeOk():
             return result.entries
         case TxnOk():
-            # The first result is of the check that the key is there.
+            # The first result belongs to the check that the key exists.
             return _entries(op, result.results[-1])
         case _:
             assert isinstance(result, PutOk | LockOk | UnlockOk | GetOk | CheckOk)
@@ -177,7 +177,7 @@ _DELAYED: Final = 'failed to lock key "{key}" due to lock delay'
 
 
 def _words(op: KVOp, refusal: Refusal) -> str:
-    """Return Consul's words for the refusal of an operation."""
+    """Return Consul's message for the refusal of an operation."""
     if (fault := _fault(op)) is not None:
         return fault
     match refusal:

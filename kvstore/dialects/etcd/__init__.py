@@ -1,6 +1,7 @@
 """etcd's version 3 API over the store: keys, transactions, leases, compaction and watches.
 
-`Etcd` is the server, `messages` has its requests and responses. No module knows HTTP or gRPC.
+`Etcd` is the server, and `messages` has its requests and responses. HTTP and gRPC are left to the
+caller.
 
 >>> from kvstore.dialects.etcd.messages import Compare, PutRequest, TxnRequest
 >>> etcd = Etcd()
@@ -9,17 +10,19 @@
 >>> etcd.txn(TxnRequest((unchanged,), success=(PutRequest(b"config", b"v2"),))).succeeded
 True
 
-`CONFIG` has the store count changes, as etcd does, instead of commands (`Config.counted_from`),
-for ever. A store that was made with another configuration begins to count with the façade's first
-write, above the indexes that it had.
+With `CONFIG`, the store permanently numbers revisions consecutively, as etcd does, instead of using
+log indexes (`Config.counted_from`). A store created with another configuration starts to do so at
+the dialect's first write, continuing above its existing indexes.
 
 It differs from etcd 3.4:
 
-- compacting at revision 1 forgets nothing and may be repeated; etcd allows it once;
-- a watch from the compacted revision on reports a deletion made there, which etcd loses;
-- equal values stay in the order of keys when sorted; in etcd they have any order;
-- a watch that starts at a later revision gets no progress report before that, as in etcd 3.5;
-- lease ids that it chooses are counted, not drawn at random.
+- compacting at revision 1 discards nothing and may be repeated; etcd allows it once;
+- a watch that starts at the compacted revision reports a deletion made at that revision, which etcd
+  loses;
+- sorting keeps equal values in key order; in etcd their order is undefined;
+- a watch that starts at a future revision gets no progress report before that revision, as in etcd
+  3.5;
+- generated lease IDs are sequential, not random.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The store's answers as etcd's responses and errors.
+"""Converts the store's results to etcd's responses and errors.
 
 Source: etcd server/etcdserver/apply.go, api/v3rpc/rpctypes/error.go.
 """
@@ -59,7 +59,7 @@ def error_of(kind: type[Refusal]) -> EtcdError:
 def accepted(result: Result) -> Result:
     """Return a result; raise etcd's error for a refusal.
 
-    A refusal that etcd does not have, such as by a quota of the store, keeps the store's text.
+    A refusal that etcd does not have, such as an exceeded store quota, keeps the store's message.
     """
     if not isinstance(result, Refusal):
         return result
@@ -94,7 +94,7 @@ def key_value(entry: Entry) -> KeyValue:
 
 
 def event_of(event: Event, *, previous: bool = True) -> WatchEvent:
-    """Return a change in etcd's form, with the entry before it if the event has that."""
+    """Return a change in etcd's form, with the previous entry if the event has one."""
     before = None
     if previous and event.previous is not None:
         before = key_value(event.previous)
@@ -120,7 +120,7 @@ def range_response(request: RangeRequest, result: RangeOk, revision: int) -> Ran
 def put_response(result: Result, revision: int) -> PutResponse:
     """Return the response to a write."""
     if isinstance(result, TxnOk):
-        # The first result is of the check that the key is there.
+        # The first result belongs to the check that the key exists.
         result = result.results[1]
     assert isinstance(result, PutOk), result
     previous = result.previous
@@ -136,14 +136,14 @@ def delete_range_response(result: DeleteOk, revision: int) -> DeleteRangeRespons
 def txn_response(request: TxnRequest, result: TxnOk, before: int, after: int) -> TxnResponse:
     """Return the response to a transaction.
 
-    Each response in it has the revision at which its operation was done: the new one as soon as
-    something has changed.
+    Each nested response has the revision at which its operation ran: `before` until an operation
+    changes something, and `after` from then on.
 
     Args:
         request: The transaction.
         result: Its result.
-        before: The revision before it.
-        after: The revision after it.
+        before: The revision before the transaction.
+        after: The revision after the transaction.
     """
     revision = before
     responses: list[ResponseOp] = []

@@ -48,7 +48,7 @@ def command_of(request: RequestOp, compacted: int = 0) -> Operation:
     """Return the command that does what is requested.
 
     Args:
-        request: A request that `requests.check` lets through.
+        request: A request that `requests.check` accepts.
         compacted: The compacted revision: a read below it becomes one that the store refuses.
     """
     match request:
@@ -70,7 +70,7 @@ def command_of(request: RequestOp, compacted: int = 0) -> Operation:
 
 
 def _put(request: PutRequest) -> Put | Txn:
-    """Return the command that writes a key; to keep its lease, the key has to be there."""
+    """Return the command that writes a key; to keep its lease, the key must exist."""
     key = to_text(request.key)
     put = Put(
         key,
@@ -94,7 +94,7 @@ def _range(request: RangeRequest, compacted: int) -> Range:
         # The store keeps one revision more than etcd, as watches may still begin with it.
         revision = 0
     if sorts_first_keys_only(request) and not request.count_only:
-        # Sorting, limit and the removal of values are left to the answer.
+        # Sorting, the limit and the removal of values are applied when the response is built.
         return Range(start=start, end=end, revision=revision, limit=request.limit + 1)
     return Range(
         start=start,

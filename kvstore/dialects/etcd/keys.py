@@ -1,8 +1,8 @@
-"""How etcd's keys and leases stand in the store, and back.
+"""The mapping between etcd's keys and leases and the store's keys and sessions.
 
-etcd's keys are bytes, the store's are text without NUL. A byte becomes the character of its
-number, so that ASCII stays as it is; NUL and 0x01 are escaped in a way that keeps the order of
-all keys. A lease is a session whose id is the lease's in hexadecimal digits.
+etcd's keys are bytes, and the store's are strings without NUL. Each byte becomes the character with
+the same code point, so ASCII is unchanged. NUL and 0x01 are escaped in a way that preserves key
+order. A lease is a session whose ID is the lease ID in hexadecimal.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ NO_END: Final = b"\0"
 
 
 def to_text(key: bytes) -> str:
-    r"""Return the store's key for one of etcd's; the order of keys is the same.
+    r"""Return the store's key for an etcd key; key order is preserved.
 
     >>> to_text(b"a/\0")
     'a/\x01\x01'
@@ -27,9 +27,9 @@ def to_text(key: bytes) -> str:
 
 
 def to_bytes(key: str) -> bytes:
-    """Return etcd's key for one of the store's: the inverse of `to_text`.
+    """Return etcd's key for a store key: the inverse of `to_text`.
 
-    A key that other writers made of characters beyond 255 is returned in UTF-8.
+    A key from another writer that contains code points above 255 is returned as UTF-8.
     """
     try:
         plain = key.encode("latin-1")
@@ -41,7 +41,7 @@ def to_bytes(key: str) -> bytes:
 
 
 def bounds(key: bytes, range_end: bytes) -> tuple[str, str | None]:
-    """Return the first key and the first beyond, None for no end, that a request selects."""
+    """Return the first key and the exclusive end (None if unbounded) that a request selects."""
     start = to_text(key)
     if not range_end:
         # No key lies between: what follows `start` in an escaped key is \x01\x01 or greater.
@@ -50,12 +50,12 @@ def bounds(key: bytes, range_end: bytes) -> tuple[str, str | None]:
 
 
 def session_of(lease: int) -> str:
-    """Return the id of the session that stands for a lease; the order of positive ones is kept."""
+    """Return the session ID for a lease; the order of positive lease IDs is preserved."""
     return f"{lease & (2**64 - 1):016x}"
 
 
 def lease_of(session: str) -> int:
-    """Return the lease that a session stands for; 0 for none, and for those of other programs."""
+    """Return the lease ID for a session; 0 for no session, or a session that is not a lease."""
     if not _SESSION.fullmatch(session):
         return 0
     number = int(session, 16)

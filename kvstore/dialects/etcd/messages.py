@@ -21,7 +21,7 @@ EventType: TypeAlias = Literal["PUT", "DELETE"]
 
 
 class Code(IntEnum):
-    """Codes of gRPC that etcd answers with."""
+    """The gRPC status codes that etcd returns."""
 
     UNKNOWN = 2
     INVALID_ARGUMENT = 3
@@ -38,11 +38,11 @@ class Code(IntEnum):
 
 
 class EtcdError(Exception):
-    """A refusal, in etcd's words. It changed nothing.
+    """An error with etcd's code and message. The request changed nothing.
 
     Attributes:
-        code: The status code of gRPC.
-        message: etcd's text.
+        code: The gRPC status code.
+        message: etcd's error message.
     """
 
     def __init__(self, code: Code, message: str) -> None:
@@ -68,7 +68,7 @@ class KeyValue:
 
 @attrs.frozen
 class RangeRequest:
-    """Read `key`, or from it to before `range_end`; an end of one NUL means no end."""
+    """Read `key`, or the range [`key`, `range_end`); a `range_end` of one NUL means no end."""
 
     key: bytes
     range_end: bytes = b""
@@ -86,7 +86,7 @@ class RangeRequest:
 
 @attrs.frozen
 class PutRequest:
-    """Write `key`. Without `lease` or `ignore_lease` it loses the lease that it has."""
+    """Write `key`. Without `lease` or `ignore_lease`, the key is detached from its lease."""
 
     key: bytes
     value: bytes = b""
@@ -98,7 +98,7 @@ class PutRequest:
 
 @attrs.frozen
 class DeleteRangeRequest:
-    """Delete `key`, or from it to before `range_end`."""
+    """Delete `key`, or the range [`key`, `range_end`)."""
 
     key: bytes
     range_end: bytes = b""
@@ -118,7 +118,7 @@ class Compare:
 
 @attrs.frozen
 class TxnRequest:
-    """Run `success` if every comparison holds, else `failure`; all of it, as one revision."""
+    """Run `success` if every comparison holds, else `failure`, atomically in one revision."""
 
     compare: tuple[Compare, ...] = ()
     success: tuple[RequestOp, ...] = ()
@@ -146,7 +146,7 @@ class WatchCreateRequest:
 
 @attrs.frozen
 class RangeResponse:
-    """`count` is that of the whole range, without limit and filters; `more`: the limit cut it."""
+    """`count` ignores the limit and filters; `more` is true if the limit truncated `kvs`."""
 
     revision: int
     kvs: tuple[KeyValue, ...] = ()
@@ -156,7 +156,7 @@ class RangeResponse:
 
 @attrs.frozen
 class PutResponse:
-    """`prev_kv` is the entry before, if it was asked for and there was one."""
+    """`prev_kv` is the previous entry, if it was requested and the key existed."""
 
     revision: int
     prev_kv: KeyValue | None = None
@@ -185,14 +185,14 @@ ResponseOp: TypeAlias = RangeResponse | PutResponse | DeleteRangeResponse | TxnR
 
 @attrs.frozen
 class CompactionResponse:
-    """The history below the compacted revision is forgotten."""
+    """The history below the compacted revision was discarded."""
 
     revision: int
 
 
 @attrs.frozen
 class LeaseGrantResponse:
-    """The lease, with the ttl in seconds that it really has."""
+    """The lease, with the TTL in seconds that was actually granted."""
 
     revision: int
     id: int
@@ -201,14 +201,14 @@ class LeaseGrantResponse:
 
 @attrs.frozen
 class LeaseRevokeResponse:
-    """The lease is gone, and its keys with it."""
+    """The lease was revoked, and its keys were deleted."""
 
     revision: int
 
 
 @attrs.frozen
 class LeaseKeepAliveResponse:
-    """`ttl` is the full one again; 0 for an unknown lease."""
+    """`ttl` is the lease's full TTL; 0 for an unknown lease."""
 
     revision: int
     id: int
@@ -217,7 +217,7 @@ class LeaseKeepAliveResponse:
 
 @attrs.frozen
 class LeaseTimeToLiveResponse:
-    """Whole seconds left, -1 for an unknown lease."""
+    """`ttl` is the remaining time in whole seconds; -1 for an unknown lease."""
 
     revision: int
     id: int
@@ -245,7 +245,7 @@ class WatchEvent:
 
 @attrs.frozen
 class WatchResponse:
-    """What a watch reports: its beginning, changes, progress (no events), or its end."""
+    """What a watch reports: its creation, changes, progress (no events), or its cancellation."""
 
     revision: int
     watch_id: int = 0

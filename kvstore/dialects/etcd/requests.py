@@ -20,26 +20,26 @@ from kvstore.dialects.etcd.messages import (
 )
 from kvstore.dialects.etcd.sizes import LOG_OVERHEAD, request_size
 
-#: Operations and comparisons at one level of a transaction, nested ones counted in.
+#:Maximum number of operations or comparisons in a transaction; nested ones share the limit.
 OPERATIONS_MAX: Final = 128
 
-#: Bytes of a write as etcd logs it.
+#:Maximum size of a write in etcd's log, in bytes.
 REQUEST_SIZE_MAX: Final = 1_572_864
 
 #: Bytes by which a gRPC message may exceed the limit for writes.
 GRPC_OVERHEAD: Final = 512 * 1024
 
-#: Bytes of a request of any kind that gRPC lets through.
+#:Maximum size of any gRPC request, in bytes.
 MESSAGE_SIZE_MAX: Final = REQUEST_SIZE_MAX + GRPC_OVERHEAD
 
 _Range = tuple[str, str | None]
 
 
 def sorts_first_keys_only(request: RangeRequest) -> bool:
-    """Return whether etcd sorts no more than the first keys, those that a limit lets through.
+    """Return whether etcd applies the limit before it sorts.
 
-    It does where a target is named without an order and nothing is filtered: one key more than
-    the limit is read, in the order of keys, and what was read is sorted.
+    etcd does so if the request has a sort target but no sort order and no filters. It then reads
+    one key more than the limit, in key order, and sorts only those keys.
     """
     return (
         request.limit > 0
@@ -58,7 +58,7 @@ def check(
     """Refuse a malformed request, as etcd does.
 
     Raises:
-        EtcdError: A key is missing, fields contradict each other, or it is too large.
+        EtcdError: A key is missing, fields contradict each other, or the request is too large.
     """
     size, message_max = request_size(request), size_max + GRPC_OVERHEAD
     if size > message_max:
@@ -100,7 +100,7 @@ def _check_txn(request: TxnRequest, budget: int) -> None:
 
 
 def only_reads(request: RequestOp) -> bool:
-    """Return whether etcd answers without its log, which limits the size of other requests."""
+    """Return whether a request bypasses etcd's log, and therefore the size limit on writes."""
     if isinstance(request, TxnRequest):
         return all(isinstance(op, RangeRequest) for op in (*request.success, *request.failure))
     return isinstance(request, RangeRequest)
@@ -128,7 +128,7 @@ def _check_intervals(operations: Sequence[RequestOp]) -> tuple[set[str], list[_R
 
 
 def _add(keys: set[str], put: set[str], deleted: list[_Range]) -> None:
-    """Add keys to `put`; refuse them if any is there already, or in a deleted range."""
+    """Add keys to `put`; refuse them if any is already in it, or is in a deleted range."""
     if keys & put or any(_covers(selected, key) for selected in deleted for key in keys):
         raise _invalid("duplicate key given in txn request")
     put |= keys

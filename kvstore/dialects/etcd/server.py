@@ -1,12 +1,12 @@
-"""One etcd: keys, transactions, leases and compaction over a store, and watches of it.
+"""An etcd server without a network: keys, transactions, leases, compaction and watches.
 
-For programs that come from etcd, and in its place in tests: the answers and error texts are those
-of etcd 3.4. The package lists what differs. Time passes by the `now` (milliseconds)
-that requests carry, and leases end by `tick`.
+Use it to port a program from etcd, or to replace etcd in tests. Responses and error messages match
+etcd 3.4; the package docstring lists the differences. Time advances with the `now` (milliseconds)
+of each request, and leases expire in `tick`.
 
-Everything that etcd replicates is in the store: revisions are counted there, and the compacted
-revision is the one above the floor of its history. Several façades on one store, on its replicas,
-or on a restored copy answer the same.
+Everything that etcd replicates is in the store: the store counts revisions, and the compacted
+revision is one above the floor of its history. Several `Etcd` objects on one store, on its replicas
+or on a restored copy therefore respond identically.
 """
 
 from __future__ import annotations
@@ -61,13 +61,13 @@ from kvstore.store import Store
 
 ResultT = TypeVar("ResultT")
 
-#: Seconds that a lease may last.
+#:Maximum lease TTL, in seconds.
 LEASE_TTL_MAX: Final = 9_000_000_000
 
-#: Seconds that a lease lasts at least, with etcd's default election timeout of a second.
+#:Minimum lease TTL in seconds, given etcd's default election timeout of one second.
 LEASE_TTL_MIN: Final = 2
 
-# The first id that is given to leases without one: few programs choose such large ones themselves.
+# The base of generated lease IDs; few programs choose such large IDs themselves.
 _FIRST_LEASE: Final = 2**62
 
 CONFIG: Final = Config(
@@ -87,14 +87,14 @@ history until compaction."""
 
 
 class Etcd:
-    """One etcd, over a store of its own or one that is given.
+    """etcd's API on a new or an existing store.
 
     Args:
         store: The store, made with `CONFIG`; a new one if None. A store with another configuration
-            begins to count its revisions with the first write by a façade.
-        lease_ttl_min: Seconds to which shorter leases are raised; 1 or more.
-        progress_interval: Milliseconds after which a quiet watch reports progress, if that was
-            asked for; 1 or more.
+            begins to count its revisions at the first write through an `Etcd`.
+        lease_ttl_min: Minimum lease TTL in seconds; shorter TTLs are raised to it. 1 or more.
+        progress_interval: Milliseconds after which an idle watch reports progress, if it set
+            `progress_notify`; 1 or more.
         max_txn_ops: Maximum number of operations in a transaction, as etcd's `--max-txn-ops`.
         max_request_bytes: Maximum size of a write, as etcd's `--max-request-bytes`; at most 2**30.
 
@@ -139,7 +139,7 @@ class Etcd:
 
     @property
     def compacted_revision(self) -> int:
-        """The revision of the last compaction, 0 before the first: the oldest to be read."""
+        """The oldest readable revision after the last compaction; 0 if there was none."""
         floor = self.store.floor
         return min(floor + 1, self.revision) if floor else 0
 
@@ -149,28 +149,28 @@ class Etcd:
         """Read keys, now or at an earlier revision.
 
         Raises:
-            EtcdError: The key is missing, or the revision is compacted or in the future.
+            EtcdError: The key is empty, or the revision is compacted or in the future.
         """
         return range_response(request, self.select(request), self.revision)
 
     def select(self, request: RangeRequest) -> RangeOk:
-        """Read keys, but return the store's own result, whose records cost less than responses.
+        """Read keys like `range`, but return the store's result, which is cheaper to build.
 
-        Sorting by a target without an order, and a `count_only`, are left to the caller.
+        The caller must handle `count_only`, and a sort target without a sort order.
 
         Raises:
-            EtcdError: As `range` does.
+            EtcdError: In the same cases as `range`.
         """
         requests.check(request, self.max_txn_ops, self.max_request_bytes)
         command = command_of(request, self.compacted_revision)
         return _expect(RangeOk, self.store.query(command))
 
     def put(self, request: PutRequest, *, now: int | None = None) -> PutResponse:
-        """Write a key: always a new revision.
+        """Write a key; this always creates a new revision.
 
         Raises:
-            EtcdError: The key is missing or not found, the lease is unknown, the request is too
-                large, or contradicts itself.
+            EtcdError: The key is empty, a required key or the lease is not found, or the request is
+                too large or has conflicting fields.
         """
         requests.check(request, self.max_txn_ops, self.max_request_bytes)
         if request.lease and self.store.session(session_of(request.lease)) is None:
@@ -181,10 +181,10 @@ class Etcd:
     def delete_range(
         self, request: DeleteRangeRequest, *, now: int | None = None
     ) -> DeleteRangeResponse:
-        """Delete keys: one revision if there were any.
+        """Delete keys; this creates one revision if any key matched.
 
         Raises:
-            EtcdError: The key is missing.
+            EtcdError: The key is empty.
         """
         requests.check(request, self.max_txn_ops, self.max_request_bytes)
         result = _expect(DeleteOk, self._apply(command_of(request), now))
@@ -194,8 +194,8 @@ class Etcd:
         """Run a transaction.
 
         Raises:
-            EtcdError: It is too large, writes a key twice, or one of its operations would be
-                refused; then none of them was done.
+            EtcdError: The transaction is too large, writes a key twice, or has an operation that
+                fails. No operation took effect.
         """
         requests.check(request, self.max_txn_ops, self.max_request_bytes)
         self._count_revisions()
@@ -207,7 +207,7 @@ class Etcd:
         return txn_response(request, result, before, self.revision)
 
     def compact(self, revision: int) -> CompactionResponse:
-        """Forget what happened before a revision; reading at it stays possible.
+        """Discard the history before a revision; that revision stays readable.
 
         Raises:
             EtcdError: The revision is compacted already, or in the future.
@@ -224,10 +224,10 @@ class Etcd:
     # --- leases
 
     def lease_grant(self, ttl: int, id: int = 0, *, now: int | None = None) -> LeaseGrantResponse:  # noqa: A002 (etcd's name)
-        """Begin a lease of so many seconds; an id of 0 lets the façade choose one that is free.
+        """Grant a lease of `ttl` seconds; if `id` is 0, an unused ID is generated.
 
         Raises:
-            EtcdError: The id is taken, or the ttl too large.
+            EtcdError: The ID is in use, or the TTL is too large.
         """
         if ttl > LEASE_TTL_MAX:
             raise EtcdError(Code.OUT_OF_RANGE, "etcdserver: too large lease TTL")
@@ -251,12 +251,12 @@ class Etcd:
         return LeaseRevokeResponse(self.revision)
 
     def lease_keep_alive(self, id: int, *, now: int | None = None) -> LeaseKeepAliveResponse:  # noqa: A002
-        """Begin a lease's time anew; for an unknown one the answer's ttl is 0."""
+        """Renew a lease; for an unknown lease, the response's `ttl` is 0."""
         accepted(self._apply(SessionRenew((session_of(id),)), now))
         return LeaseKeepAliveResponse(self.revision, id, self._granted(id))
 
     def lease_time_to_live(self, id: int, *, keys: bool = False) -> LeaseTimeToLiveResponse:  # noqa: A002
-        """Return how long a lease lasts still, and optionally its keys in order."""
+        """Return a lease's remaining TTL, and optionally its keys in order."""
         session = session_of(id)
         deadline = self.store.session_deadline(session)
         if deadline is None:
@@ -271,7 +271,7 @@ class Etcd:
         return LeaseLeasesResponse(self.revision, tuple(sorted(filter(None, leases))))
 
     def tick(self, now: int) -> tuple[int, ...]:
-        """Let time pass: end the leases that are due, each as a revision, and return their ids.
+        """Advance the time and expire the due leases, each in its own revision; return their IDs.
 
         Args:
             now: Milliseconds on the caller's clock.
@@ -287,7 +287,7 @@ class Etcd:
     # --- watches
 
     def watch(self) -> WatchStream:
-        """Open a stream of watches. Close the stream, or drop it."""
+        """Open a watch stream. To release it, close it or drop all references to it."""
         interval = self.progress_interval / 1000
         return WatchStream(self.store, progress_interval=interval, hub=self._hub)
 
@@ -304,23 +304,24 @@ class Etcd:
         return len(self._hub)
 
     def pass_time(self, now: float) -> None:
-        """Have quiet watches report their progress, by a clock of this server's own.
+        """Advance this server's local clock, so that idle watches report their progress.
 
         Args:
-            now: Seconds. Without it the times of writes count.
+            now: The time in seconds. If this method is never called, the store's logical time is
+                used.
         """
         self._hub.pass_time(now)
 
     def replace_store(self, store: Store) -> None:
-        """Go on with another copy of the store, as after a snapshot; watches miss nothing."""
+        """Switch to another copy of the store, as after a snapshot; watches miss no change."""
         self.store = store
         self._hub.replace(store)
 
     def note_changes(self) -> None:
-        """Have watches keep the changes until now, so that a compaction does not lose them.
+        """Queue all changes so far in their watches, so that a compaction does not lose them.
 
-        Call it before a command that others applied compacts the store. Otherwise it is not needed:
-        watches find changes in the history.
+        Call this before other code applies a command that compacts the store. It is not needed
+        otherwise, because watches read changes from the history.
         """
         self._hub.watches.ready()
 
@@ -335,7 +336,7 @@ class Etcd:
         return self.store.apply(command, now=now).result
 
     def _count_revisions(self) -> None:
-        """Have the store count its revisions, as one does that was made with `CONFIG`."""
+        """Enable counted revisions in the store, as `CONFIG` does."""
         config = self.store.config
         if not config.counted_from:
             level = max(config.feature_level, CONFIG.feature_level)

@@ -1,7 +1,7 @@
-"""The bytes of a request in protocol buffers, which etcd limits.
+"""The size of a request in protocol buffers, which etcd limits.
 
-Fields that have their default values are not sent. All numbers of fields are below 16, so that a
-tag is one byte, but for the end of a compared range.
+Fields that have their default values are not sent. A tag takes one byte, because all field numbers
+are below 16, except for the `range_end` of a comparison.
 
 Source: etcd api/etcdserverpb/rpc.proto, the encoding of protocol buffers.
 """
@@ -35,7 +35,7 @@ _FIELDS: Final = {
 
 
 def request_size(request: RequestOp) -> int:
-    """Return the bytes of a request.
+    """Return the encoded size of a request in bytes.
 
     >>> request_size(PutRequest(b"key", b"value"))
     12
@@ -56,7 +56,7 @@ def _compare_size(compare: Compare) -> int:
 
 
 def _field_size(value: bytes | int | str) -> int:
-    """Return the bytes of a field: of bytes, a number, a flag or a member of an enumeration."""
+    """Return the encoded size of a bytes, integer, boolean or enumeration field."""
     if isinstance(value, bytes):
         return _nested(len(value)) if value else 0
     if isinstance(value, str):
@@ -65,10 +65,10 @@ def _field_size(value: bytes | int | str) -> int:
 
 
 def _varint(number: int) -> int:
-    """Return the bytes of a number: 7 bits each; a negative one has 64."""
+    """Return the size of a varint: 7 bits per byte; a negative number has 64 bits."""
     return ((number % 2**64).bit_length() + 6) // 7 or 1
 
 
 def _nested(size: int) -> int:
-    """Return the bytes of a field that holds so many, with its tag and its length."""
+    """Return the size of a field with a payload of `size` bytes, including its tag and length."""
     return 1 + _varint(size) + size

@@ -1,8 +1,8 @@
-"""etcd's watches: a stream of them reports changes, in order, each change once.
+"""etcd's watch streams, which report each change once and in order.
 
-A watch costs nothing while none of its keys changes, however many streams there are: all of one
-server share a hub. Changes that it has to report stay in the store's history, and the newest of
-them with the watch, so that a compaction does not lose them.
+A watch costs nothing while none of its keys changes, however many streams exist, because all
+streams of a server share one hub. Unreported changes stay in the store's history, and the watch
+also queues up to `PENDING_MAX` of them, so that a compaction does not lose them.
 
 Source: etcd server/etcdserver/api/v3rpc/watch.go, mvcc/watchable_store.go.
 """
@@ -25,14 +25,14 @@ from kvstore.store import Store
 from kvstore.watches.values import TIME_MAX, WatchBatch, WatchSpec
 from kvstore.watches.watches import Watches
 
-#: Revisions that one response has at most while a watch catches up with the past.
+#:Maximum number of revisions in one response while a watch catches up.
 BATCH_REVISIONS: Final = 1000
 
-#: Changes that are kept for one watch beyond a compaction; a watch that is further behind is then
-#: cancelled.
+#:Maximum number of changes kept for one watch across a compaction; a watch that lags further is
+#:cancelled.
 PENDING_MAX: Final = 10_000
 
-#: Milliseconds after which a quiet watch reports progress, if that was asked for.
+#:Milliseconds after which an idle watch reports progress, if it set `progress_notify`.
 PROGRESS_INTERVAL: Final = 600_000
 
 #: The id in responses that belong to no watch: a refused watch, and the progress of the whole
@@ -68,7 +68,7 @@ class WatchHub:
         self.store = store
         self.watches = Watches(store)
         self._streams: WeakValueDictionary[int, WatchStream] = WeakValueDictionary()
-        # What the store and the time were when changes were last handed to the streams.
+        # The history's sequence number and the time when changes were last distributed.
         self._seen: tuple[int, float] | None = None
         self._time: float | None = None
 
@@ -78,15 +78,15 @@ class WatchHub:
 
     @property
     def now(self) -> float:
-        """The time in seconds: what `pass_time` said, or the store's."""
+        """The time in seconds: the last value given to `pass_time`, or else the store's clock."""
         return min(self.store.clock / 1000 if self._time is None else self._time, TIME_MAX)
 
     def pass_time(self, now: float) -> None:
-        """Note the time: that of the store stands still while nothing is written."""
+        """Record the time; the store's clock does not advance while nothing is written."""
         self._time = now
 
     def begin(self, stream: WatchStream, spec: WatchSpec) -> int:
-        """Begin a watch of a stream; return its number."""
+        """Start a watch for a stream; return its number."""
         number = self.watches.watch(spec, self.now)
         self._streams[number] = stream
         self._seen = None
@@ -120,7 +120,7 @@ class WatchHub:
         return tuple(found)
 
     def replace(self, store: Store) -> None:
-        """Go on with another copy of the store, which has the same changes and later ones."""
+        """Switch to another copy of the store, which has the same changes and later ones."""
         streams = dict.fromkeys(self._streams.values())
         reached = {
             number: self.watches.progress(number) for stream in streams for number in stream.numbers
@@ -136,11 +136,12 @@ class WatchStream:
 
     Args:
         store: The store to watch.
-        revisions: Ignored, as `answers` and `compacted` are: only earlier releases needed them.
+        revisions: Ignored; accepted for compatibility, like `answers` and `compacted`.
         answers: Ignored.
         compacted: Ignored.
-        progress_interval: Seconds after which a quiet watch that asked for it reports progress.
-        hub: The hub that it shares with other streams on the store; by default its own.
+        progress_interval: Seconds after which an idle watch reports progress, if it set
+            `progress_notify`.
+        hub: The hub to share with other streams on the store; by default, a new hub.
 
     Attributes:
         ready: The numbers of watches that have something to report.
@@ -159,7 +160,7 @@ class WatchStream:
         self._progress_interval = progress_interval
         self._hub = WatchHub(store) if hub is None else hub
         self.ready: dict[int, None] = {}
-        # The watches by the ids of `_hub`, and these ids by those of the stream.
+        # The watches by their numbers in `_hub`, and those numbers by watch ID in the stream.
         self._watches: dict[int, _Watch] = {}
         self._numbers: dict[int, int] = {}
         self._waiting: deque[WatchResponse] = deque()
@@ -222,13 +223,14 @@ class WatchStream:
         return NO_WATCH
 
     def cancel(self, watch: int, *, is_denied: bool = False) -> None:
-        """End a watch; a response confirms it, after all changes until now.
+        """Cancel a watch; a response confirms the cancellation after all changes so far.
 
-        There is none for an unknown watch.
+        An unknown watch gets no response.
 
         Args:
             watch: Its id.
-            is_denied: Whether its user may not read the changes any more: they are dropped.
+            is_denied: Whether the user has lost read permission; if so, pending changes are
+                dropped.
         """
         if not is_denied:
             self.take_all()
@@ -260,14 +262,15 @@ class WatchStream:
     # --- for the server
 
     def note_changes(self) -> None:
-        """Keep the changes until now, before a compaction forgets them."""
+        """Queue all changes so far, before a compaction discards them."""
         self._hub.watches.ready()
 
     def go_on(self, reached: Mapping[int, int]) -> None:
-        """Begin all watches again, as the hub has another store now.
+        """Restart all watches after the hub has switched to another store.
 
         Args:
-            reached: By their numbers, the revisions until which they have reported everything.
+            reached: For each watch number, the revision up to which the watch has reported
+                everything.
         """
         watches = dict(self._watches)
         self._watches.clear()
@@ -280,7 +283,7 @@ class WatchStream:
             self._numbers[watch.id] = again
 
     def take_all(self) -> None:
-        """Have the responses for all changes until now wait to be polled."""
+        """Queue the responses for all changes so far."""
         while self._take():
             pass
 
@@ -316,7 +319,7 @@ class WatchStream:
         return None
 
     def _free_id(self) -> int:
-        """Return an id that was not given before, as etcd's streams count them."""
+        """Return an unused ID, assigned sequentially as in etcd's streams."""
         while self._next_id in self._numbers:
             self._next_id += 1
         self._next_id += 1
@@ -339,7 +342,7 @@ class WatchStream:
         )
 
     def _take(self) -> bool:
-        """Have the next responses of each watch wait to be polled; return whether any was ready."""
+        """Queue the next responses of each watch; return whether any watch was ready."""
         self._hub.distribute()
         ready = tuple(self.ready)
         found: list[tuple[int, WatchResponse]] = []
@@ -358,7 +361,8 @@ class WatchStream:
         current, compacted = self._revision, self._compacted
         past = [event for event in events if event.revision <= watch.created]
         if past:
-            # etcd reads the entry before a change at the revision before, which may be compacted.
+            # etcd reads an event's previous entry at the preceding revision, which may be
+            # compacted.
             first = tuple(event_of(event, previous=event.revision > compacted) for event in past)
             yield past[-1].revision, WatchResponse(current, watch.id, events=first)
         for revision, together in groupby(events[len(past) :], key=lambda event: event.revision):

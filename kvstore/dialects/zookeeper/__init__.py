@@ -1,19 +1,21 @@
 """ZooKeeper's API over the store: nodes, transactions, sessions and watches.
 
-`Zookeeper` is the server, a `Session` is one client's, `values` has their requests and answers.
+`Zookeeper` is the server, `Session` is one client's session, and `values` has the requests and
+responses.
 
 It differs from ZooKeeper 3.8:
 
-- "/zookeeper" is not there, and quotas are the store's (`SetQuota`);
+- "/zookeeper" does not exist, and quotas are the store's (`SetQuota`);
 - there are no access control lists, `reconfig` or `whoAmI`;
-- a session lasts as long as it is pinged, where any request renews ZooKeeper's; its id is counted
-  and needs no password;
-- sessions, containers and nodes with a time to live end at their time, not at the next tick or
+- only pings renew a session, whereas any request does in ZooKeeper; session IDs are sequential and
+  need no password;
+- sessions, containers and TTL nodes expire exactly at their deadline, not at the next tick or
   minute;
-- versions and sequence numbers grow on, where ZooKeeper's wrap at 31 bits;
-- `version` counts only 524,287 settings of a node beyond the first in each transaction;
-- times stand still after 2527;
-- changes that others made to the store are reported by their net effect, once for each node;
+- versions and sequence numbers keep increasing, whereas ZooKeeper's wrap at 31 bits;
+- `version` counts at most 524,287 repeated writes to a node, that is, writes after the first in the
+  same transaction;
+- timestamps stop advancing after the year 2527;
+- changes that other code makes to the store are reported by their net effect, once for each node;
 - below the 30th level `pzxid` needs the history of the store.
 """
 

@@ -1,6 +1,6 @@
 """The effects of a transaction on ZooKeeper's tree, before they are written to the store.
 
-Each request sees the effects of those before. The errors, and the order of the checks, are
+Each request sees the effects of the earlier requests. The errors, and the order of the checks, are
 ZooKeeper's.
 
 Source: ZooKeeper PrepRequestProcessor.java (pRequest2Txn), DataTree.java (createNode, deleteNode,
@@ -49,7 +49,7 @@ _SEQUENCE_WIDTH: Final = 10
 
 
 class Draft:
-    """One transaction in the making.
+    """A transaction that is being built.
 
     Args:
         store: The store with the tree.
@@ -77,7 +77,7 @@ class Draft:
         """Add a request; return its result.
 
         Raises:
-            ZookeeperError: It is refused; the draft must not be used any more.
+            ZookeeperError: The request failed; the draft must not be used again.
         """
         match request:
             case CreateRequest():
@@ -93,7 +93,7 @@ class Draft:
                 assert_never(request)
 
     def size(self, path: str) -> int:
-        """Return the bytes of a node's data, as the requests so far leave it."""
+        """Return the size of a node's data after the requests so far."""
         node = self._node(path) if is_path(path) else None
         return 0 if node is None else node.stat.dataLength
 
@@ -167,7 +167,7 @@ class Draft:
         self._report(EventType.DATA_CHANGED, request.path)
         return SetDataResult(stat)
 
-    # --- what they have in common
+    # --- shared helpers
 
     def _node(self, path: str) -> Node | None:
         if path not in self._before:
@@ -175,7 +175,7 @@ class Draft:
         return self._after.get(path, self._before[path])
 
     def _versioned(self, path: str, version: int) -> Node:
-        """Return a node; refuse an absent one, and another version."""
+        """Return a node; raise if it is absent or has a different version."""
         if not is_path(path):
             raise ZookeeperError(Code.BAD_ARGUMENTS, path)
         node = self._node(path)
@@ -185,7 +185,7 @@ class Draft:
         return node
 
     def _put_parent(self, path: str, parent: Node, more: int) -> None:
-        """Count a child more, or less."""
+        """Update a parent's stat for one added or removed child."""
         stat = attrs.evolve(
             parent.stat,
             cversion=parent.stat.cversion + 1,

@@ -1,7 +1,7 @@
-"""Which containers, and which nodes with a time to live, may have to be deleted.
+"""Tracks the containers and TTL nodes that may be due for deletion.
 
-They are found by the changes of the store, so that a tick costs nothing for those that stay. If
-changes by others were not noticed, all such nodes are checked once.
+Candidates are found from the store's changes, so a tick spends no time on nodes that stay. If
+changes by other code were missed, all containers and TTL nodes are checked once.
 
 Source: ZooKeeper ContainerManager.java (getCandidates).
 """
@@ -36,11 +36,11 @@ class Expiry:
         is_empty = not expiring(store)
         self._noticed = store.state.tree.history.sequence if is_empty else None
         self._suspects: set[str] = set()
-        # When each node with a time to live ends, unless its data is set before.
+        # When each TTL node expires, unless its data is set before then.
         self._deadlines: list[tuple[int, str]] = []
 
     def notice(self, applied: Applied) -> None:
-        """Note an applied command; each once and in order."""
+        """Record an applied command; call this once for each command, in order."""
         changes = applied.changes
         if self._noticed is None or not changes:
             return
@@ -62,13 +62,13 @@ class Expiry:
                     heappush(self._deadlines, (created + lasts, path))
 
     def may_be_due(self, time: int) -> bool:
-        """Return whether `due` has something to look at."""
+        """Return whether `due` has any candidates to check."""
         if self._noticed != self._store.state.tree.history.sequence or self._suspects:
             return True
         return bool(self._deadlines) and self._deadlines[0][0] < time
 
     def due(self, time: int, limit: int | None = None) -> list[str]:
-        """Return the paths of the nodes whose time is over, in order.
+        """Return the paths of the expired nodes, in order.
 
         Args:
             time: Logical time in milliseconds.
@@ -88,7 +88,7 @@ class Expiry:
         return due
 
     def _is_over(self, path: str, time: int) -> bool:
-        """Return whether a node's time is over; if not, note when it may be."""
+        """Return whether a node has expired; if not, record when it may expire."""
         lasts = lifetime(self._store, path)
         if not lasts or has_children(self._store, path):
             # The deletion of its last child adds it to `_suspects` again.

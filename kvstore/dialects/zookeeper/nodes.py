@@ -1,19 +1,21 @@
-"""How ZooKeeper's nodes stand in the store, and back.
+"""How ZooKeeper's nodes are represented in the store.
 
-A node is some keys, chosen so that the store itself keeps every stamp of ZooKeeper's, through the
-ends of sessions too, in replicas and in snapshots. For the node /a/b:
+A node is stored as several keys, chosen so that the store itself maintains every field of
+ZooKeeper's stat, including when sessions end, on replicas and in snapshots. For the node /a/b:
 
-- "/a/b" holds the data alone, so that the other dialects read it as it is. It changes
-  with the data only: its create and mod revision are czxid and mzxid, its version counts the
-  transactions that set it. Flags: see `_flags`. An ephemeral's owner is its session.
-- "/a//b", its birth, is written once, together with the node, and goes with it: the keys below
-  "/a//" are the children of /a, and the last change there is pzxid. It holds ctime and the
-  lifetime. It has the same owner: a session's end takes it along.
-- "/a/b//" exists from the first child on; its flags count all children that were ever created:
-  ZooKeeper's hidden counter, which names sequential nodes and makes cversion.
-- "expiring/a/b" lists it among containers and nodes with a time to live, so that a tick finds them.
+- "/a/b" holds only the data, so that the other dialects can read it unchanged. The key changes only
+  with the data: its create and mod revisions are czxid and mzxid, and its version counts the
+  transactions that set it. For its flags, see `_flags`. An ephemeral node's key is owned by its
+  session.
+- "/a//b", the birth key, is written once when the node is created, and is deleted with the node.
+  The keys below "/a//" are therefore the children of /a, and the last change among them is pzxid.
+  The birth key holds ctime and the lifetime. It has the same owner as the data key, so it is
+  deleted when that session ends.
+- "/a/b//" exists once the node has had a child. Its flags count all children ever created. This is
+  ZooKeeper's hidden counter, which numbers sequential nodes and determines cversion.
+- "expiring/a/b" lists the node as a container or TTL node, so that a tick can find it.
 
-No path has an empty name in it, so that none of these is the data of another node.
+No path contains an empty name, so none of these keys collides with another node's data key.
 
 Source: ZooKeeper DataNode.java, DataTree.java, EphemeralType.java, PathUtils.java.
 """
@@ -33,10 +35,10 @@ from kvstore.entry import KEY
 from kvstore.keys import prefix_end
 from kvstore.store import Store
 
-#: The lifetime of a container. Others are milliseconds to live; 0 is for ever.
+#:The lifetime of a container. Other lifetimes are TTLs in milliseconds; 0 means no expiry.
 CONTAINER: Final = -1
 
-#: Milliseconds to live at most.
+#:Maximum TTL, in milliseconds.
 TTL_MAX: Final = 2**40 - 1
 
 #: The prefix of the keys that list containers and nodes with a time to live.
@@ -66,9 +68,9 @@ class Node:
 
     Attributes:
         data: Its data, which may be null.
-        stat: All else that ZooKeeper reports of it.
-        lifetime: `CONTAINER`, milliseconds to live, or 0 for ever.
-        writes: Transactions that wrote it, as the store counts them; 0 if it is not in the store.
+        stat: The node's metadata, as ZooKeeper reports it.
+        lifetime: `CONTAINER`, a TTL in milliseconds, or 0 for no expiry.
+        writes: The node's version in the store; 0 if the node is not stored yet.
     """
 
     data: bytes | None
@@ -86,7 +88,7 @@ class Node:
 
 
 def is_path(path: str) -> bool:
-    """Return whether a text is a path.
+    """Return whether a string is a valid path.
 
     >>> is_path("/a/b"), is_path("/a/"), is_path("/a/../b"), is_path("a")
     (True, False, False, False)
@@ -114,7 +116,7 @@ def session_id(session: int) -> str:
 
 
 def session_number(session: str) -> int:
-    """Return the session that has an id in the store, 0 for sessions of other programs."""
+    """Return the session number for a store session ID; 0 for sessions of other programs."""
     return int(session, 16) if _SESSION.fullmatch(session) else 0
 
 
@@ -122,7 +124,7 @@ def session_number(session: str) -> int:
 
 
 def children_prefix(path: str) -> str:
-    """Return the prefix of the births of a node's children.
+    """Return the prefix of the birth keys of a node's children.
 
     >>> children_prefix("/"), children_prefix("/a")
     ('//', '/a//')
@@ -131,7 +133,7 @@ def children_prefix(path: str) -> str:
 
 
 def path_of_birth(key: str) -> str | None:
-    """Return the path of the node if a key is its birth, None for other keys.
+    """Return the node's path if `key` is a birth key; otherwise None.
 
     >>> path_of_birth("/a//b"), path_of_birth("//a"), path_of_birth("/a/b"), path_of_birth("/a//")
     ('/a/b', '/a', None, None)
@@ -179,13 +181,13 @@ def read_node(store: Store, path: str) -> Node | None:
 
 
 def read_birth(value: bytes) -> tuple[int, int]:
-    """Return the time of a node's creation and its lifetime, by the value of its birth."""
+    """Return a node's creation time and lifetime, from the value of its birth key."""
     ctime, lasts = _BIRTH.unpack(value) if len(value) == _BIRTH.size else (0, 0)
     return ctime, lasts
 
 
 def lifetime(store: Store, path: str) -> int:
-    """Return the lifetime of a node; 0 for ever, and for an absent node."""
+    """Return the lifetime of a node; 0 if it never expires or is absent."""
     birth = store.get(_birth(path))
     return 0 if birth is None or store.get(path) is None else read_birth(birth.value)[1]
 
@@ -215,7 +217,7 @@ def count_below(store: Store, path: str) -> int:
 
 
 def ephemerals(store: Store, session: int) -> tuple[str, ...]:
-    """Return the paths of the nodes that end with a session, in order."""
+    """Return the paths of a session's ephemeral nodes, in order."""
     return tuple(filter(is_path, store.session_keys(session_id(session))))
 
 
@@ -230,7 +232,7 @@ def changes(path: str, before: Node | None, after: Node | None, zxid: int) -> It
     Args:
         path: The path of the node.
         before: The node in the store, or None.
-        after: The node as it shall be, or None.
+        after: The node after the transaction, or None.
         zxid: The index of the transaction.
     """
     if before is not None and (after is None or not after.writes):
@@ -278,8 +280,8 @@ def _removal(path: str, node: Node) -> Iterator[Operation]:
 def _flags(node: Node) -> int:
     """Return the flags of a node's data.
 
-    The store gives a key one version for a transaction, ZooKeeper one for each setting in it:
-    the difference is kept beside mtime.
+    The store increments a key's version once per transaction, but ZooKeeper does so for each
+    `setData` in it. The flags hold the difference, along with mtime.
     """
     extra = min(node.stat.version - node.writes, _EXTRA_MAX)
     return min(node.stat.mtime, _TIME_MAX) << 20 | extra << 1 | (node.data is None)

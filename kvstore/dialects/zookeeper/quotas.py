@@ -1,7 +1,7 @@
-"""ZooKeeper's quotas: how many nodes and bytes there may be at and below a path.
+"""ZooKeeper's quotas: limits on the number of nodes and bytes at and below a path.
 
-`/zookeeper/quota/PATH/zookeeper_limits` has the limits, as a client wrote them there. Its
-neighbour `zookeeper_stats` shows what is there now, whatever was written to it.
+`/zookeeper/quota/PATH/zookeeper_limits` holds the limits, as a client wrote them. Its sibling
+`zookeeper_stats` always shows the current usage, regardless of what was written to it.
 
 Source: ZooKeeper Quotas.java, StatsTrack.java, ZooKeeperServer.java (checkQuota).
 """
@@ -47,7 +47,7 @@ def read_limits(data: bytes) -> dict[str, int]:
 
 
 def shown(usage: Usage, path: str, node: Node) -> Node:
-    """Return a node as clients see it: with the present figures, if it is there for them."""
+    """Return a node as clients see it: a `zookeeper_stats` node shows the current usage."""
     limited = path.removeprefix(QUOTAS).removesuffix(_STATISTICS)
     if not limited or len(limited) != len(path) - len(QUOTAS) - len(_STATISTICS):
         return node
@@ -57,7 +57,7 @@ def shown(usage: Usage, path: str, node: Node) -> Node:
 
 
 def exceeded(store: Store, usage: Usage) -> Iterator[str]:
-    """Yield the paths below which there is more than a limit says, soft ones included."""
+    """Yield the paths whose usage exceeds a hard or soft limit."""
     for key in store.range(f"{QUOTAS}/").keys:
         entry = store.get(key) if key.endswith(_LIMITS) and is_path(key) else None
         limited = key.removeprefix(QUOTAS).removesuffix(_LIMITS)
@@ -76,21 +76,21 @@ def exceeded(store: Store, usage: Usage) -> Iterator[str]:
 
 
 class Allowance:
-    """What the requests of one transaction may add where there are hard limits."""
+    """Enforces hard limits across the requests of one transaction."""
 
     def __init__(self, store: Store, usage: Usage) -> None:
         self._store = store
         self._usage = usage
-        # What the requests before have added, by the paths with limits.
+        # The nodes and bytes that earlier requests added, for each path with limits.
         self._added: dict[str, tuple[int, int]] = {}
 
     def take(self, request: Request, result: Result, size_before: int) -> None:
-        """Note a request that would be done.
+        """Account for a request that has passed its other checks.
 
         Args:
             request: The request.
             result: Its result.
-            size_before: Bytes of its node's data before it.
+            size_before: The size of the node's data before the request.
 
         Raises:
             ZookeeperError: QuotaExceeded.
@@ -105,7 +105,7 @@ class Allowance:
                 self._add(request.path, 0, len(request.data or b"") - size_before)
 
     def _add(self, path: str, nodes: int, size: int) -> None:
-        """Count a change for the next path above that has limits, which alone count."""
+        """Count a change against the nearest path with limits; no other quota applies."""
         for limited in lineage(path):
             entry = None if limited == ROOT else self._store.get(f"{QUOTAS}{limited}{_LIMITS}")
             if entry is None:

@@ -1,12 +1,12 @@
-"""One ZooKeeper: nodes as keys of a store, transactions, sessions and time.
+"""A ZooKeeper server without a network: nodes, transactions, sessions and expiry.
 
-For programs that come from ZooKeeper, and in its place in tests: the answers, stamps, error
-numbers and events are those of ZooKeeper 3.8. The package lists what differs. A zxid
-is an index of the store: every request that may change something takes one, refused or not, and so
-do the beginning and the end of a session. `nodes` describes how nodes stand in the store.
+Use it to port a program from ZooKeeper, or to replace ZooKeeper in tests. Responses, stats, error
+codes and events match ZooKeeper 3.8; the package docstring lists the differences. A zxid is an
+index of the store. Every write request consumes one, even if it fails, and so does opening or
+closing a session. `nodes` describes how nodes are stored.
 
-Time passes by the `now` (milliseconds) that requests carry. `tick` ends sessions, and deletes
-containers and nodes with a time to live.
+Time advances with the `now` (milliseconds) of each request. `tick` expires sessions, containers and
+TTL nodes.
 """
 
 from __future__ import annotations
@@ -60,7 +60,8 @@ from kvstore.refusals import QuotaExceeded, Refusal, SessionExists, TxnFailed
 from kvstore.results import Applied, SessionOk, TickOk
 from kvstore.store import Store
 
-#: Milliseconds of a tick; a session lasts 2 to 20 of them. ZooKeeper's sample configuration.
+#:The tick length in milliseconds, from ZooKeeper's sample configuration. A session timeout is 2 to
+#:20 ticks.
 TICK_TIME: Final = 2000
 
 CONFIG: Final = Config(
@@ -78,7 +79,7 @@ store needs for itself."""
 
 
 class Zookeeper:
-    """One ZooKeeper, over a store of its own or one that is given.
+    """ZooKeeper's API on a new or an existing store.
 
     Args:
         store: The store, made with `CONFIG` or greater limits; a new one if None.
@@ -88,9 +89,9 @@ class Zookeeper:
 
     Attributes:
         store: The store.
-        tick_time: As given.
-        extended_types: As given.
-        watches: The watches of all sessions, and the events that wait for them.
+        tick_time: The tick length in milliseconds.
+        extended_types: Whether nodes may have a time to live.
+        watches: The watches of all sessions, and their pending events.
         expiry: The nodes that may have to be deleted.
         usage: How many nodes there are, and how large they are.
 
@@ -133,19 +134,20 @@ class Zookeeper:
         now: int | None = None,
         limits: tuple[int, int] | None = None,
     ) -> Session:
-        """Begin a session.
+        """Open a session.
 
         Args:
-            timeout: Milliseconds after which it ends without `ping`; brought within the limits.
+            timeout: Milliseconds after which the session expires without a `ping`; clamped to
+                `limits`.
             now: Milliseconds on the caller's clock.
-            limits: The least and the most milliseconds; 2 and 20 ticks if None.
+            limits: The minimum and maximum timeout in milliseconds; 2 and 20 ticks if None.
         """
         least, most = limits or (2 * self.tick_time, 20 * self.tick_time)
         timeout = max(least, min(timeout, most))
         command = SessionOpen(None, timeout, "delete", lock_delay=0)
         while isinstance(result := self.store.apply(command, now=now).result, SessionExists):
-            # Another program has chosen the id that is made of this index: the next index makes
-            # another.
+            # Another program has used the ID derived from this index; the next index gives a new
+            # ID.
             pass
         assert isinstance(result, SessionOk), result
         return Session(self, session_number(result.session.id))
@@ -154,7 +156,7 @@ class Zookeeper:
         """Return a session that has not ended, such as one in a restored store.
 
         Raises:
-            ZookeeperError: It has ended.
+            ZookeeperError: The session has ended.
         """
         session = Session(self, id)
         session.check()
@@ -163,15 +165,15 @@ class Zookeeper:
     def tick(
         self, now: int, wall: int | None = None, *, limit: int | None = None
     ) -> tuple[int, ...]:
-        """Let time pass: end the sessions that are due, and delete nodes whose time is over.
+        """Advance the time, and expire the sessions and nodes that are due.
 
-        These nodes are containers whose children were all deleted, and nodes with a time to live
-        that have no children and were not set for that time. Each session and each node is a
-        transaction of its own.
+        The nodes that expire are containers whose children were all deleted, and TTL nodes that
+        have no children and were not modified within their TTL. Each session and each node expires
+        in a separate transaction.
 
         Args:
             now: Milliseconds on the caller's clock.
-            wall: The time to compare with that of nodes, if `write` was given one.
+            wall: The time to compare with node timestamps, if `write` was called with `time`.
             limit: The maximum number of nodes to delete; the others wait for a later call.
 
         Returns:
@@ -192,7 +194,7 @@ class Zookeeper:
         return tuple(ended)
 
     def publish(self, applied: Applied) -> None:
-        """Note a command that others applied, and notify the sessions that watch its changes."""
+        """Record a command that other code applied, and notify the watches of its changes."""
         self._notice(applied)
         self.watches.fire(events_of(applied.events))
 
@@ -224,25 +226,24 @@ class Zookeeper:
         size_max: int = PACKET_SIZE_MAX,
         on_result: Callable[[Result], None] | None = None,
     ) -> list[Result]:
-        """Do all of some requests as one transaction, or none.
+        """Apply requests atomically, as one transaction.
 
         Args:
-            session: Who asks.
+            session: The ID of the requesting session.
             requests: The requests.
             now: Milliseconds on the caller's clock.
             permit: Called with each request before it is tried, in order; it raises a
                 `ZookeeperError` to refuse it.
-            time: Milliseconds that nodes get as the time of their creation and last change; the
-                logical time if None.
+            time: The timestamp for ctime and mtime, in milliseconds; the logical time if None.
             enforces_quotas: Whether to refuse what would exceed a hard limit.
             size_max: The maximum size of the packet, in bytes; ZooKeeper's `jute.maxbuffer`.
             on_result: Called with the provisional result of each request that has passed.
 
         Returns:
-            Their results; if one is refused, an `ErrorResult` for each.
+            One result for each request. If any request fails, every result is an `ErrorResult`.
 
         Raises:
-            ZookeeperError: It is larger than a packet, or the store has no room for it.
+            ZookeeperError: The transaction exceeds the packet size, or a limit of the store.
             TypeError: The data is not bytes.
         """
         if packet_size(requests) > size_max:
@@ -281,7 +282,8 @@ class Zookeeper:
 class Session:
     """One client's session. Every method but `poll` raises SessionExpired once it has ended.
 
-    There are no connections: a session is a handle, and its events wait until they are polled.
+    There are no connections: a session is a handle, and its events are queued until they are
+    polled.
 
     Attributes:
         id: Its id, which is the `ephemeralOwner` of its nodes.
@@ -295,14 +297,14 @@ class Session:
 
     @property
     def timeout(self) -> int:
-        """Milliseconds that it lasts without `ping`."""
+        """The session timeout in milliseconds; `ping` restarts it."""
         session = self._zookeeper.store.session(session_id(self.id))
         if session is None:
             raise ZookeeperError(Code.SESSION_EXPIRED)
         return session.ttl or 0
 
     def check(self) -> None:
-        """Raise SessionExpired if it has ended."""
+        """Raise SessionExpired if the session has ended."""
         _ = self.timeout
 
     # --- nodes
@@ -316,7 +318,7 @@ class Session:
         *,
         now: int | None = None,
     ) -> CreateResult:
-        """Create a node below one that is there; return its path, which may be longer.
+        """Create a node under an existing parent; the result has its path, with any suffix.
 
         Raises:
             ZookeeperError: NoNode for the parent, NodeExists, NoChildrenForEphemerals,
@@ -337,7 +339,7 @@ class Session:
     def set(
         self, path: str, data: bytes | None, version: int = ANY_VERSION, *, now: int | None = None
     ) -> Stat:
-        """Set the data of a node: always a new version.
+        """Set the data of a node; this always creates a new version.
 
         Raises:
             ZookeeperError: NoNode, BadVersion, BadArguments.
@@ -347,7 +349,7 @@ class Session:
         return result.stat
 
     def multi(self, requests: Sequence[Request], *, now: int | None = None) -> tuple[Result, ...]:
-        """Do all of some requests as one transaction, or none; return a result for each."""
+        """Apply requests atomically, as one transaction; return a result for each."""
         self.check()
         return tuple(self._zookeeper.write(self.id, requests, now))
 
@@ -381,7 +383,7 @@ class Session:
         return children(self._zookeeper.store, path), node.stat
 
     def multi_read(self, requests: Sequence[ReadRequest]) -> tuple[ReadResult, ...]:
-        """Read several nodes at one moment; return a result for each, an `ErrorResult` if refused.
+        """Read several nodes atomically; return a result or an `ErrorResult` for each.
 
         Raises:
             ZookeeperError: BadArguments, if any of them has an invalid path.
@@ -392,7 +394,7 @@ class Session:
         return tuple(map(self._read_result, requests))
 
     def get_all_children_number(self, path: str) -> int:
-        """Return how many nodes there are below one, at any depth.
+        """Return the number of descendants of a node.
 
         Raises:
             ZookeeperError: NoNode, BadArguments.
@@ -401,10 +403,10 @@ class Session:
         return count_below(self._zookeeper.store, path)
 
     def get_ephemerals(self, prefix_path: str = ROOT) -> tuple[str, ...]:
-        """Return the session's ephemeral nodes whose paths begin with a text, in order.
+        """Return the session's ephemeral nodes whose paths begin with a prefix, in order.
 
         Args:
-            prefix_path: A path, compared as text: "/a" selects "/ab" too, and "/" selects all.
+            prefix_path: A path, compared as a string: "/a" selects "/ab" too, and "/" selects all.
 
         Raises:
             ZookeeperError: BadArguments.
@@ -414,7 +416,7 @@ class Session:
         return tuple(path for path in paths if path.startswith(prefix_path))
 
     def sync(self, path: str) -> str:
-        """Do nothing, as no server lags behind, and return the path, which need not be there.
+        """Return the path, which need not exist. There is nothing to wait for, as no server lags.
 
         Raises:
             ZookeeperError: BadArguments.
@@ -425,7 +427,7 @@ class Session:
     # --- watches
 
     def add_watch(self, path: str, mode: AddWatchMode) -> None:
-        """Watch a node, which need not be there, until the watch is removed.
+        """Watch a node, which need not exist, until the watch is removed.
 
         Raises:
             ZookeeperError: BadArguments.
@@ -447,15 +449,15 @@ class Session:
         """Return the next event of the watches, or None."""
         return self._zookeeper.watches.poll(self.id)
 
-    # --- its life
+    # --- lifecycle
 
     def ping(self, *, now: int) -> None:
-        """Begin its time anew."""
+        """Restart the session's timeout."""
         self.check()
         self._zookeeper.store.apply(SessionRenew((session_id(self.id),)), now=now)
 
     def close(self, *, now: int | None = None) -> None:
-        """End it, and delete its ephemeral nodes, as one transaction."""
+        """End the session and delete its ephemeral nodes, as one transaction."""
         self.check()
         applied = self._zookeeper.store.apply(SessionClose(session_id(self.id)), now=now)
         self._zookeeper.watches.forget(self.id)
@@ -496,7 +498,7 @@ class Session:
 
 
 def _refused(refusal: Refusal) -> ZookeeperError:
-    """Return the error for a transaction that the store has no room for."""
+    """Return the error for a transaction that exceeds a limit of the store."""
     reason = refusal.errors[0].refusal if isinstance(refusal, TxnFailed) else refusal
     if isinstance(reason, QuotaExceeded):
         return ZookeeperError(Code.QUOTA_EXCEEDED, reason.prefix)

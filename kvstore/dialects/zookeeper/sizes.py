@@ -1,4 +1,4 @@
-"""The bytes of a request on the wire: ZooKeeper closes the connection if there are too many.
+"""The size of a request on the wire; ZooKeeper closes the connection if it is too large.
 
 Source: ZooKeeper zookeeper.jute, BinaryInputArchive.java (maxBuffer), MultiOperationRecord.java.
 """
@@ -10,19 +10,19 @@ from typing import Final
 
 from kvstore.dialects.zookeeper.values import CreateRequest, Request, SetDataRequest
 
-#: Bytes of a packet, `jute.maxbuffer`.
+#:Maximum size of a packet in bytes, `jute.maxbuffer`.
 PACKET_SIZE_MAX: Final = 1_048_575
 
 _INT: Final = 4
 _HEADER: Final = 2 * _INT
 _MULTI_HEADER: Final = 2 * _INT + 1
 
-# An access control list that lets the whole world do everything, as clients send it.
+# The open ACL (all permissions for world:anyone), as clients send it.
 _OPEN_ACL: Final = 2 * _INT + _INT + len("world") + _INT + len("anyone")
 
 
 def packet_size(requests: Sequence[Request]) -> int:
-    """Return the bytes of a packet with one request, or with several as a transaction.
+    """Return the size of a packet with one request, or with several as a transaction.
 
     >>> packet_size([SetDataRequest("/a", b"1")])
     23
@@ -34,7 +34,7 @@ def packet_size(requests: Sequence[Request]) -> int:
 
 
 def read_size(path: str) -> int:
-    """Return the bytes of a packet that reads a node, and may leave a watch."""
+    """Return the size of a packet that reads a node, including the watch flag."""
     return _HEADER + _text(path) + 1
 
 

@@ -1,7 +1,7 @@
 """How many nodes there are at and below a path, and how many bytes of data they have.
 
-A figure is counted when somebody first asks for it, and kept up to date by the changes of the
-store from then on. So it costs nothing where nobody asks, and is the same on all replicas.
+The usage of a path is counted when it is first requested, and then updated from the store's
+changes. It therefore costs nothing for other paths, and is the same on all replicas.
 
 Source: ZooKeeper DataTree.java (updateQuotaStat).
 """
@@ -30,19 +30,19 @@ def lineage(path: str) -> Iterator[str]:
 
 
 class Usage:
-    """The nodes and bytes below some paths."""
+    """Tracks the number of nodes and bytes below the paths that were queried."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        # The sequence up to which changes were noticed, and what there is at and below each path
-        # that somebody asked for.
+        # The sequence number up to which changes were recorded, and the usage of each queried path.
         self._noticed = 0
         self._found: dict[str, tuple[int, int]] = {}
 
     def of(self, path: str) -> tuple[int, int]:
         """Return how many nodes there are at and below a path, and the bytes of their data.
 
-        Complexity: O(1); O(these nodes) for the first time, and after changes of others.
+        Complexity: O(1); O(nodes counted) for the first call, and after other code changed the
+        store.
         """
         end = self._store.state.tree.history.sequence
         if self._noticed != end:
@@ -53,13 +53,13 @@ class Usage:
         return self._found[path]
 
     def notice(self, applied: Applied) -> None:
-        """Note an applied command; each once and in order."""
+        """Record an applied command; call this once for each command, in order."""
         changes = applied.changes
         if not changes or not self._found:
             return
         end = self._store.state.tree.history.sequence
         if self._noticed != end - len(changes):
-            return  # others have changed nodes: `of` counts anew
+            return  # other code has changed nodes: `of` will recount
         self._noticed = end
         for change in changes:
             key, new, old = change[CHANGED_KEY], change[NEW], change[OLD]

@@ -1,4 +1,4 @@
-"""Requests, answers, errors and events of ZooKeeper, as plain values with ZooKeeper's names.
+"""Requests, responses, errors and events of ZooKeeper, as plain values with ZooKeeper's names.
 
 Source: ZooKeeper zookeeper.jute, KeeperException.java, CreateMode.java, Watcher.java.
 """
@@ -41,7 +41,7 @@ class Code(IntEnum):
         return _WORDS.get(self) or self.name.title().replace("_", "")
 
 
-# The words that are not the name without underlines.
+# The messages that are not simply the name without underscores.
 _WORDS: Final = {
     Code.OK: "ok",
     Code.NOT_EMPTY: "Directory not empty",
@@ -54,11 +54,11 @@ _WORDS: Final = {
 
 
 class ZookeeperError(Exception):
-    """A refusal, with ZooKeeper's number and words. It changed no node.
+    """An error with ZooKeeper's code and message. The request changed no node.
 
     Attributes:
-        code: The number.
-        path: The path that it is about, or None.
+        code: The error code.
+        path: The path that the error concerns, or None.
     """
 
     def __init__(self, code: Code, path: str | None = None) -> None:
@@ -80,36 +80,36 @@ class CreateMode(IntEnum):
 
     @property
     def is_ephemeral(self) -> bool:
-        """Whether the node ends with its session."""
+        """Whether the node is deleted when its session ends."""
         return "EPHEMERAL" in self.name
 
     @property
     def is_sequential(self) -> bool:
-        """Whether the parent's number is appended to the path."""
+        """Whether the parent's sequence number is appended to the path."""
         return "SEQUENTIAL" in self.name
 
     @property
     def has_ttl(self) -> bool:
-        """Whether the node ends some time after its last change."""
+        """Whether the node expires some time after its last change."""
         return self >= CreateMode.PERSISTENT_WITH_TTL
 
 
 @attrs.frozen
 class Stat:
-    """All that ZooKeeper reports of a node, except for its data.
+    """The metadata of a node, as ZooKeeper reports it.
 
     Attributes:
-        czxid: Transaction that created it.
-        mzxid: Transaction that last set its data.
-        ctime: Milliseconds of its creation.
-        mtime: Milliseconds of the last setting of its data.
+        czxid: The zxid of the transaction that created the node.
+        mzxid: The zxid of the transaction that last set the node's data.
+        ctime: The creation time, in milliseconds.
+        mtime: The time at which the data was last set, in milliseconds.
         version: How often its data was set.
         cversion: How often a child was created or deleted.
         aversion: 0, as there are no access control lists.
-        ephemeralOwner: The session it ends with, or 0.
-        dataLength: Bytes of its data.
-        numChildren: Children it has.
-        pzxid: Transaction that last created or deleted a child.
+        ephemeralOwner: The session that owns an ephemeral node, or 0.
+        dataLength: The size of the data, in bytes.
+        numChildren: The number of children.
+        pzxid: The zxid of the transaction that last created or deleted a child.
     """
 
     czxid: int
@@ -148,7 +148,7 @@ class DeleteRequest:
 
 @attrs.frozen
 class SetDataRequest:
-    """Set the data of a node: always a new version."""
+    """Set the data of a node; this always creates a new version."""
 
     path: str
     data: bytes | None
@@ -157,7 +157,7 @@ class SetDataRequest:
 
 @attrs.frozen
 class CheckVersionRequest:
-    """Require that a node is there, in a version. In transactions only."""
+    """Require that a node exists with a given version. Valid only in a transaction."""
 
     path: str
     version: int = ANY_VERSION
@@ -176,7 +176,7 @@ class CreateResult:
 
 @attrs.frozen
 class DeleteResult:
-    """The node is gone."""
+    """The node was deleted."""
 
 
 @attrs.frozen
@@ -188,16 +188,16 @@ class SetDataResult:
 
 @attrs.frozen
 class CheckResult:
-    """The node is there, in the required version."""
+    """The node exists and has the required version."""
 
 
 @attrs.frozen
 class ErrorResult:
-    """An operation of a transaction that was not done.
+    """The result of an operation in a failed transaction.
 
     Attributes:
-        code: Why that one failed; `OK` for those before it, which were rolled back, and
-            `RUNTIME_INCONSISTENCY` for those behind it, which were not tried.
+        code: The error of the operation that failed. Earlier operations, which were rolled back,
+            have `OK`; later ones, which were not tried, have `RUNTIME_INCONSISTENCY`.
     """
 
     code: Code
@@ -265,7 +265,7 @@ class WatchedEvent:
 
 
 class AddWatchMode(IntEnum):
-    """The mode of a watch that stays. Watches set by reads have none: they end with one event."""
+    """The mode of a persistent watch. Watches set by reads have no mode, and fire only once."""
 
     PERSISTENT = 0
     PERSISTENT_RECURSIVE = 1
