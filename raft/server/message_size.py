@@ -1,6 +1,6 @@
 """How much fits into one message, so that its encoding stays within `Config.append_size_max`.
 
-Owns upper bounds of the sizes that `raft.codec` produces, without encoding any payload.
+Computes upper bounds on the sizes that `raft.codec` produces, without encoding any payload.
 """
 
 from __future__ import annotations

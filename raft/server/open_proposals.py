@@ -1,11 +1,11 @@
-"""What became of the entries that this server proposed while it led: lost, or unknown.
+"""Reports when entries that this server proposed as leader are lost or have an unknown outcome.
 
-Owns the ranges of these entries whose outcome is still open. Committed ones are reported by
-`EntriesCommitted`. Knows nothing of how entries come to be.
+This module tracks the ranges of entries whose outcome is undecided. `EntriesCommitted` reports the
+committed ones.
 
-An entry is not lost yet when the next leader removes it from this server's log: another server may
-keep it, be elected after that leader's own entries got nowhere, and commit it after all. It is lost
-once another entry is committed in its place, or one of a later term before it.
+An entry is not yet lost when the next leader removes it from this server's log: another server may
+still have it, win a later election, and commit it. An entry is lost once a different entry is
+committed at its index, or an entry of a later term is committed at a lower index.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ class OpenProposals:
     """Entries of our former leaderships whose outcome is not known yet.
 
     Attributes:
-        ranges: Where they stand, a range for each term that has some.
+        ranges: Their positions, as one range per term.
     """
 
     def __init__(self, core: Core) -> None:
@@ -27,20 +27,20 @@ class OpenProposals:
         self.ranges: list[LogIds] = []
 
     def add(self, term: int, first: int) -> None:
-        """Note the end of a leadership whose own entries begin at `first`."""
+        """Record the end of a leadership whose own entries begin at `first`."""
         core = self._core
         first = max(first, core.commit + 1)
         if first <= core.log.last_index:
             self.ranges.append(LogIds(term, first, core.log.last_index))
 
     def on_applied(self) -> None:
-        """Report entries as lost if others were applied in their places."""
+        """Report entries as lost if other entries were applied at their indexes."""
         ranges, self.ranges = self.ranges, []
         for ids in ranges:
             self._decide(ids)
 
     def _decide(self, ids: LogIds) -> None:
-        """Keep the part of a range that is still open; behind a lost entry all are lost."""
+        """Keep the undecided part of a range; all entries after a lost entry are lost too."""
         core, applied = self._core, self._core.applied
         term_at = core.log.term_at
         if ids.first > applied:
@@ -80,12 +80,12 @@ class OpenProposals:
             core.emit(ProposalsExpired(LogIds(term, first, core.log.last_index)))
 
     def replaced(self, index: int, term: int) -> None:
-        """Report the outcome of our entries as far as the snapshot that replaces the log shows it.
+        """Report the outcomes that can be inferred from a snapshot that replaces the log.
 
         Args:
             index: Last index of the snapshot. The outcome of entries before it stays unknown.
-            term: Term of the entry at `index`. If ours there has another term, or that term is
-                later than ours, ours are lost from there on.
+            term: Term of the entry at `index`. If it differs from the term of our entry there, or
+                is later than the term of our entries, our entries from `index` on are lost.
         """
         ranges, self.ranges = self.ranges, []
         for ids in ranges:

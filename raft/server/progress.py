@@ -1,6 +1,6 @@
-"""A leader's view of one follower: what it has, what is under way, how much may be.
+"""A leader's view of one follower: its replicated entries, messages in flight and flow control.
 
-Owns the three states and their windows. Knows nothing of messages or of the log.
+This module implements the three progress states and the in-flight window.
 
 Source: Raft dissertation 10.2.1 (pipelining); etcd-io/raft tracker/progress.go, inflights.go.
 """
@@ -31,23 +31,23 @@ class Progress:
 
     Attributes:
         id: The follower.
-        match: Up to here its durable log is the leader's (the paper's matchIndex).
-            Invariant: match < next.
+        match: The last index up to which the follower's durable log matches the leader's (the
+            paper's matchIndex). Invariant: match < next.
         next: Index of the next entry to send (nextIndex).
         state: How entries are sent.
-        paused: In PROBE, whether the answer to a probe is awaited.
-        probe_due: Whether to send a message without entries even if nothing is new: an answer
-            to the last ones may have been lost.
-        sent_commit: The commit index that it knows, if nothing was lost.
-        heard_at: When it was last heard in this term, seconds.
-        round: The latest round of heartbeats that it answered.
-        round_due: The round of which a heartbeat waits to be sent; 0 if none.
-        is_witness: Whether it gets no payloads.
-        ends: Last index of each message with entries that is unanswered, in order.
-        inflight_size: Bytes of entries in them.
-        queued: Whether the leader's queue of outputs holds an intent to send to it.
+        paused: In PROBE, whether a probe is waiting for its response.
+        probe_due: Whether to send a message even without new entries, because the last responses
+            may have been lost.
+        sent_commit: The last commit index that was sent to the follower.
+        heard_at: Time of the follower's last response in this term, in seconds.
+        round: The latest heartbeat round that the follower acknowledged.
+        round_due: The round of the heartbeat that is waiting to be sent; 0 if there is none.
+        is_witness: Whether the follower is a witness, which receives no payloads.
+        ends: The last index of each unacknowledged message with entries, in order.
+        inflight_size: Size of the entries in those messages.
+        queued: Whether the output queue holds an intent to send to this follower.
         gone: Whether leadership ended or the follower is not a member: nothing is sent any more.
-        intent: What is queued to send to it; made once.
+        intent: The reusable intent that sends to this follower.
         sending: The snapshot that is being sent, in SNAPSHOT.
         snapshot_index: Index of the last snapshot that it was sent, if it has not caught up since;
             else 0.
@@ -108,7 +108,7 @@ class Progress:
         self.inflight_size = 0
 
     def sent(self, last: int, size: int) -> None:
-        """Note a message with entries up to `last`, in REPLICATE."""
+        """Record that a message with entries up to `last` was sent, in REPLICATE."""
         self.next = last + 1
         self.ends.append(last)
         self._sizes.append(size)
@@ -116,11 +116,11 @@ class Progress:
 
     @property
     def inflight_size_before_last(self) -> int:
-        """What `inflight_size` was when the last message under way was sent, or less."""
+        """A lower bound on `inflight_size` at the time when the last in-flight message was sent."""
         return self.inflight_size - self._sizes[-1]
 
     def acknowledged(self, index: int) -> bool:
-        """Note that the follower has everything up to `index`; return whether that is news."""
+        """Record that the follower has all entries up to `index`; return whether that is new."""
         ends = self.ends
         if ends and ends[0] <= index:
             if ends[-1] <= index:
@@ -141,7 +141,7 @@ class Progress:
         return True
 
     def rejected(self, index: int, hint: int) -> bool:
-        """Note that the entry at `index` is not the leader's; return whether that is news.
+        """Record a log mismatch at `index`; return False if the rejection is stale.
 
         Args:
             index: Index of the entry before those that were sent.
@@ -161,19 +161,19 @@ class Progress:
         return True
 
     def regressed(self, index: int) -> None:
-        """Note that the follower lost the entries behind `index`."""
+        """Record that the follower lost the entries after `index`."""
         self.match = min(self.match, index)
         self.round = 0
         self.probe()
 
     def probe(self) -> None:
-        """Find out anew where the logs agree, beginning behind `match`."""
+        """Enter PROBE to find where the logs match, starting after `match`."""
         self._enter(PROBE)
         self.next = self.match + 1
         self.sent_commit = min(self.sent_commit, self.match)
 
     def replicate(self) -> None:
-        """Send entries as they come, without waiting for answers."""
+        """Enter REPLICATE: send new entries without waiting for responses."""
         self._enter(REPLICATE)
         self.rejected_size = None
         self.next = self.match + 1
@@ -185,7 +185,7 @@ class Progress:
         self.sending = sending
 
     def _enter(self, state: ProgressState) -> None:
-        """Change the state; nothing is under way in the new one."""
+        """Change the state, and clear the in-flight window."""
         self.state = state
         self.paused = False
         self.sending = None

@@ -1,20 +1,19 @@
 """Linearizable reads without an entry in the log: ReadIndex, and leases.
 
-Owns the reads that wait, of this server's application and, while it leads, of followers. Knows
-nothing of how rounds of heartbeats are confirmed.
+This module holds the pending reads of the local application and, on a leader, of followers.
 
-A read is right at an index if that index was committed when a quorum still took its leader for
-the leader, after the read began. So a leader notes its commit index, has a round of heartbeats
-sent (reads that begin before it is fetched share it), and the read may go on once a quorum has
-answered that round and the index is applied. A leader that has not yet committed an entry of its
-own term does not know what is committed; that holds for the only server of a cluster too.
+A read is linearizable at an index if that index was the commit index of a leader that a quorum
+confirmed after the read began. The leader therefore records its commit index and starts a heartbeat
+round, which is shared by all reads that begin before the round is polled. The read may proceed once
+a quorum has acknowledged the round and the index is applied. A leader does not know the commit
+index until it has committed an entry of its own term, even in a single-server cluster.
 
-A read is requested again when the leader changes or an answer may be lost, so that it fails only
-by expiring.
+A read is retried when the leader changes or a response may have been lost, so it fails only by
+timing out.
 
 Source: Raft dissertation 6.4; etcd-io/raft read_only.go. Deviations: rounds are numbered by the
-leader, so that no answer to an earlier question confirms a later one (etcd issue 20418), and a
-server alone doesn't skip the own-term rule.
+leader, so that a response to an earlier request cannot confirm a later one (etcd issue 20418), and
+a single-server cluster does not skip the own-term rule.
 """
 
 from __future__ import annotations
@@ -33,12 +32,12 @@ class Reads:
     """The reads of one server.
 
     Attributes:
-        leader: This server's leadership, or None; set by the machine.
+        leader: This server's leadership, or None; set by the server.
         pending: Reads of our application without an outcome.
-        postponed: As a leader, reads that wait for an entry of our term: the server that asked, and
-            the number of its request.
-        unconfirmed: As a leader, reads that wait for a quorum: the round of heartbeats to be
-            answered, the index to return then, the server that asked, and its request's number.
+        postponed: On a leader, reads that wait for an entry of this term to commit, as (requesting
+            server, request number).
+        unconfirmed: On a leader, reads that wait for a quorum, as (heartbeat round, read index,
+            requesting server, request number).
     """
 
     def __init__(self, core: Core) -> None:
@@ -53,9 +52,8 @@ class Reads:
         # applied.
         self._unasked: list[int] = []
         self._answered: list[tuple[int, int]] = []
-        # On a follower: when the leader was asked, and for which reads, by the number of the
-        # request, the oldest first. `_joinable` is a request that was not sent yet: reads can join
-        # it.
+        # On a follower: the send time and the reads of each request, by request number, oldest
+        # first. `_joinable` is a request that has not been sent yet, so more reads can join it.
         self._asked: dict[int, tuple[float, list[int]]] = {}
         self._joinable: int | None = None
         self._intent: Intent = (self._render, None)
@@ -66,7 +64,7 @@ class Reads:
         """Begin a read; return its number.
 
         Raises:
-            ReadRefused: Too many wait, or leases are switched off.
+            ReadRefused: Too many reads are pending, or lease reads are disabled.
         """
         core, leader = self._core, self.leader
         if lease and not core.config.lease_reads:
@@ -128,7 +126,7 @@ class Reads:
         self._core.emit(ReadFailed(number, reason, self._core.leader))
 
     def on_applied(self) -> None:
-        """Answer reads whose index is applied now, and serve those that waited for our own term."""
+        """Complete reads whose index is now applied, and serve the postponed reads."""
         if self._answered:
             answered, self._answered = self._answered, []
             for number, index in answered:
@@ -141,11 +139,11 @@ class Reads:
 
     @property
     def is_idle(self) -> bool:
-        """Whether no read waits, here or of another server."""
+        """Whether no local or remote read is pending."""
         return not (self.pending or self.postponed or self.unconfirmed)
 
     def begin_leading(self, leader: Leader) -> None:
-        """Serve the reads that waited for a leader ourselves."""
+        """As the new leader, serve the local reads that were waiting for a leader."""
         self.leader = leader
         self._ask()
 
@@ -167,9 +165,9 @@ class Reads:
             self._ask()
 
     def on_heartbeat(self) -> None:
-        """Repeat the requests that the leader refused, or did not answer for a while.
+        """Repeat the requests that the leader rejected, or has not responded to for a while.
 
-        The latter keep their numbers: an answer to the first request is as good.
+        Requests without a response keep their numbers, so a late response is still valid.
         """
         core = self._core
         self._ask()
@@ -186,7 +184,7 @@ class Reads:
     # --- the leader's part
 
     def _serve(self, source: str, number: int) -> None:
-        """Answer a read at the present commit index, once a quorum has confirmed that we lead."""
+        """Serve a read at the current commit index, once a quorum confirms our leadership."""
         leader = self.leader
         assert leader is not None
         if leader.has_committed:
@@ -196,7 +194,7 @@ class Reads:
             self.postponed.append((source, number))
 
     def on_confirmed(self, confirmed: int) -> None:
-        """Answer the reads that waited for a round up to `confirmed`: a quorum has answered it."""
+        """Complete the reads of all rounds up to `confirmed`, which a quorum acknowledged."""
         unconfirmed = self.unconfirmed
         while unconfirmed and unconfirmed[0][0] <= confirmed:
             _, index, source, number = unconfirmed.popleft()
@@ -214,7 +212,7 @@ class Reads:
             core.emit(ReadReady(number, index))
 
     def on_read_index(self, message: ReadIndex) -> None:
-        """Serve a follower's request, or refuse it if we don't lead or too many wait."""
+        """Serve a follower's request, unless we are not the leader or too many are pending."""
         core = self._core
         waiting = len(self.unconfirmed) + len(self.postponed)
         if self.leader is None or waiting >= core.config.reads_max:
@@ -226,7 +224,7 @@ class Reads:
         self.leader.rounds.confirm()
 
     def on_read_index_response(self, message: ReadIndexResponse) -> None:
-        """Answer the reads of a request, once its index is applied."""
+        """Complete the reads of a request, once its read index is applied."""
         if message.request not in self._asked or message.request == self._joinable:
             return  # A duplicate, or the response to a request from before a restart.
         if message.source != self._core.leader:

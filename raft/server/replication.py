@@ -1,14 +1,13 @@
-"""The leader's side of replication: send each follower what it lacks, count what is stored.
+"""The leader's side of replication: send followers their missing entries, and commit.
 
-Owns the followers' progress, what is sent to them and the commit rule. Knows nothing of when
-heartbeats are due, of reads, or of changes.
+This module holds the followers' progress, builds their messages and applies the commit rule.
 
-Messages are made late: a follower for which there is something new gets one intent in the queue,
-and all that is new when the intent is fetched goes out together. So a thousand proposals between
-two polls are one message for each follower.
+Messages are built lazily. A follower with pending updates gets one intent in the output queue, and
+all its updates are batched when the intent is polled. A thousand proposals between two polls
+therefore become one message per follower.
 
 Source: Raft paper 5.3, 5.4.2 and figure 2 (rules for leaders); dissertation 10.2.1; etcd-io/raft
-raft.go for the reactions to each answer.
+raft.go for the handling of each response.
 """
 
 from __future__ import annotations
@@ -38,12 +37,12 @@ from raft.stored import SnapshotFile
 
 
 def _window(config: Config) -> tuple[int, int, int]:
-    """Return the limits of what may be under way to one follower."""
+    """Return the limits on messages and bytes in flight to one follower."""
     return config.inflight_messages_max, config.inflight_size_max, config.append_size_max
 
 
 class Replication:
-    """Brings the followers' logs to where ours is; one object for each leadership.
+    """Replicates the leader's log to the followers; one object per leadership.
 
     Args:
         core: The state that all parts share.
@@ -70,10 +69,10 @@ class Replication:
         self.peers: dict[str, Progress] = {}
         # Members that the configuration in force removed, and that may not know it yet.
         self._departed: dict[str, Progress] = {}
-        # This server as one of the voters: it counts as heard at any time.
+        # This server as one of the voters: it counts as always active.
         self._own = Progress(core.id, 0, math.inf)
         self._own.round = INFINITY
-        # The voters, and those of the old configuration if the present one is joint.
+        # The voters, and those of the old configuration if the current one is joint.
         self._voters: list[Progress] = []
         self._outgoing: list[Progress] = []
         self.update_members(core.log.last_index + 1)
@@ -81,7 +80,7 @@ class Replication:
     # --- members
 
     def update_members(self, next_index: int) -> None:
-        """Replicate to the members of the configuration in force, and notify removed ones."""
+        """Replicate to the members of the current configuration, and notify removed ones."""
         core = self._core
         configuration, before = core.configuration, self.peers
         self.peers = {}
@@ -117,22 +116,22 @@ class Replication:
         )
 
     def quorum_round(self) -> int:
-        """Return the latest round of heartbeats that a quorum has answered."""
+        """Return the latest round of heartbeats that a quorum has acknowledged."""
         return quorum_reached(
             [peer.round for peer in self._voters], [peer.round for peer in self._outgoing]
         )
 
     def quorum_heard_at(self) -> float:
-        """Return when a quorum was last heard, seconds."""
+        """Return the time of the last contact with a quorum, in seconds."""
         heard_at = quorum_reached(
             [peer.heard_at for peer in self._voters], [peer.heard_at for peer in self._outgoing]
         )
         return min(heard_at, self._core.now)
 
     def try_commit(self) -> None:
-        """Commit what a quorum has, if its last entry is of our own term (paper 5.4.2).
+        """Commit the entries that a quorum has, if the last is from this term (paper 5.4.2).
 
-        Entries of earlier terms are committed along with it, never by being counted: another
+        Entries of earlier terms are committed indirectly, never by counting replicas: another
         leader could still replace them (figure 8).
         """
         core = self._core
@@ -146,13 +145,13 @@ class Replication:
     # --- sending
 
     def nudge(self, peer: Progress) -> None:
-        """Queue one message with all that is new for a follower."""
+        """Queue one message with all pending updates for a follower."""
         if not peer.queued:
             peer.queued = True
             self._core.outputs.append(peer.intent)
 
     def nudge_all(self) -> None:
-        """Queue such a message for every follower."""
+        """Queue a message with the pending updates for every follower."""
         outputs = self._core.outputs
         for peer in self.peers.values():
             if not peer.queued:
@@ -194,7 +193,7 @@ class Replication:
         return SendMessage(message)
 
     def flush(self, peer: Progress) -> None:
-        """Queue all entries that a follower lacks now, as far as there is room for them."""
+        """Queue all entries that a follower lacks, as far as the in-flight window allows."""
         while peer.state is REPLICATE and peer.next <= self._core.log.last_index:
             message = self._next_entries(peer)
             if message is None:
@@ -212,7 +211,7 @@ class Replication:
         return Heartbeat(peer.id, core.id, core.term, commit, peer.match, round_due)
 
     def _next_entries(self, peer: Progress) -> AppendEntries | InstallSnapshot | None:
-        """Return the next entries behind those that are under way, as far as there is room."""
+        """Return the entries after those in flight, as far as the window allows."""
         log, config = self._core.log, self._core.config
         first, last = peer.next, log.last_index
         if (
@@ -255,7 +254,7 @@ class Replication:
         return trim_entries(entries, size_max, peer.id, core.id, is_witness=peer.is_witness)
 
     def _append_message(self, peer: Progress, entries: Entries = NO_ENTRIES) -> AppendEntries:
-        """Return a message with entries behind what the follower has or is sent."""
+        """Return a message with the entries after those that the follower has or was sent."""
         core = self._core
         prev, commit = peer.next - 1, core.commit
         prev_term = core.log.term_at(prev)
@@ -275,9 +274,9 @@ class Replication:
     def keep_for_followers(self, base: int) -> int:
         """Return the index up to which the log may be compacted, at most `base`.
 
-        A follower that got a snapshot needs what came after it, until it has caught up. That is
-        kept as long as the follower is heard, within `Config.trailing_size_max`: the snapshot
-        would else be out of date when it is installed, and so would the next one.
+        A follower that received a snapshot needs the entries after it until it has caught up. They
+        are kept while the follower is responsive, up to `Config.trailing_size_max`. Otherwise each
+        snapshot would be out of date by the time it is installed.
         """
         core, needed = self._core, base
         assert core.snapshot is not None
@@ -295,7 +294,7 @@ class Replication:
         return core.log.base_within(needed, base, core.config.trailing_size_max)
 
     def _begin_snapshot(self, peer: Progress) -> InstallSnapshot | None:
-        """Send the snapshot to a follower whose next entry is compacted, if it was heard lately."""
+        """Send the snapshot to a recently active follower whose next entry is compacted."""
         core, snapshot = self._core, self._core.snapshot
         assert snapshot is not None
         if core.now - peer.heard_at >= core.config.election_timeout:
@@ -316,7 +315,7 @@ class Replication:
         return file
 
     def on_snapshot_response(self, message: InstallSnapshotResponse) -> None:
-        """Send the rest of the snapshot, behind what the follower has."""
+        """Continue sending the snapshot from the offset that the follower reports."""
         peer = self.peer_of(message)
         if peer is None:
             return
@@ -330,7 +329,7 @@ class Replication:
             self.nudge(peer)
 
     def snapshot_failed(self, follower: str) -> None:
-        """Stop sending a snapshot; it begins anew when the follower answers a heartbeat."""
+        """Stop sending a snapshot; restart when the follower responds to a heartbeat."""
         peer = self.peers.get(follower)
         if peer is not None and peer.state is SNAPSHOT:
             peer.probe()
@@ -339,7 +338,7 @@ class Replication:
     # --- answers
 
     def on_append_response(self, message: AppendEntriesResponse) -> None:
-        """Note what a follower has, or look further back for where the logs agree."""
+        """Record a follower's progress or, after a rejection, probe at an earlier index."""
         core, peer = self._core, self.peers.get(message.source) or self.peer_of(message)
         if peer is None:
             return
@@ -368,8 +367,8 @@ class Replication:
     def _leave_state(self, peer: Progress, index: int) -> None:
         """Replicate to a follower that matched the probe, or needs no more of the snapshot.
 
-        It needs no more if our log has the entries behind `peer.match`, or if it has the whole
-        snapshot: entries follow then, or a newer snapshot.
+        The follower needs no more chunks if our log has the entries after `peer.match`, or if it
+        has the whole snapshot. Entries or a newer snapshot follow.
         """
         base = self._core.log.base_index
         if peer.state is PROBE:
@@ -381,7 +380,7 @@ class Replication:
     def peer_of(
         self, message: AppendEntriesResponse | HeartbeatResponse | InstallSnapshotResponse
     ) -> Progress | None:
-        """Return the progress of the member that answers, or reject the answer of a stranger."""
+        """Return the progress of a response's sender, or reject a response from a non-member."""
         peer = self.peers.get(message.source)
         if peer is None:
             peer = self._departed.get(message.source)
@@ -420,7 +419,7 @@ class Replication:
         peer.is_regressed = is_regressed
 
     def on_heartbeat_response(self, peer: Progress, round_heard: int) -> None:
-        """Note the round, and find out whether messages to the follower were lost."""
+        """Record the round, and detect whether messages to the follower were lost."""
         peer.round = max(peer.round, round_heard)
         if peer.state is SNAPSHOT:
             if peer.sending.retry(self._core.now):
@@ -431,10 +430,10 @@ class Replication:
             peer.probe_due = True
             self.nudge(peer)
         elif peer.state is PROBE:
-            peer.replicate()  # The follower answers again, and its log is known to match.
+            peer.replicate()  # The follower responds again, and its log is known to match.
 
     def on_reload(self, before: Config) -> None:
-        """Apply new limits: probe the followers that have more under way than these allow."""
+        """Apply new limits, and probe the followers whose in-flight data exceeds them."""
         config = self._core.config
         if _window(config) != _window(before):
             for peer in self.peers.values():
@@ -446,7 +445,7 @@ class Replication:
         self.nudge_all()
 
     def unreachable(self, follower: str) -> None:
-        """Probe a follower, as the messages under way to it may be lost."""
+        """Probe a follower, because the messages in flight to it may be lost."""
         peer = self.peers.get(follower)
         if peer is not None and peer.state is REPLICATE:
             peer.probe()

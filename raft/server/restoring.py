@@ -1,6 +1,6 @@
-"""Restoring a machine's state from what is on disk.
+"""Restoring a server's state from disk.
 
-Owns the checks of `Stored`, and how the state follows from it. Knows nothing of formats.
+This module validates `Stored` and derives the in-memory state from it.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from raft.stored import HardState, Snapshot, Stored
 
 
 def restore(core: Core, stored: Stored) -> LogRegression | None:
-    """Set a machine's state to what was durable.
+    """Initialize a server from its durable state.
 
     Returns:
         The event to report if the log ends before entries that must have been durable; else None.
 
     Raises:
-        StoredInvalid: `stored` contradicts itself.
+        StoredInvalid: `stored` is inconsistent.
     """
     state, snapshot = stored.hard_state, stored.snapshot
     _check_hard_state(state)
@@ -69,7 +69,7 @@ def _check_hard_state(state: HardState) -> None:
 
 
 def _check_terms(entries: Entries) -> None:
-    """Refuse entries whose terms are not those of a log: each at least 1, and never falling."""
+    """Reject entries whose terms are below 1 or decrease."""
     runs = entries.runs
     if not entries.payloads:
         return
@@ -94,7 +94,7 @@ def _check_snapshot(snapshot: Snapshot, term: int) -> None:
 
 
 def _restore_log(core: Core, entries: Entries, snapshot: Snapshot | None) -> None:
-    """Take over the entries, behind the snapshot or overlapping it."""
+    """Load the entries, which follow or overlap the snapshot."""
     covered, term = (snapshot.index, snapshot.term) if snapshot is not None else (0, 0)
     first, last = entries.first_index, entries.last_index
     if entries and first > covered + 1:
@@ -111,4 +111,4 @@ def _restore_log(core: Core, entries: Entries, snapshot: Snapshot | None) -> Non
         core.log.extend(following)
     elif first > covered:
         raise StoredInvalid(f"the term falls from {term} to {next_term} at index {first}")
-    # Else a leader's snapshot replaced the log, and the old entries behind its index are void too.
+    # Otherwise a leader's snapshot replaced the log, and the old entries after it are invalid too.

@@ -1,14 +1,13 @@
-"""Rounds of heartbeats, and what a quorum's answers to one prove, for reads and for leases.
+"""Heartbeat rounds, which confirm leadership for reads and leases.
 
-Owns their numbers within a term, when each was sent, and the lease. Knows nothing of when a
-heartbeat is due, nor of what waits for an answer.
+This module numbers the rounds of a term, records when each was sent, and holds the lease.
 
-Each heartbeat carries the number of its round and each answer repeats it, so an answer proves
-that its sender still followed this leader after the round began, but not for how long. Reads that
-began before the round are thereby right; and the round's time is the beginning of a lease.
+Each heartbeat carries its round number, and each response repeats it. A response therefore proves
+that its sender followed this leader at some time after the round began. A quorum of responses
+confirms the reads that began before the round, and grants a lease from the round's start.
 
-Source: Raft dissertation 6.4 and 6.4.1. Deviation: a lease is counted from when the round was
-sent, as the dissertation has it, and not from when it was answered, as etcd-io/raft's is.
+Source: Raft dissertation 6.4 and 6.4.1. Deviation: a lease is counted from when the round was sent,
+as in the dissertation, and not from when it was acknowledged, as in etcd-io/raft.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from collections.abc import Callable
 from raft.server.core import Core
 from raft.server.replication import Replication
 
-#: Rounds whose time is remembered; answers to older ones do not extend a lease.
+#: Number of rounds whose time is kept; responses to older rounds do not extend a lease.
 _ROUNDS_MAX = 256
 
 
@@ -28,8 +27,8 @@ class Rounds:
 
     Args:
         core: The state that all parts share.
-        replication: The followers, which are sent heartbeats and answer.
-        confirmed: Called with the latest round that a quorum answered.
+        replication: The followers, which receive the heartbeats.
+        confirmed: Called with the latest round that a quorum acknowledged.
 
     Attributes:
         latest: Number of the round that began last; the first is 1.
@@ -41,16 +40,16 @@ class Rounds:
         self._core = core
         self._replication = replication
         self._confirmed = confirmed
-        # Number and time of each round that no quorum has answered yet; times never fall.
+        # Number and time of each round that no quorum has acknowledged yet; times never decrease.
         self._times: deque[tuple[int, float]] = deque()
         self._lease_begin = float("-inf")
         self._lease_void = False
         self.latest = 0
 
     def begin(self) -> int:
-        """Have a heartbeat sent to everyone; return the number of the round.
+        """Queue a heartbeat for every follower; return the round number.
 
-        A round that is not fetched yet is joined: it is sent after this moment as well.
+        A round that has not been polled yet is reused, because it is also sent after this call.
         """
         if not self._is_open():
             self.latest += 1
@@ -71,7 +70,7 @@ class Rounds:
         return latest > 0 and bool(peers)
 
     def confirm(self) -> None:
-        """Note the latest round that a quorum answered: a lease from when it was sent."""
+        """Record the latest round that a quorum acknowledged, and extend the lease."""
         confirmed = min(self._replication.quorum_round(), self.latest)
         times = self._times
         while times and times[0][0] <= confirmed:
@@ -79,24 +78,25 @@ class Rounds:
         self._confirmed(confirmed)
 
     def answered(self) -> None:
-        """Check after an answer whether a quorum has answered a round by now."""
+        """Check, after a response, whether a quorum has now acknowledged a round."""
         if self._times:
             self.confirm()
 
     @property
     def has_lease(self) -> bool:
-        """Whether no other server can lead now (dissertation 6.4.1).
+        """Whether the lease is valid, so that no other leader can exist (dissertation 6.4.1).
 
-        A quorum heard us after the lease began, and gives no votes within an election timeout.
+        A quorum received our heartbeat after the lease began, and denies votes for an election
+        timeout after that.
         """
         core = self._core
         return not self._lease_void and (core.now < self._lease_begin + core.config.lease_duration)
 
     def end_leases(self) -> None:
-        """Have no lease any more in this term, as leadership is transferred.
+        """Disable leases for the rest of this term, because of a leadership transfer.
 
-        The next leader is not bound by what the voters promised, and the message that asks it to
-        take over may be one that was sent long ago.
+        Voters grant a transferee's request despite the lease, and a delayed `TimeoutNow` can start
+        that election at any later time.
         """
         self._lease_void = True
 

@@ -1,8 +1,7 @@
-"""One server's parts and how they work together: the paper's rules for servers.
+"""The components of one server and their interaction: the paper's rules for servers.
 
-Owns the wiring, the comparison of terms, the dispatch of messages by kind, and waking. The rules
-themselves live in the modules beside this one (see `raft.server`). Knows nothing of what
-applications may ask for (`raft.raft`).
+This module connects the components, compares terms, dispatches messages and wakes a sleeping group.
+The other modules of `raft.server` implement the rules; `raft.raft` has the public API.
 
 Source: Raft paper figure 2 ("rules for servers") and 5.1; etcd-io/raft raft.go Step.
 """
@@ -65,17 +64,17 @@ _FROM_LEADERS = frozenset((AppendEntries, Heartbeat, InstallSnapshot))
 
 
 class Server:
-    """The parts of one machine.
+    """The components of one server.
 
     Attributes:
         core: The state that they share.
         durability: The writes, and the messages that wait for them.
-        applying: Hands committed entries to the application.
+        applying: Delivers committed entries to the application.
         elections: Timers, campaigns and votes.
         leader: Our leadership, or None.
-        reads: The reads that wait.
-        forwarding: The forwarded proposals that wait.
-        transfer: The transfer of leadership, if one was asked for.
+        reads: The pending reads.
+        forwarding: The pending forwarded proposals.
+        transfer: The transfer of leadership, if one was requested.
         retention: The snapshot files.
     """
 
@@ -130,7 +129,7 @@ class Server:
         return due
 
     def handle_timeout(self) -> None:
-        """Do what is due."""
+        """Fire the timers that are due."""
         self.transfer.handle_timeout()
         if self.leader is not None:
             self.leader.handle_timeout()
@@ -140,10 +139,10 @@ class Server:
         self.forwarding.handle_timeout()
 
     def persisted(self, seq: Any, now: Time) -> None:
-        """Continue with what waited for a write.
+        """Resume the work that was waiting for a write.
 
         Raises:
-            UnknownSequence: `seq` was never handed out.
+            UnknownSequence: `seq` was never returned by `poll`.
         """
         core = self.core
         snapshot = self.durability.confirm(seq, now)
@@ -165,7 +164,7 @@ class Server:
         self.retention.collect([file.name for file in sending if file is not None])
 
     def reload(self, config: Config) -> None:
-        """Use another `Config` from now on."""
+        """Replace the `Config`."""
         core = self.core
         before, core.config = core.config, config
         self.elections.on_reload(before)
@@ -175,7 +174,7 @@ class Server:
     # --- messages ----------------------------------------------------------------------------
 
     def receive(self, message: Any, now: Time) -> None:
-        """Handle a message of a peer, or reject it.
+        """Handle a message from a peer, or reject it.
 
         Raises:
             TypeError: `message` is not a message.
@@ -208,7 +207,8 @@ class Server:
         """Return whether a message with a different cluster ID comes from another cluster.
 
         A message without an ID is accepted, because its sender may not know the ID yet, or may not
-        support IDs. A server with an empty log joins the cluster of the first leader that it hears.
+        support IDs. A server with an empty log joins the cluster of the first leader that contacts
+        it.
         """
         core = self.core
         if core.cluster_id:
@@ -240,7 +240,7 @@ class Server:
             HANDLERS[type(message)](self, message)
 
     def admit(self, message: Message) -> bool:  # noqa: PLR0911  # a return for each rule
-        """Compare terms as all servers do (paper 5.1); return whether to handle the message."""
+        """Compare terms as every server must (paper 5.1); return whether to handle the message."""
         core, term, kind = self.core, message.term, type(message)
         if term == core.term > 0:
             return True
@@ -281,7 +281,7 @@ class Server:
     # --- messages of our term ----------------------------------------------------------------
 
     def _from_leader(self, message: Message) -> bool:
-        """Return whether another server can lead our term; reject the message if we do."""
+        """Return whether the sender can be this term's leader; reject the message if we are."""
         if self.leader is not None:
             self.core.reject(message, "another leader in our term")
             return False
@@ -390,7 +390,8 @@ class Server:
         core.down.intersection_update(core.configuration.members)
         if core.regressed and core.id not in core.configuration.all_voters:
             # A learner gets the whole log again, and votes once a configuration makes it a voter
-            # anew. It may have lost the vote that it gave in this term, so it gives no other in it.
+            # again. It may have lost the record of its vote in this term, so it does not vote again
+            # in this term.
             core.voted_for = core.voted_for or core.leader or core.id
             core.regressed = False
             self.durability.changed()
@@ -445,7 +446,7 @@ class Server:
     def is_reason_to_wake(self, message: Message) -> bool:
         """Return whether a message to a sleeping server has to wake it.
 
-        One of a later term does: the leader that put us to sleep will not wake us any more.
+        A message from a later term does: the leader that put us to sleep will not wake us any more.
         """
         if message.term > self.core.term:
             return True

@@ -1,8 +1,8 @@
-"""Receiving a snapshot: collect its chunks, check it, put it in place of the log.
+"""Receiving a snapshot: collect its chunks, verify it, and replace the log with it.
 
-Owns the part that has come so far; a crash loses it, another snapshot replaces it. Knows nothing
-of what a snapshot contains. A streaming server keeps no chunks: it has each one written to a file,
-and responds once the chunk is durable, which limits the leader to the pace of the disk.
+This module holds the chunks received so far; a crash or a different snapshot discards them. A
+streaming server keeps no chunks in memory. It writes each chunk to a file and responds once the
+chunk is durable, which limits the leader to the speed of the disk.
 
 Source: Raft paper section 7 and figure 13 (InstallSnapshot); etcd-io/raft raft.go restore.
 Deviation: a server accepts a snapshot whose configuration lacks this server: it may be about to be
@@ -28,7 +28,7 @@ class SnapshotReceiving:
     """The snapshot that a leader is sending, if there is one.
 
     Attributes:
-        offset: How many bytes of it have come, without a gap.
+        offset: Number of contiguous bytes received.
     """
 
     def __init__(
@@ -58,13 +58,13 @@ class SnapshotReceiving:
         self._identity = (0, 0, 0, 0)
         # One buffer, so that many small chunks take no more memory than their bytes.
         self._data = bytearray()
-        # Chunks that arrived before others, by their offsets. Every later chunk is answered, so
+        # Chunks that arrived before others, by their offsets. Every later chunk gets a response, so
         # that the leader learns of a loss.
         self._early: dict[int, bytes] = {}
         self.offset = 0
 
     def on_chunk(self, message: InstallSnapshot) -> None:
-        """Add a chunk, and answer how much is here; put a complete snapshot in place."""
+        """Add a chunk and respond with the new offset; install the snapshot once it is complete."""
         core = self._core
         self._elections.heard(message.source)
         if message.index <= core.commit:
@@ -101,7 +101,7 @@ class SnapshotReceiving:
             self._answer(message, self.offset)
 
     def _append(self, chunk: bytes) -> None:
-        """Append the chunk that is next, and those behind it that came early."""
+        """Append the next chunk, and any buffered chunks that follow it."""
         early = self._early
         while True:
             self._store(chunk)
@@ -125,7 +125,7 @@ class SnapshotReceiving:
             self._durability.write_chunk(SnapshotChunk(self._file, self.offset, chunk))
 
     def _has_room(self) -> bool:
-        """Return whether another chunk that comes early can be kept: as many as are under way."""
+        """Return whether another out-of-order chunk fits within the in-flight limit."""
         config, early = self._core.config, self._early
         chunks, chunk_size = config.snapshot_chunks_max, config.snapshot_chunk_size
         return len(early) < max(chunks, config.inflight_messages_max) and (
@@ -133,7 +133,7 @@ class SnapshotReceiving:
         )
 
     def on_applied(self) -> None:
-        """Drop a part that is no longer needed, as its entries were applied meanwhile."""
+        """Drop a partial snapshot if its entries were applied meanwhile."""
         if self._identity[0] <= self._core.applied:
             self._forget()
 
@@ -149,9 +149,9 @@ class SnapshotReceiving:
         )
 
     def _complete(self, message: InstallSnapshot) -> None:
-        """Check the whole snapshot and put it in place of the log."""
+        """Verify the complete snapshot and replace the log with it."""
         data = bytes(self._data)
-        # An application's state never looks like a reference to a file: `compact` refuses that.
+        # An application's state never looks like a reference to a file: `compact` rejects that.
         is_intact = self._checksum == message.checksum and SnapshotFile.referred_to(data) is None
         if is_intact and self._file:
             data = SnapshotFile(self._file, message.size, self._checksum).reference()

@@ -1,6 +1,6 @@
-"""Sending a snapshot: chunk by chunk, a few under way, resumed where the receiver stands.
+"""Sending a snapshot in pipelined chunks, resuming at the receiver's offset.
 
-Owns the position in one snapshot on its way to one follower. Knows nothing of logs.
+This module tracks the progress of one snapshot transfer to one follower.
 
 Source: Raft paper section 7 and figure 13 (chunks with offsets).
 """
@@ -17,14 +17,14 @@ from raft.stored import Snapshot
 
 
 class SnapshotSending:
-    """One snapshot on its way to one follower.
+    """The transfer of one snapshot to one follower.
 
     Attributes:
         file: The file with its data; None if the data is in memory.
         index: Last index that the snapshot covers.
-        size: Its bytes.
-        acked: How many of them the follower has, as far as is known.
-        sent: How many are sent. Invariant: acked <= sent <= size.
+        size: The snapshot's size in bytes.
+        acked: Number of bytes that the follower has acknowledged.
+        sent: Number of bytes sent. Invariant: acked <= sent <= size.
     """
 
     def __init__(self, snapshot: Snapshot, config: Config, now: float, *, is_witness: bool) -> None:
@@ -46,10 +46,11 @@ class SnapshotSending:
         self.sent = 0
 
     def next_chunk(self, to: str, source: str, term: int) -> InstallSnapshot | None:
-        """Return the next chunk, or None if answers have to come first.
+        """Return the next chunk, or None while the window is full.
 
-        The first goes alone: the receiver may have a part already, from us or another leader.
-        For a snapshot in a file, the message is only a header: its chunk is still to be read.
+        The first chunk is sent alone, because the receiver may already have a prefix from us or
+        another leader. For a snapshot in a file, the message is only a header: its chunk is still
+        to be read.
         """
         config, snapshot = self._config, self._snapshot
         chunks = config.snapshot_chunks_max if self.acked else 1
@@ -78,11 +79,11 @@ class SnapshotSending:
         )
 
     def acknowledged(self, offset: int, now: float) -> bool:
-        """Note what the receiver has; return whether there may be something to send.
+        """Record the receiver's offset; return whether there may be something to send.
 
-        If it has less than before, it lost that in a crash; if it has the same again, the next
-        chunk was lost. Answers that overtook each other look like either, and each chunk that is
-        sent again is answered again: so none is sent again more often than heartbeats.
+        A lower offset means that the receiver lost data in a crash, and a repeated offset means
+        that the next chunk was lost. Reordered responses look like either case, and every resent
+        chunk causes another response, so a chunk is resent at most once per heartbeat.
         """
         if not 0 <= offset <= self.size:
             return False
@@ -100,9 +101,9 @@ class SnapshotSending:
         return True
 
     def retry(self, now: float) -> bool:
-        """Send chunks again that the receiver lacks, or did not answer for an election timeout.
+        """Resend chunks that the receiver lacks, or has not acknowledged in an election timeout.
 
-        It is called for each heartbeat that is answered.
+        This is called for each heartbeat response.
         """
         if self._stuck_at is not None:
             return self.acknowledged(self._stuck_at, now)

@@ -1,6 +1,6 @@
 """The lifetime of snapshot files, on a server whose storage streams snapshots.
 
-Owns the decision when a file may be deleted. Knows nothing of the files' contents.
+This module decides when a file may be deleted.
 
 A file is needed while it is the current snapshot, while it is being sent to a follower, and while
 the application may be restoring it. The deletion travels in a `Persist` no earlier than the one

@@ -1,7 +1,6 @@
-"""When a leader gives up leadership unasked: its disk has stalled, or a follower outranks it.
+"""When a leader steps down voluntarily: its disk stalls, or a follower has a higher priority.
 
-Owns the two observations, which the leader updates at every heartbeat. Knows nothing of how
-leadership is transferred.
+The leader updates both checks at every heartbeat.
 
 Source: sofa-jraft and TiKV for transfers by priority.
 """
@@ -61,7 +60,7 @@ class Preference:
         self._wait_timeouts = STABLE_TIMEOUTS
 
     def outranks(self, peer: Progress) -> bool:
-        """Return whether a follower should lead instead of this server."""
+        """Return whether a follower should be the leader instead of this server."""
         core = self._core
         return (
             peer.priority > core.config.priority

@@ -1,7 +1,6 @@
-"""A transfer of leadership that this leader was asked for, until its outcome is known.
+"""A pending leadership transfer, tracked until its outcome is known.
 
-Owns its deadline and outcome; it outlives the leadership, because the outcome depends on who leads
-next. Knows nothing of how the transferee is brought up to date.
+The transfer outlives the leadership, because its outcome depends on which server is elected next.
 
 Source: Raft dissertation 3.10.
 """
@@ -43,10 +42,10 @@ class Transfer:
             self.end(TransferOutcome.COMPLETED if completed else TransferOutcome.STEPPED_DOWN)
 
     def next_timeout(self) -> float | None:
-        """Return when the transfer is given up, or None."""
+        """Return when the transfer times out, or None."""
         return None if self.to is None else self._due
 
     def handle_timeout(self) -> None:
-        """Give the transfer up if it took too long; a leader then goes on leading."""
+        """Abort the transfer if it has timed out; a leader then resumes normal operation."""
         if self._due <= self._core.now:
             self.end(TransferOutcome.EXPIRED)

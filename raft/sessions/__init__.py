@@ -1,19 +1,19 @@
-"""Client sessions: a command that is proposed again is executed once.
+"""Client sessions, which ensure that a retried command is executed only once.
 
-A proposal whose outcome a client did not learn must be proposed again, and may then stand in the
-log twice. Here every command bears a session and a serial number; the answer to each is kept
-until the client acknowledges it, so that a copy is answered and not executed. The table is part
-of the replicated state: it changes only by entries of the log, and goes into snapshots.
+A client that does not learn the outcome of a proposal must retry it, so the command may appear in
+the log twice. Each command therefore carries a session ID and a serial number. Its response is kept
+until the client acknowledges it, and a duplicate gets that response without being executed. The
+session table is replicated state: only log entries change it, and snapshots include it.
 
-`Session` is the client's end, `Sessions` the table of a replica. Neither knows anything of
-consensus: requests are payloads of entries.
+`Session` is the client side, and `Sessions` is a replica's table. Both are independent of
+consensus: requests are entry payloads.
 
-Everything is bounded: when a limit is reached, the session that was unused for longest in the log
+Everything is bounded: when a limit is reached, the least recently used session (in log order)
 expires. All replicas must have the same limits.
 
-Source: Raft dissertation 6.3, with its expiry of the least recently used session and its error
-for expired ones; dragonboat's client sessions. Beyond both, commands of one session may be under
-way together and be committed in any order.
+Source: Raft dissertation 6.3, with its expiry of the least recently used session and its error for
+expired ones; dragonboat's client sessions. Unlike in both, several commands of one session may be
+in flight, and may be committed in any order.
 
 >>> from raft.sessions import Sessions
 >>> sessions = Sessions()

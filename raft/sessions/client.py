@@ -1,7 +1,6 @@
-"""The client's end of a session: it numbers commands, and repeats them until they are answered.
+"""The client side of a session: it numbers commands and keeps them for retries.
 
-Knows nothing of how requests get into the log, nor of the table that they change
-(`raft.sessions.table`).
+The caller proposes the requests, and `raft.sessions.table` applies them.
 
 Source: Raft dissertation 6.3.
 """
@@ -13,10 +12,10 @@ from raft.sessions.requests import OUTSTANDING_MAX, Command, encode_request
 
 
 class SessionFull(RaftError):
-    """A session has as many commands under way as it may; wait for the oldest.
+    """The session has the maximum number of commands in flight; wait for the oldest.
 
     Attributes:
-        oldest: Serial of the oldest command under way.
+        oldest: Serial of the oldest command in flight.
     """
 
     def __init__(self, oldest: int) -> None:
@@ -25,11 +24,12 @@ class SessionFull(RaftError):
 
 
 class Session:
-    """The client's end of a session: numbers commands, and repeats them until they are answered.
+    """The client side of a session: numbers commands, and keeps them until they have a response.
 
     Args:
         id: The id in `SessionRegistered`.
-        outstanding_max: At most that of the table.
+        outstanding_max: Maximum number of commands in flight; at most the table's
+            `outstanding_max`.
 
     >>> from raft.sessions.requests import decode_request
     >>> session = Session(5)
@@ -61,14 +61,14 @@ class Session:
 
     @property
     def outstanding(self) -> tuple[int, ...]:
-        """Serials of the commands under way, in order."""
+        """Serials of the commands in flight, in order."""
         return tuple(self._outstanding)
 
     def command(self, payload: bytes) -> tuple[int, bytes]:
         """Return the serial of a new command, and the payload to propose for it.
 
         Raises:
-            SessionFull: Too many commands are under way.
+            SessionFull: Too many commands are in flight.
         """
         if not isinstance(payload, bytes):
             raise TypeError(f"payload must be bytes, not {type(payload).__name__}")
@@ -91,7 +91,7 @@ class Session:
         return encode_request(Command(self.id, serial, self._acknowledged, payload))
 
     def answered(self, serial: int) -> None:
-        """Record that a command was answered; a second response changes nothing.
+        """Record that a command has a response; a second response changes nothing.
 
         Raises:
             ValueError: This session has not issued the serial.
@@ -102,5 +102,5 @@ class Session:
 
     @property
     def _acknowledged(self) -> int:
-        """Every serial below has been answered."""
+        """Every lower serial has a response."""
         return next(iter(self._outstanding), self._next)

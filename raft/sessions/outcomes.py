@@ -1,6 +1,6 @@
 """The outcomes of requests in the log, which are the same on every replica.
 
-Owns these values. `raft.sessions.table` decides on them.
+`raft.sessions.table` returns these values.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ class _OfCommand:
 
     Attributes:
         session: The id of the session.
-        serial: The command's number in it.
+        serial: The command's number in the session.
     """
 
     session: int
@@ -28,7 +28,7 @@ class SessionRegistered:
     """A session was opened.
 
     Attributes:
-        session: Its id.
+        session: The session's ID.
         expired: Sessions that expired to make room.
     """
 
@@ -41,7 +41,7 @@ class SessionClosed:
     """A session was closed by its client.
 
     Attributes:
-        session: Its id.
+        session: The session's ID.
     """
 
     session: int
@@ -60,10 +60,10 @@ class Execute(_OfCommand):
 
 @attrs.frozen
 class Duplicate(_OfCommand):
-    """A command that was executed before: send the client the answer of that time.
+    """A command that was already executed: send the client the original response.
 
     Attributes:
-        response: The answer of the one execution.
+        response: The response of the original execution.
     """
 
     response: bytes
@@ -71,16 +71,16 @@ class Duplicate(_OfCommand):
 
 @attrs.frozen
 class SessionExpired(_OfCommand):
-    """The session is gone, or never was: whether the command was executed is unknown here.
+    """The session has expired or never existed; an earlier copy may have been executed.
 
-    The command is not executed now; the client has to find out, and to register anew. The serial is
-    0 for `Close`.
+    The command is not executed now. The client must determine the outcome itself and register a new
+    session. The serial is 0 for `Close`.
     """
 
 
 @attrs.frozen
 class SerialStale(_OfCommand):
-    """A late copy of a command whose answer the client has acknowledged."""
+    """A late copy of a command whose response the client has acknowledged."""
 
 
 @attrs.frozen

@@ -1,11 +1,10 @@
 """The requests of sessions, which clients write into the log, and their encoding.
 
-Knows nothing of how they get there (`raft.sessions.client`), nor of what they change
-(`raft.sessions.table`).
+`raft.sessions.client` creates the requests, and `raft.sessions.table` applies them.
 
-The encoding changes by a new version only. A request stands in the log, and must mean the same to
-every replica; a replica that does not know the version answers it as malformed. So clients may
-write a later version once all replicas know it.
+Any change to the encoding needs a new version, because a request in the log must mean the same to
+every replica. A replica treats an unknown version as malformed, so clients may use a new version
+only once all replicas support it.
 
 Source: Raft dissertation 6.3.
 """
@@ -26,9 +25,9 @@ _MALFORMED = f"not a request of version {_VERSION}"
 
 
 class _Request:
-    """What requests have in common: they never change, and their fields say whether they are equal.
+    """Base class of requests, which are immutable and compared by their fields.
 
-    They do without attrs, which takes longer to load than a program that makes one change.
+    They do not use attrs, whose import would dominate the run time of a short-lived client.
 
     >>> Close(7), Close(7) == Close(7), Close(1) == Register()
     (Close(session=7), True, False)
@@ -91,8 +90,7 @@ class Command(_Request):
     Attributes:
         session: The id of the session.
         serial: Number of the command within the session, from 1.
-        acknowledged: Every serial below has been answered, and the client has the answer;
-            from 1, at most `serial`.
+        acknowledged: The client has the responses of all lower serials; from 1 to `serial`.
         payload: What the application is to execute.
     """
 
@@ -135,9 +133,9 @@ def decode_request(data: bytes) -> Request:
     """Return the request that was encoded.
 
     Raises:
-        ValueError: `data` is not a request of this version. Unknown elements are refused too: a
-            request must mean the same to every replica. The text is fixed, because it is the answer
-            to the entry: every replica must answer the same, whatever its Python and msgpack.
+        ValueError: `data` is not a request of this version, or has extra elements (a request must
+            mean the same to every replica). The message is constant because it becomes the entry's
+            result, which must not depend on the replica's Python or msgpack version.
     """
     try:
         elements = msgpack.unpackb(data, use_list=False, max_array_len=6, max_map_len=0)

@@ -1,11 +1,10 @@
-"""The table of sessions of one replica: which commands were executed, and their answers.
+"""A replica's session table: which commands were executed, and their responses.
 
-Owns that table, which is part of the replicated state: it changes only by entries of the log, and
-goes into snapshots. Knows nothing of consensus, nor of what the payloads mean.
+The table is replicated state: only log entries change it, and snapshots include it.
 
 A table is stored as a msgpack array: the version, the three limits, and columns of `raft.packing`.
 A later release may append elements that earlier ones can ignore. Any other change needs a new
-version, which earlier releases refuse by name.
+version, which earlier releases reject with an error that names the version.
 """
 
 from __future__ import annotations
@@ -41,7 +40,7 @@ _COLUMNS = 6
 
 
 class _Record:
-    """One session: the answers that its client may still ask for."""
+    """One session: the responses that its client may still request."""
 
     __slots__ = ("acknowledged", "responses")
 
@@ -58,9 +57,11 @@ class Sessions:
     Pass every entry with a request to `apply`, in log order, and execute each `Execute` it returns.
 
     Args:
-        sessions_max: Sessions that are kept; one more makes the longest unused expire.
-        outstanding_max: How far a serial may be ahead of the lowest unanswered serial.
-        retained_bytes_max: Bytes of answers that are kept; more makes sessions expire.
+        sessions_max: Maximum number of sessions; beyond it, the least recently used session
+            expires.
+        outstanding_max: How far a serial may be ahead of the lowest unacknowledged serial.
+        retained_bytes_max: Maximum total size of the retained responses; beyond it, sessions
+            expire.
 
     >>> from raft.sessions.requests import encode_request
     >>> sessions = Sessions()
@@ -104,7 +105,7 @@ class Sessions:
 
     @property
     def retained_bytes(self) -> int:
-        """Bytes of answers that are kept."""
+        """The total size of the retained responses."""
         return self._retained_bytes
 
     def retained(self) -> list[tuple[int, int]]:
@@ -128,10 +129,11 @@ class Sessions:
 
         Args:
             index: The entry's index.
-            data: Its payload. Any bytes are answered, as clients write them.
+            data: The entry's payload. It comes from a client, so any bytes yield an outcome.
 
         Raises:
-            ValueError: The last command is not `executed`, or the index is that of a session.
+            ValueError: `executed` was not called for the last command, or `index` is already a
+                session ID.
         """
         self._check_idle()
         if index < 1 or index in self._records:
@@ -155,16 +157,17 @@ class Sessions:
                 assert_never(request)
 
     def executed(self, response: bytes) -> tuple[int, ...]:
-        """Note the answer of the command that was to be executed.
+        """Record the response of the command that `apply` returned as `Execute`.
 
         Args:
-            response: What the application answers, an error too: the same on every replica.
+            response: The application's response, which may be an error. It must be the same on
+                every replica.
 
         Returns:
-            Sessions that expired to make room for the answer, perhaps its own.
+            Sessions that expired to make room for the response, possibly including its own.
 
         Raises:
-            ValueError: There is no command to execute, or the answer is larger than
+            ValueError: There is no command to execute, or the response is larger than
                 `retained_bytes_max`.
         """
         execute = self._executing
@@ -183,7 +186,7 @@ class Sessions:
         """Return the table for a snapshot; equal tables are equal bytes.
 
         Raises:
-            ValueError: The last command is not `executed`.
+            ValueError: `executed` was not called for the last command.
         """
         self._check_idle()
         records = self._records
@@ -205,7 +208,7 @@ class Sessions:
 
     @classmethod
     def restore(cls, data: bytes) -> Sessions:
-        """Return the table that a snapshot has, with its limits.
+        """Return the table, including its limits, from the result of `export`.
 
         Raises:
             ValueError: `data` is not a table of this version, or exceeds its limits.
@@ -259,7 +262,7 @@ class Sessions:
             raise ValueError("its contents exceed its limits")
 
     def _check_idle(self) -> None:
-        """Refuse to go on before the last command is executed."""
+        """Raise if `executed` was not called for the last command."""
         if self._executing is not None:
             serial, session = self._executing.serial, self._executing.session
             raise ValueError(
@@ -267,7 +270,7 @@ class Sessions:
             )
 
     def _command(self, command: Command) -> Outcome:
-        """Return the outcome of a command, after dropping the answers that its client has."""
+        """Return the outcome of a command, after dropping the responses that it acknowledges."""
         session, serial = command.session, command.serial
         record = self._records.get(session)
         if record is None:
@@ -286,7 +289,7 @@ class Sessions:
         return self._executing
 
     def _acknowledge(self, record: _Record, acknowledged: int) -> None:
-        """Drop the answers that a client has."""
+        """Drop the responses that the client has acknowledged."""
         record.acknowledged = acknowledged
         for serial in [serial for serial in record.responses if serial < acknowledged]:
             self._retained_bytes -= len(record.responses.pop(serial))

@@ -55,8 +55,8 @@ class ChunkedApplication(Protocol):
 class Applier(SessionState):
     """Calls an application for each task, and executes a retried command only once.
 
-    An applier shares no state with its machine, so it may run on another thread. It also satisfies
-    `raft.testing.Application`.
+    An applier shares no state with its `ReplicatedStateMachine`, so it may run on another thread.
+    It also satisfies `raft.testing.Application`.
 
     Args:
         application: The state: empty, unless it has `load_checkpoint`.

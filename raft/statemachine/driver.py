@@ -44,7 +44,7 @@ def pump(
         The outcomes of requests, in order.
 
     Raises:
-        TypeError: The server put out a task, and there is no `handle`.
+        TypeError: The server emitted a task, and there is no `handle`.
     """
     outcomes: list[RequestCompleted | RequestFailed] = []
     server.handle_timeout(now)

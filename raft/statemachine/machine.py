@@ -1,7 +1,7 @@
 """The replicated state machine: `Raft`, plus everything between its log and an application.
 
-Owns the order of the application's tasks, the snapshot policy, and the matching of requests to
-results. It never calls the application, and has no sockets, clock, threads or disk.
+It orders the application's tasks, applies the snapshot policy, and matches requests to results. It
+never calls the application, and has no sockets, clock, threads or disk.
 
 Source: Raft dissertation 5.1 (snapshots), 6.3 (sessions) and 6.4 (read-only queries).
 """
@@ -179,7 +179,7 @@ class ReplicatedStateMachine:
         return own if due is None else min(due, own)
 
     def handle_timeout(self, now: float) -> None:
-        """Do what is due at `now`; an early call changes nothing."""
+        """Fire the timers that are due at `now`; an early call changes nothing."""
         now = self._clock(now)
         self.raft.handle_timeout(now)
         self._follow_leader()
@@ -425,7 +425,7 @@ class ReplicatedStateMachine:
         self._follow_leader()
 
     def reload(self, config: Config, now: float) -> None:
-        """Use another `Config` from now on."""
+        """Replace the `Config` without a restart."""
         self.raft.reload(self._adjusted(config), self._clock(now))
         self._follow_leader()
 

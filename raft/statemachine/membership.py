@@ -40,7 +40,7 @@ _NONCE_BYTES = 8
 
 @frozen
 class Goal:
-    """The requested standing of one server: a voter if `is_member`, otherwise no member.
+    """The requested membership of one server: a voter if `is_member`, otherwise removed.
 
     An `address` or `metadata` of None leaves the current value unchanged.
 

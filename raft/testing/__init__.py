@@ -1,8 +1,8 @@
-"""A Raft cluster in virtual time: every fault, one seed, invariants after every step.
+"""A deterministic Raft simulator, with fault injection and invariant checks after every step.
 
 `Cluster` runs servers (`n1`, `n2`, ...) against a simulated network, disks and clocks. The same
-seed is the same run. Any machine that obeys the contract can be run, composites too
-(`make=`, `view=`).
+seed reproduces the same run. It can run any state machine that follows the contract, including one
+that wraps a `Raft` (`make=`, `view=`).
 
     start(3) / add("n4")            servers, of a new cluster or of none yet
     elect() / elect("n2")           a leader
@@ -14,13 +14,13 @@ seed is the same run. Any machine that obeys the contract can be run, composites
     run(seconds) / run_until(condition, within)
     machine(name) / application(name) / leader / committed(log_id) / agreed() / trace / digest()
 
-`Chaos(seed).play()` draws all of this, heals the cluster and checks that it works again; `make=`,
-`application=` and `use=` set a machine of yours, its state and its clients' calls.
-`raft.testing.strategies` has Hypothesis choose the steps, and shrink a failure to a few of them;
+`Chaos(seed).play()` injects random faults, then heals the cluster and checks that it recovers.
+`make=`, `application=` and `use=` supply your own state machine, application and client calls. With
+`raft.testing.strategies`, Hypothesis chooses the steps and shrinks a failure.
 `raft.testing.tracing` records a run.
 
-For a storage of your own there are `STORAGE_CHECKS`, and with `SimulatedDisk` `check_crashes`.
-`raft.wal.WalStorage`, which is called `WalDriver` here too, passes them.
+To test a custom storage, use `STORAGE_CHECKS`, and `check_crashes` with `SimulatedDisk`.
+`raft.wal.WalStorage` (also exported here as `WalDriver`) passes both.
 
 >>> cluster = Cluster(seed=1)
 >>> names = cluster.start(3)

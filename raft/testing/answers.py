@@ -1,7 +1,7 @@
-"""Compares the answers of all servers' applications to the same entry.
+"""Compares the results that the servers' applications return for the same entry.
 
-Part of the simulator; no machine uses it. An application that is not deterministic, or whose
-snapshot lacks something, is found by an answer that differs. Knows nothing of logs.
+A differing result reveals an application that is not deterministic, or whose snapshot is
+incomplete. Only the simulator uses this module.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 class Answers:
     """The results of `Application.apply` by index, of the first server that applied each entry.
 
-    Answers are compared with `==`. Those of a class without an equality of its own are not.
+    Results are compared with `==`. Instances of a class without `__eq__` are not compared.
     """
 
     __slots__ = ("_first",)
@@ -21,7 +21,7 @@ class Answers:
         self._first: dict[int, tuple[str, Any]] = {}
 
     def differ(self, name: str, index: int, answer: Any) -> str:
-        """Return how a server's answer differs from the first one; "" if it does not."""
+        """Return how a server's result differs from the first result; "" if it does not."""
         first = self._first.get(index)
         if first is None:
             self._first[index] = (name, _kept(answer))
@@ -36,7 +36,7 @@ class Answers:
 
 
 def _is_incomparable(answer: Any, expected: Any) -> bool:
-    """Return whether two answers are objects of one class that only equal themselves."""
+    """Return whether two results are instances of one class that compares by identity."""
     kind = type(answer)
     return kind is type(expected) and "__eq__" not in {
         name for base in kind.__mro__[:-1] for name in vars(base)
@@ -44,7 +44,7 @@ def _is_incomparable(answer: Any, expected: Any) -> bool:
 
 
 def _kept(answer: Any) -> Any:
-    """Return an answer as it is now, though the application may go on to change it."""
+    """Return a copy of a result, because the application may modify the original later."""
     match answer:
         case dict():
             return {key: _kept(value) for key, value in answer.items()}

@@ -1,7 +1,6 @@
-"""Random runs: draw a mix, disturb and use a cluster for some steps, then heal and check it.
+"""Randomized runs: inject faults into a cluster under load, then heal the cluster and check it.
 
-Owns the steps, and when a healed cluster has to work again. The same seed is the same run;
-`Chaos.scenario` lists the last steps of one that failed.
+The same seed reproduces the same run. `Chaos.scenario` lists the last steps of a failed run.
 
 >>> run = Chaos(1, steps=500)
 >>> run.play()
@@ -65,10 +64,10 @@ class Chaos:
     """One random run.
 
     Attributes:
-        seed: Decides everything.
-        mix: The mix that the seed has drawn.
+        seed: The seed that determines the whole run.
+        mix: The parameters generated from the seed.
         cluster: The cluster under test.
-        told: The last steps and their results, and events if `tell`.
+        told: The last steps and their results, and events if `tell` is true.
     """
 
     def __init__(
@@ -84,19 +83,19 @@ class Chaos:
         on_output: Callable[[str, Any], None] | None = None,
         tell: bool = False,
     ) -> None:
-        """Draw the mix, and prepare the cluster.
+        """Generate the run's parameters, and prepare the cluster.
 
         Args:
-            seed: Decides everything.
-            steps: Inputs of machines after which faults end.
+            seed: The seed that determines the whole run.
+            steps: Number of state machine inputs after which fault injection stops.
             theme: A theme of `raft.testing.mixes.THEMES`; any if None.
-            make: Makes one server's machine; a composite may lack inputs of `Raft`, which are not
-                called then.
-            view: Returns the `Raft` in a composite.
-            application: Makes the application of each server.
-            use: A client's operation, in place of random proposals: it is called with the cluster,
-                the name of a server that runs, and a `Random`. A `RaftError` that it raises is a
-                result.
+            make: Creates one server's state machine. Inputs of `Raft` that the state machine lacks
+                are not called.
+            view: Returns the `Raft` inside a custom state machine.
+            application: Creates the application of each server.
+            use: A client operation to run instead of random proposals. It is called with the
+                cluster, the name of a running server, and a `Random`. A `RaftError` that it raises
+                counts as a result.
             on_output: Called with a name and each output, as by `Cluster`.
             tell: Whether to keep events in `told`.
         """
@@ -136,7 +135,7 @@ class Chaos:
         self._reloaded: set[str] = set()
 
     def play(self) -> None:
-        """Run it.
+        """Run the simulation.
 
         Raises:
             InvariantBroken: An invariant is broken, or the healed cluster is stuck.
@@ -167,7 +166,7 @@ class Chaos:
         voters = names[: mix.voters]
         witnesses = voters[-1:] if mix.witness else []
         cluster.found(voters, witnesses=witnesses)
-        # If a founder crashes before that is durable, it belongs to no cluster.
+        # If an initial voter crashes before that is durable, it belongs to no cluster.
         cluster.run_until(lambda: all(cluster.disks[name].last_index for name in voters), 10.0)
 
     # --- steps
@@ -239,7 +238,7 @@ class Chaos:
             for server in self.cluster.machines
             if self.cluster.machine(server).leader == server and not self.cluster.is_paused(server)
         ]
-        # Servers that lead an earlier term count too: they must not answer reads wrongly.
+        # Leaders of earlier terms count too: they must not serve stale reads.
         if leaders and self._rng.random() < 0.5:
             name = self._rng.choice(leaders)
         return f"{self.cluster.read(name, lease=lease)} at {name}"
@@ -370,7 +369,7 @@ class Chaos:
         return f"{change} at {name}"
 
     def _draw_change(self, leader: str) -> Change:
-        """Draw a change that leaves enough voters to go on with."""
+        """Choose a random change that leaves enough voters to continue."""
         rng, names = self._rng, self.cluster.names
         configuration = self.cluster.machine(leader).configuration
         if configuration.is_joint:
@@ -450,8 +449,8 @@ class Chaos:
     def _removed(self) -> list[str]:
         """Return the servers to be shut down because the cluster has removed them.
 
-        A removed server that does not know it campaigns for ever, which disturbs the others unless
-        they check their leader's quorum (dissertation 4.2.3).
+        A removed server that is unaware of its removal campaigns forever, which disrupts the others
+        unless they use check-quorum (dissertation 4.2.3).
         """
         if self.mix.config.check_quorum:
             return []
@@ -520,7 +519,7 @@ class Chaos:
         )
 
     def _without_outcome(self) -> list[str]:
-        """Return the reads and forwarded proposals of present lives that wait for ever."""
+        """Return the reads and forwarded proposals of running processes that never finish."""
         cluster = self.cluster
         assert cluster.invariants is not None
         lives = {(name, host.life) for name, host in cluster.machines.items()}

@@ -1,7 +1,7 @@
 """A Raft cluster in virtual time: network, disks, clocks, crashes; checked after every step.
 
-Owns the processes of a cluster, and the faults that they can have. Knows nothing of which faults to
-draw (`raft.testing.chaos`).
+This module simulates the processes of a cluster and their faults; `raft.testing.chaos` chooses
+faults at random.
 """
 
 from __future__ import annotations
@@ -53,10 +53,10 @@ class Cluster(Network):
     """Servers in virtual time, named `n1` and so on, all driven from one seed.
 
     Attributes:
-        config: The configuration of servers that have none of their own.
+        config: The default settings of the servers.
         disks: Each server's disk; it outlives crashes.
         trace: Each event as (time, name, output), if `trace` is on.
-        steps: How many inputs the machines had.
+        steps: Number of inputs that the state machines have handled.
         messages: How many messages were sent, lost ones included.
         invariants: The checks, or None.
     """
@@ -86,24 +86,25 @@ class Cluster(Network):
         """Prepare an empty cluster.
 
         Args:
-            make: Makes one server's machine; anything that obeys the contract and puts out
-                `Persist` and `SendMessage`, composites too.
-            seed: Decides everything that is random.
-            config: The configuration of servers that have none of their own.
-            latency: Least and greatest seconds that a message takes.
-            sync: Least and greatest seconds that a sync of a disk takes.
-            poll_delay: Most seconds that outputs wait before they are fetched: a busy process.
+            make: Creates one server's state machine: any object that follows the contract and
+                outputs `Persist` and `SendMessage`.
+            seed: The seed for all randomness.
+            config: The default settings of the servers.
+            latency: Minimum and maximum message latency, in seconds.
+            sync: Minimum and maximum duration of a disk sync, in seconds.
+            poll_delay: Maximum delay before outputs are polled, in seconds; simulates a busy
+                process.
             fifo: Whether messages between two servers never overtake each other, as over TCP.
-            buffer: Inputs that wait for a paused server; more are lost.
-            wire: Whether messages are encoded and decoded again on their way.
+            buffer: Maximum number of inputs that are queued for a paused server; the rest are lost.
+            wire: Whether messages pass through the codec.
             trace: Whether to keep events.
             check: Whether to check invariants after every step.
-            check_every: After how many steps of a machine the costly checks are made; 0 is never.
-            application: Makes the application, for each life of each server.
-            make_disk: Makes a server's disk from random numbers; `Disk` if None.
-            view: Returns the `Raft` in a composite.
-            on_output: Called with a name and each output before that is carried out.
-            on_input: Called with a name, a method and its arguments before each input but
+            check_every: Number of a server's steps between expensive checks; 0 disables them.
+            application: Creates the application at each start of each server.
+            make_disk: Creates a server's disk from a random number generator; `Disk` if None.
+            view: Returns the `Raft` inside a custom state machine.
+            on_output: Called with a name and each output before the output is carried out.
+            on_input: Called with a name, a method and its arguments before each input except
                 timeouts.
             streaming: Whether snapshots are streamed through files (`Birth.snapshots`).
         """
@@ -143,17 +144,17 @@ class Cluster(Network):
         return list(self.disks)
 
     def machine(self, name: str) -> Any:
-        """Return the `Raft` that runs under a name."""
+        """Return the `Raft` of a running server."""
         self.expect(name, running=True)
         return self.view(self.machines[name].machine)
 
     def config_of(self, name: str) -> Config:
-        """Return the configuration that a server has, or had when it last ran."""
+        """Return the `Config` that a server has, or had when it last ran."""
         self.expect(name)
         return self._configs[name]
 
     def has_input(self, name: str, method: str) -> bool:
-        """Return whether the machine under a name has an input; a composite may lack it."""
+        """Return whether a server's state machine has an input; a custom one may lack it."""
         self.expect(name, running=True)
         return callable(getattr(self.machines[name].machine, method, None))
 
@@ -164,7 +165,7 @@ class Cluster(Network):
 
     @property
     def leader(self) -> str | None:
-        """The running server that leads the latest term led, or None."""
+        """The running leader with the highest term, or None."""
         leading = [
             (machine.term, name)
             for name in self.machines
@@ -173,9 +174,9 @@ class Cluster(Network):
         return max(leading)[1] if leading else None
 
     def leads(self, name: str) -> bool:
-        """Return whether a server leads, has committed in its term, and all it reaches follow it.
+        """Return whether a server is a leader that has committed in its term and is followed.
 
-        Members that are down, paused or cut off from it don't count.
+        Every member must follow it, except those that are down, paused or partitioned from it.
         """
         host = self.machines.get(name)
         if host is None:
@@ -238,13 +239,13 @@ class Cluster(Network):
         witnesses: Iterable[str] = (),
         configs: dict[str, Config] | None = None,
     ) -> list[str]:
-        """Start `count` servers, found a cluster of them and return their names.
+        """Start `count` servers, bootstrap a cluster of them, and return their names.
 
         Args:
-            count: How many.
-            learners: Names of those that only receive the log.
+            count: The number of servers.
+            learners: Names of the servers that are learners.
             witnesses: Names of the voters that keep no payloads.
-            configs: Configurations of single servers, by name.
+            configs: Settings of individual servers, by name.
         """
         names = [f"n{number}" for number in range(1, count + 1)]
         learners = list(learners)
@@ -262,7 +263,7 @@ class Cluster(Network):
         witnesses: Iterable[str] = (),
         on: Iterable[str] | None = None,
     ) -> None:
-        """Found a cluster of servers that run; on all voters, or only `on` some of them."""
+        """Bootstrap a cluster of running servers, on all voters or only on those in `on`."""
         configuration = Configuration(voters=voters, learners=learners, witnesses=witnesses)
         if self.invariants is not None:
             self.invariants.founded(configuration)
@@ -273,8 +274,8 @@ class Cluster(Network):
         """Start a server that belongs to no cluster yet, and return its name.
 
         Args:
-            name: Its id.
-            config: Its own configuration.
+            name: The server's ID.
+            config: The server's settings, instead of the default.
             origin: The time that its clock shows at the start of the simulation.
         """
         assert name not in self.disks, f"{name} was there already"
@@ -287,7 +288,7 @@ class Cluster(Network):
         return name
 
     def crash(self, name: str) -> None:
-        """End a server's process at once; only some part of its unsynced writes is left."""
+        """Crash a server immediately; only a prefix of its unsynced writes survives."""
         self.expect(name, running=True)
         host = self.remove(name)
         host.is_over = True
@@ -295,7 +296,7 @@ class Cluster(Network):
         self.disks[name].crash(self.rng)
 
     def crash_after(self, name: str, outputs: int) -> None:
-        """Let a server crash between two outputs: after `outputs` more were carried out."""
+        """Schedule a server to crash after `outputs` more outputs have been carried out."""
         self.expect(name, running=True)
         self.machines[name].fuse = outputs
 
@@ -309,7 +310,7 @@ class Cluster(Network):
         self._begin(name)
 
     def set_clock(self, name: str, rate: float) -> None:
-        """Let a server's clock run at another rate; 1 is the simulation's."""
+        """Set the rate of a server's clock; 1 is the rate of the simulation's clock."""
         self.expect(name)
         if not rate > 0:
             raise ValueError(f"rate must be above 0, not {rate}")
@@ -318,7 +319,7 @@ class Cluster(Network):
             self._arm(name, self.machines[name])
 
     def set_sync(self, name: str, sync: tuple[float, float] | None) -> None:
-        """Set the least and greatest seconds of one disk's syncs; None for those of all disks."""
+        """Set the minimum and maximum sync duration of one disk; None restores the default."""
         self.expect(name)
         if sync is None:
             self._syncs.pop(name, None)
@@ -329,20 +330,20 @@ class Cluster(Network):
     # --- what users do
 
     def call(self, name: str, method: str, *args: Any, **options: Any) -> Any:
-        """Call an input of a machine by its name, without the time; return the result.
+        """Call a server's input by name, adding the time argument; return the result.
 
-        A paused server has the input when it resumes; the result is None then.
+        A paused server receives the input when it resumes, and the result is None.
 
         Raises:
-            ValueError: No server of that name runs.
-            AttributeError: The machine has no such input.
+            ValueError: No server with that name is running.
+            AttributeError: The state machine has no such input.
         """
         self.expect(name, running=True)
         self.expect_input(name, self.machines[name].machine, method)
         return self.give(name, "command", (method, args), **options)
 
     def elect(self, name: str | None = None, *, within: float = 30.0) -> str:
-        """Let time pass until any server leads, or the server `name`; return the leader's name.
+        """Run until there is a leader, or until `name` is the leader; return the leader's name.
 
         Raises:
             InvariantBroken: There was no such leader in time.
@@ -376,7 +377,7 @@ class Cluster(Network):
                 self.call(leader, "transfer", name)
 
     def propose(self, *payloads: bytes, at: str | None = None) -> Sequence[LogId]:
-        """Propose commands at the leader, or elsewhere; return where they stand."""
+        """Propose commands at the leader or at a given server; return their log positions."""
         found: Sequence[LogId] = self.call(at or self._lead(), "propose_many", payloads)
         return found
 
@@ -387,12 +388,12 @@ class Cluster(Network):
         return found
 
     def read(self, name: str, *, lease: bool = False) -> int:
-        """Begin a read; its answer is checked, and is in the trace."""
+        """Begin a read; its result is checked and recorded in the trace."""
         number: int = self.call(name, "read", lease=lease)
         return number
 
     def compact(self, name: str) -> int:
-        """Let a server's application make a snapshot of all that it applied; return its index."""
+        """Take a snapshot of a server's application and compact its log; return the index."""
         self.expect(name, running=True)
         host = self.machines[name]
         data, files = host.application.snapshot(), self.disks[name].snapshots
@@ -401,7 +402,7 @@ class Cluster(Network):
         return index
 
     def checkpoint(self, name: str) -> None:
-        """Let a server's application make its own state durable."""
+        """Make the state of a server's application durable."""
         self.expect(name, running=True)
         host = self.machines[name]
         self.disks[name].checkpoint(host.applied, host.application.snapshot())
@@ -446,7 +447,7 @@ class Cluster(Network):
     # --- the kernel's hooks
 
     def give(self, name: str, method: str, args: tuple[Any, ...], **options: Any) -> Any:
-        """Call an input of a machine now, and route its outputs; None if it does not run."""
+        """Call a server's input now and route its outputs; return None if it is not running."""
         if self._on_input is not None and name in self.machines and name not in self._held:
             self._on_input(name, method, args)
         if method == "command" and args[0] == "read" and self.invariants is not None:
@@ -466,7 +467,7 @@ class Cluster(Network):
         return number
 
     def pump(self, name: str) -> None:
-        """Check a machine that had an input, and route its outputs, at once or a bit later."""
+        """Check a server after an input, and route its outputs immediately or after a delay."""
         self.steps += 1
         host = self.machines[name]
         if self.invariants is not None:
@@ -612,7 +613,7 @@ class Cluster(Network):
         self._compare(host)
 
     def _compare_answers(self, name: str, index: int, answer: Any) -> None:
-        """Compare an application's answer to an entry with the first server's."""
+        """Compare an application's result for an entry with the first server's."""
         if difference := self._answers.differ(name, index, answer):
             raise InvariantBroken("state-machine-safety", difference)
 

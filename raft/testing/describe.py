@@ -1,6 +1,6 @@
 """Outputs and messages as single lines, for transcripts, digests and failures.
 
-Part of the simulator; no machine uses it.
+Only the simulator uses this module.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """One server's disk: which `Persist`s are durable, and which are only written.
 
-Owns what a crash keeps. Knows nothing of formats (`raft.wal`) or machines: a `Persist` is durable
-or not. The invariants compare the protocol's claims with the durable state.
+This module decides what survives a crash. It has no byte format (see `raft.wal`): each `Persist` is
+either durable or not. The invariants compare the protocol's messages with the durable state.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ class Disk:
     """The disk of one server.
 
     Args:
-        trailing: Entries that are kept behind a snapshot.
+        trailing: Number of entries covered by the snapshot to keep.
 
     Attributes:
         hard_state: The durable term, vote and commit index.
@@ -89,13 +89,13 @@ class Disk:
         self.applied, self.state = index, state
 
     def crash(self, rng: Random) -> None:
-        """Lose power: only some first part of the pending `Persist`s is left."""
+        """Simulate a power loss: only a prefix of the pending `Persist`s survives."""
         if self.pending:
             self.sync(rng.randint(0, len(self.pending)))
             self.pending.clear()
 
     def lose(self, index: int) -> None:
-        """Lose the durable entries behind `index`, as no disk should."""
+        """Lose the durable entries after `index`, as a faulty disk would."""
         assert self._base <= index
         self.is_liar = True
         del self._entries[index - self._base :]

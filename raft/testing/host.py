@@ -1,6 +1,6 @@
-"""One life of one server: the machine on its own clock, and the application above it.
+"""One process of a simulated server: its state machine, its clock and its application.
 
-Owns what a driver owns between the network and the machine. Knows nothing of the cluster.
+`Host` plays the role of the driver between the network and the state machine.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from raft.wal.streaming import SnapshotFiles
 
 @frozen(kw_only=True)
 class Birth:
-    """The argument of a factory, which makes one server's machine.
+    """The argument of the factory that creates one server's state machine.
 
     Attributes:
         name: The server's id.
-        config: Its settings.
-        rng: Its own random numbers.
-        now: The present time on its own clock.
+        config: The server's settings.
+        rng: The server's random number generator.
+        now: The current time on the server's clock.
         stored: The state on its disk.
         snapshots: Its snapshot files, if the cluster streams snapshots.
     """
@@ -42,11 +42,11 @@ class Application(Protocol):
 
     The simulator compares the results of `apply` between servers, and after each batch of entries
     an attribute `digest`, if there is one. An application whose `apply` returns nothing should have
-    it: otherwise a snapshot that lacks something goes unnoticed.
+    `digest`; otherwise an incomplete snapshot goes unnoticed.
     """
 
     def apply(self, index: int, payload: bytes) -> object:
-        """Apply one command, and return the answer for its client, the same on every server."""
+        """Apply one command and return its result, which must be the same on every server."""
 
     def snapshot(self) -> bytes:
         """Return the whole state."""
@@ -58,8 +58,8 @@ class Application(Protocol):
 class Journal:
     """The default application of a cluster: it remembers the commands that it applied.
 
-    A composite applies entries by itself and makes its own snapshots. A journal can't read these,
-    so that it has no checksum from then on.
+    A custom state machine applies entries and takes snapshots itself. A journal cannot read those
+    snapshots, so it has no checksum after restoring one.
 
     Attributes:
         count: How many commands it has seen.
@@ -82,10 +82,11 @@ class Journal:
         self.recent.append(payload)
 
     def snapshot(self) -> bytes:
-        """Return the state: twelve bytes, and as many more as there were commands, up to 500.
+        """Return the state: 12 bytes, plus one byte per command up to 500.
 
         Raises:
-            ValueError: It does not know the state, because a composite keeps it.
+            ValueError: The journal does not know the state, because a custom state machine holds
+                it.
         """
         if self.digest is None:
             raise ValueError(
@@ -95,7 +96,7 @@ class Journal:
         return head + bytes(min(self.count, 500))
 
     def restore(self, data: bytes) -> None:
-        """Restore a state; one that a composite made leaves the journal without a checksum."""
+        """Restore a state; a custom state machine's snapshot leaves no checksum."""
         self.recent = []
         count = int.from_bytes(data[:8], "big")
         if data[12:] == bytes(min(count, 500)) and len(data) >= 12:
@@ -109,7 +110,7 @@ class Clock:
     """A server's monotonic clock: it may run fast or slow, but never back.
 
     Attributes:
-        rate: Its seconds for each second of the simulation.
+        rate: Clock seconds per simulated second.
     """
 
     __slots__ = ("_local", "_shared", "rate")
@@ -120,11 +121,11 @@ class Clock:
         self._local = origin
 
     def local(self, shared: float) -> float:
-        """Return what it shows at a time of the simulation."""
+        """Return the clock's reading at a simulation time."""
         return self._local + (shared - self._shared) * self.rate
 
     def shared(self, local: float) -> float:
-        """Return when it shows `local`."""
+        """Return the simulation time at which the clock reads `local`."""
         return self._shared + (local - self._local) / self.rate
 
     def set_rate(self, rate: float, now: float) -> None:
@@ -133,20 +134,20 @@ class Clock:
 
 
 class Host:
-    """The process of one server, from one start to its end. The kernel treats it as the machine.
+    """One process of a server, from start to crash. The network kernel drives it.
 
     Attributes:
         name: The server's id.
-        life: Number of the start, over all servers.
-        machine: The machine that the factory made.
+        life: The sequence number of this start, counted across all servers.
+        machine: The state machine that the factory created.
         application: The application that its entries are applied to.
-        applied: Index up to which they are applied.
-        restored: Index of the stored snapshot, until the machine has reported it; else 0.
-        clock: Its clock, which outlives it.
-        is_over: Whether it crashed: nothing comes out of it any more.
-        is_busy: Whether its outputs are fetched later.
-        is_writing: Whether its disk syncs.
-        is_late: Whether its machine was still due after it had handled its timeout.
+        applied: The last index that the application has applied.
+        restored: Index of the stored snapshot, until the state machine has reported it; else 0.
+        clock: The server's clock, which survives restarts.
+        is_over: Whether the process has crashed, and so produces no more outputs.
+        is_busy: Whether polling of its outputs is delayed.
+        is_writing: Whether a disk sync is in progress.
+        is_late: Whether the state machine's timeout was still due after `handle_timeout`.
         fuse: Number of outputs after which it crashes; 0 is never.
     """
 
@@ -163,16 +164,16 @@ class Host:
         self.fuse = 0
 
     def poll(self) -> Any:
-        """Return the machine's next output, unless its process is over."""
+        """Return the state machine's next output, unless the process has crashed."""
         return None if self.is_over else self.machine.poll()
 
     def next_timeout(self) -> float | None:
-        """Return when the machine is due, in the simulation's time."""
+        """Return the state machine's next timeout, in simulation time."""
         due: float | None = self.machine.next_timeout()
         return None if due is None else self.clock.shared(due)
 
     def handle_timeout(self, now: float) -> None:
-        """Let the machine do what is due."""
+        """Fire the state machine's due timers."""
         local = self.clock.local(now)
         due = self.machine.next_timeout()
         if due is not None and due > local and self.clock.shared(due) <= now:
@@ -182,13 +183,13 @@ class Host:
         self.is_late = due is not None and due <= local
 
     def receive(self, message: Any, now: float) -> None:
-        """Pass the machine a message."""
+        """Pass the state machine a message."""
         self.machine.receive(message, self.clock.local(now))
 
     def persisted(self, seq: int, now: float) -> None:
-        """Report to the machine that a `Persist` is durable."""
+        """Report to the state machine that a `Persist` is durable."""
         self.machine.persisted(seq, self.clock.local(now))
 
     def command(self, method: str, args: tuple[Any, ...], now: float, **options: Any) -> Any:
-        """Call one of the machine's other inputs."""
+        """Call one of the state machine's other inputs."""
         return getattr(self.machine, method)(*args, self.clock.local(now), **options)

@@ -1,13 +1,12 @@
 """The invariants of a cluster of Raft servers.
 
-Owns their checks, which a simulation makes after every step, incrementally: a step costs the same
-after a million entries. Part of the simulator; no machine uses it. Knows nothing of links and
-faults.
+The simulator runs these checks after every step. They are incremental, so a step costs the same
+after a million entries.
 
-The checks are exact and yet cheap because of one table: for each (index, term) the entry, and the
-term of the entry before it. If every log that ever grew agrees with the table, then by induction
-logs that agree at one place agree in all that is before it (log matching), and other rules need to
-look at one place only.
+The checks are exact but cheap because of one table, which maps each (index, term) to the entry and
+the term of the preceding entry. If every log agrees with the table, then by induction two logs that
+match at one index match at all earlier indexes (Log Matching). The other rules therefore need to
+check only one index.
 
 Source: Raft paper figure 3; dissertation 3.6.3 (safety), 4 (membership), 6.4 (reads).
 """
@@ -28,7 +27,7 @@ from raft.stored import Snapshot
 from raft.testing.describe import describe
 from raft.testing.disk import Disk
 
-#: Outputs that one drain may have, in addition to one for each entry handed out and each member.
+#: Outputs that one drain may have, in addition to one for each entry delivered and each member.
 OUTPUTS_MAX = 4096
 #: One of so many messages is checked for later changes, and so many are checked at a time.
 WATCH_EVERY = 16
@@ -55,7 +54,7 @@ class InvariantBroken(AssertionError):
 
 
 class _Life:
-    """The state of one server's present life, as it was last seen."""
+    """The last observed state of a server's current process."""
 
     def __init__(self, disk: Disk, applied: int) -> None:
         self.disk = disk
@@ -100,7 +99,7 @@ class Invariants:
     """
 
     def __init__(self, *, every: int = EVERY) -> None:
-        """Begin without servers; the costly rules are checked each `every` steps, 0 is never."""
+        """Start without servers; run the expensive checks every `every` steps (never if 0)."""
         self.every = every
         #: The leader of each term: its name and its life.
         self.leaders: dict[int, tuple[str, int]] = {}
@@ -127,14 +126,14 @@ class Invariants:
     # --- births
 
     def founded(self, configuration: Configuration) -> None:
-        """A cluster begins: its first entry is committed by decree."""
+        """Record a bootstrap, whose first entry is committed by definition."""
         self._entries.setdefault((1, 1), (0, b"", EntryKind.CONFIGURATION, configuration))
         self._witnesses.update(configuration.witnesses)
         self.committed.setdefault(1, 1)
         self.commit = max(self.commit, 1)
 
     def born(self, name: str, machine: Any, disk: Disk, applied: int) -> None:
-        """A life begins, from what the disk has.
+        """Record that a server has started from the state on its disk.
 
         Raises:
             InvariantBroken: A term was forgotten.
@@ -154,10 +153,10 @@ class Invariants:
     # --- outputs
 
     def sent(self, name: str, machine: Any, message: Message) -> None:
-        """Check a message when it leaves.
+        """Check a message when it is sent.
 
         Raises:
-            InvariantBroken: It breaks a rule.
+            InvariantBroken: The message breaks a rule.
         """
         life = self._lives[name]
         life.outputs += 1
@@ -181,7 +180,7 @@ class Invariants:
             self._check_acknowledgement(name, life.disk, machine, message)
 
     def _watch(self, message: Message) -> None:
-        """Check that a message does not change as long as it may be under way."""
+        """Check that a message is not modified while it may be in flight."""
         self._watched.append((message, describe(message)))
         if len(self._watched) > WATCHED_MAX:
             watched, before = self._watched.popleft()
@@ -215,7 +214,7 @@ class Invariants:
         """Check a `Persist` when it is written.
 
         Raises:
-            InvariantBroken: It breaks a rule.
+            InvariantBroken: The write breaks a rule.
         """
         life = self._lives[name]
         life.outputs += 1
@@ -328,10 +327,10 @@ class Invariants:
         return found
 
     def applied(self, name: str, entries: Entries) -> None:
-        """Check entries that are handed to an application.
+        """Check entries that are delivered to an application.
 
         Raises:
-            InvariantBroken: It breaks a rule.
+            InvariantBroken: An entry breaks a rule.
         """
         life = self._lives[name]
         if entries.first_index != life.applied + 1:
@@ -355,7 +354,7 @@ class Invariants:
         """Check a snapshot that replaces an application's state.
 
         Raises:
-            InvariantBroken: It breaks a rule.
+            InvariantBroken: The snapshot breaks a rule.
         """
         life = self._lives[name]
         if snapshot.index <= life.applied:
@@ -379,16 +378,16 @@ class Invariants:
         return [life.configuration for life in self._lives.values()]
 
     def digested(self, name: str, index: int, digest: int) -> None:
-        """Compare an application's state with others' at the same index.
+        """Compare an application's state with other servers' states at the same index.
 
         Raises:
-            InvariantBroken: They differ.
+            InvariantBroken: The states differ.
         """
         if self._digests.setdefault(index, digest) != digest:
             raise InvariantBroken("state-machine-safety", f"{name}'s state differs at {index}")
 
     def lost(self, name: str, ids: LogIds) -> None:
-        """Note proposals that a server reported as lost.
+        """Record proposals that a server reported as lost.
 
         Raises:
             InvariantBroken: One of them is committed.
@@ -401,18 +400,18 @@ class Invariants:
     # --- reads
 
     def read_floor(self) -> int:
-        """Return the least index that a read may return that begins now."""
+        """Return the minimum index that a read which begins now may return."""
         return self._known
 
     def read_began(self, name: str, read: int, floor: int) -> None:
-        """Note a read."""
+        """Record the start of a read."""
         self._lives[name].floors[read] = floor
 
     def read_ended(self, name: str, read: int, index: int | None) -> None:
-        """Check the answer to a read; None if it failed.
+        """Check a read's result, which is None if the read failed.
 
         Raises:
-            InvariantBroken: It misses entries that a client knew of when the read began.
+            InvariantBroken: The read misses entries that a client knew of when the read began.
         """
         life = self._lives[name]
         floor = life.floors.pop(read, 0)
@@ -427,22 +426,22 @@ class Invariants:
         self._known = max(self._known, index)
 
     def open_reads(self, names: Iterable[str]) -> list[tuple[str, int]]:
-        """Return the reads of these servers' present lives that have no answer."""
+        """Return the unfinished reads of these servers' current processes."""
         return [(name, read) for name in names for read in self._lives[name].floors]
 
     # --- steps
 
     def stepped(self, name: str, life_number: int, machine: Any, *, is_late: bool) -> None:
-        """Check one machine after one of its inputs.
+        """Check one server after one of its inputs.
 
         Args:
             name: The server's name.
-            life_number: Number of its present life.
-            machine: The machine.
-            is_late: Whether it was still due after it had handled its timeout.
+            life_number: The sequence number of the server's current process.
+            machine: The server's `Raft`.
+            is_late: Whether its timeout was still due after `handle_timeout`.
 
         Raises:
-            InvariantBroken: It breaks a rule.
+            InvariantBroken: The server breaks a rule.
         """
         life = self._lives[name]
         if is_late:
@@ -470,7 +469,7 @@ class Invariants:
     def _check_leader(
         self, name: str, life_number: int, life: _Life, machine: Any, *, led: bool
     ) -> None:
-        """Check a leader, and more closely one that did not lead before."""
+        """Check a leader, with additional checks for a newly elected one."""
         term, last = machine.term, machine.last_index
         if led:
             if last < life.last:

@@ -1,9 +1,8 @@
-"""The mix that a seed draws: a configuration, faults, and how often each kind of step comes.
+"""The random parameters of a run: settings, faults, and the frequency of each kind of step.
 
-Owns the draw. Every seed has a mix of its own, because with one mix many seeds look alike (swarm
-testing, Groce et al. 2012). A mix has a theme, whose steps are frequent: random faults alone hardly
-ever isolate a leader that clients read from, or fail between the two halves of a joint
-configuration.
+Each seed gets different parameters, because runs with the same parameters resemble each other
+(swarm testing, Groce et al. 2012). A mix has a theme, whose steps are frequent: uniformly random
+faults rarely isolate a leader that clients read from, or strike during a joint configuration.
 """
 
 from __future__ import annotations
@@ -61,19 +60,19 @@ class Mix:
 
     Attributes:
         theme: One of `THEMES`.
-        config: For every server; priorities are each server's own.
-        voters: Servers that found the cluster.
-        spares: Servers that may be added to it.
-        witness: Whether one of the founders keeps no payloads.
-        latency: Least and greatest seconds that a message takes.
-        sync: Least and greatest seconds that a sync takes.
-        poll_delay: Most seconds for which outputs wait.
+        config: The settings of every server, except for its priority.
+        voters: Number of initial voters.
+        spares: Number of servers that may be added later.
+        witness: Whether one of the initial voters is a witness.
+        latency: Minimum and maximum message latency, in seconds.
+        sync: Minimum and maximum duration of a sync, in seconds.
+        poll_delay: Maximum delay before outputs are polled, in seconds.
         fifo: Whether messages between two servers never overtake each other.
-        loss: Probability that a message vanishes; `duplication`, `reordering`: likewise.
+        loss: Probability that a message is lost; `duplication`, `reordering`: likewise.
         aim: Probability that a fault hits the leader, if there is one.
         pace: Seconds between two steps, on average.
-        rates: Least and greatest rate of clocks.
-        trailing: Entries that disks keep behind snapshots.
+        rates: Minimum and maximum clock rate.
+        trailing: Number of entries covered by a snapshot that disks keep.
         wire: Whether messages go through the codec.
         wal: Whether disks hold the bytes of `raft.wal`.
         weights: How often each kind of step comes, relative to the others.
@@ -101,7 +100,7 @@ class Mix:
 
     @classmethod
     def draw(cls, rng: Random, theme: str | None = None) -> Mix:
-        """Draw a mix; of any theme if `theme` is None."""
+        """Generate a random mix, with a random theme if `theme` is None."""
         theme = theme or rng.choice(sorted(THEMES))
         tiny = theme == "tiny"
         config = draw_config(rng, tiny=tiny, leases=theme == "readers")
@@ -143,7 +142,7 @@ class Mix:
 
 
 def draw_config(rng: Random, *, tiny: bool, leases: bool) -> Config:
-    """Draw the servers' settings; the election timeout is one second."""
+    """Generate random settings; the election timeout is one second."""
     lease_reads = rng.random() < (0.7 if leases else 0.15)
     pre_vote = lease_reads or rng.random() < 0.6
     check_quorum = lease_reads or rng.random() < 0.6

@@ -1,6 +1,6 @@
 """The network kernel: named state machines, a virtual clock, faulty links and one event queue.
 
-Owns time, links and pauses. Knows the contract of a machine and nothing else: not Raft, not disks.
+The kernel simulates time, links and pauses. It depends only on the state machine contract.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Checks that a cluster without faults makes progress: it agrees, answers, and comes to rest.
+"""Liveness checks: a cluster without faults converges, completes requests, and becomes idle.
 
-A cluster that does nothing is safe too. Owns what a healthy cluster has to achieve, and in what
-time. Knows nothing of which faults there were (`raft.testing.chaos`).
+A cluster that does nothing satisfies every safety invariant, so this module defines what a healthy
+cluster must achieve, and how quickly.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ ROUND_TRIP = 0.05
 
 
 def end_faults(cluster: Cluster) -> None:
-    """Let all links, processes and clocks work again, and start the servers that are down."""
+    """Restore all links, processes and clocks, and restart the servers that are down."""
     cluster.heal()
     cluster.conditions(loss=0.0, duplication=0.0, reordering=0.0)
     for name in cluster.names:
@@ -35,14 +35,14 @@ def end_faults(cluster: Cluster) -> None:
 
 
 def check_agreement(cluster: Cluster, is_settled: Callable[[], bool] | None = None) -> None:
-    """Let time pass until a healed cluster agrees: all servers have caught up with one leader.
+    """Run a healed cluster until all servers have caught up with one leader.
 
     Args:
         cluster: A cluster whose links, disks and clocks work.
         is_settled: The condition to wait for; `Cluster.agreed` if None.
 
     Raises:
-        InvariantBroken: That took too long: no server can lead, or one never catches up.
+        InvariantBroken: The wait timed out: no leader is elected, or a server never catches up.
     """
     timeout = max(cluster.config_of(name).election_timeout_limit for name in cluster.names)
     limit = LIVENESS_TIMEOUTS * timeout + ROUND_TRIP * _missing(cluster)
@@ -51,10 +51,10 @@ def check_agreement(cluster: Cluster, is_settled: Callable[[], bool] | None = No
 
 
 def check_rest(cluster: Cluster, seconds: float) -> None:
-    """Let time pass without any work, and check that a cluster that agrees does next to nothing.
+    """Run a converged cluster without load, and check that it sends almost no messages.
 
     Raises:
-        InvariantBroken: It sends more than heartbeats; or it may sleep, and does not.
+        InvariantBroken: The cluster sends more than heartbeats, or should be quiescent and is not.
     """
     before = cluster.messages
     cluster.run(seconds)

@@ -1,10 +1,10 @@
-"""A disk that keeps only what was synced, and loses, tears and flips what real disks may.
+"""A simulated disk that guarantees only synced data, and injects lost writes and corruption.
 
-Owns files of bytes and what a crash does to them, from a seed. Knows nothing of formats.
+The effect of a crash on the files is determined by a seed.
 
-What a crash does to bytes that were not synced: of each file a random length of them is left, and
-of that each sector is either written, or zero, or half of it; a file whose directory entry was
-not synced may be gone. What was synced stays, until `flip` damages it.
+After a crash, each file keeps a random prefix of its unsynced bytes, in which each sector is
+written, zeroed or half written. A file whose directory entry was not synced may disappear. Synced
+data survives, unless `flip` corrupts it.
 
 Source: Pillai et al., All File Systems Are Not Created Equal (2014): appends are neither atomic
 nor ordered across sectors, and new names need a sync of the directory.
@@ -19,7 +19,7 @@ from raft.wal.files import Files
 
 
 class DiskStopped(Exception):
-    """The simulated disk reached `stop_at`: the process is to crash here."""
+    """The simulated disk reached `stop_at`: the process should crash here."""
 
 
 class _File:
@@ -35,14 +35,14 @@ class _File:
 
 
 class SimulatedDisk(Files):
-    """The files of `raft.wal.Files`, with what a crash may do to them.
+    """An in-memory `raft.wal.Files` that simulates crashes.
 
     Args:
-        rng: Decides what a crash leaves.
-        sector: Bytes that are written or lost together.
+        rng: Determines what survives a crash.
+        sector: Size of the unit that is written or lost as a whole.
 
     Attributes:
-        operations: How often anything was done; the disk stops working at `stop_at`.
+        operations: Number of operations so far; the disk stops working at `stop_at`.
         stop_at: Number of operations after which every further one raises `DiskStopped`, or
             None.
     """
@@ -89,7 +89,7 @@ class SimulatedDisk(Files):
         self._deleted[name] = self._files.pop(name)
 
     def crash(self) -> None:
-        """Lose power: keep what was synced, and a random part of the rest."""
+        """Simulate a power loss: keep what was synced, and a random part of the rest."""
         rng = self._rng
         self.stop_at = None
         for name, file in sorted(self._deleted.items()):

@@ -1,8 +1,8 @@
-"""What can happen to a simulated cluster, as steps that read well and can be repeated.
+"""The steps of a simulation scenario: readable, repeatable faults and client calls.
 
-Owns the steps and the time between them; `raft.testing.strategies` has Hypothesis choose them.
-A step that makes no sense when its turn comes does nothing, so that a failing list can be made
-shorter. The part between the marks is the same in `memberlist.testing.steps`.
+`raft.testing.strategies` lets Hypothesis choose the steps. A step that does not apply when it is
+reached does nothing, so a failing list can be shrunk. The code between the markers is identical in
+`memberlist.testing.steps`.
 
 >>> from raft.testing import Cluster
 >>> cluster = Cluster(seed=1)
@@ -227,12 +227,12 @@ class Run:
 
 @frozen
 class Propose:
-    """The leader is given a command, if there is one that runs."""
+    """Proposes a command at the leader, if one is running."""
 
     payload: bytes
 
     def happen(self, cluster: Any) -> None:
-        """Propose it."""
+        """Propose the command."""
         leader = cluster.leader
         if leader is not None and not cluster.is_paused(leader):
             cluster.propose(self.payload, at=leader)
@@ -243,7 +243,7 @@ class Compact:
     """Every server makes a snapshot of what it has applied, and drops its log."""
 
     def happen(self, cluster: Any) -> None:
-        """Have it made by all that run, where the application is the simulator's to ask."""
+        """Compact every running server whose application the simulator manages."""
         for name, host in list(cluster.machines.items()):
             snapshot = cluster.machine(name).snapshot
             is_new = snapshot is None or snapshot.index < host.applied
@@ -253,13 +253,13 @@ class Compact:
 
 @frozen
 class CrashSoon:
-    """A server is going to crash between two of its outputs; the next step comes at once."""
+    """A server will crash between two of its outputs; the next step follows immediately."""
 
     name: str
     outputs: int
     pace: ClassVar[float] = 0.0
 
     def happen(self, cluster: Any) -> None:
-        """Let it crash after so many more outputs, if it runs."""
+        """Schedule the crash after the given number of outputs, if the server is running."""
         if self.name in cluster.machines:
             cluster.crash_after(self.name, self.outputs)

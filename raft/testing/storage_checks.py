@@ -1,16 +1,16 @@
-"""Checks for a storage of your own: whether it keeps the state that a server must not lose.
+"""Conformance checks for a custom storage: whether it keeps a server's persistent state.
 
-For tests of drivers. A storage is anything with `load` and `write`; each of `STORAGE_CHECKS` is
-called with a function that opens one place, and raises `AssertionError` if the place, opened again,
-does not have what was written. It closes a storage that has `close` before it opens the next, so a
-place may be locked while it is open. With pytest:
+A storage is any object with `load` and `write`. Each of `STORAGE_CHECKS` takes a function that
+opens the storage at one fixed location, and raises `AssertionError` if the reopened storage lacks
+what was written. A check calls `close`, if the storage has it, before reopening, so the storage may
+lock its location. With pytest:
 
     @pytest.mark.parametrize("check", STORAGE_CHECKS, ids=lambda check: check.__name__)
     def test_my_storage(check, tmp_path):
         check(lambda: MyStorage(tmp_path))
 
-These checks end no process and cut no power, so they can't see a missing sync. `check_crashes`
-does: for a storage that is written against the few operations of `raft.wal.Files`.
+These checks simulate no crash or power loss, so they cannot detect a missing sync. `check_crashes`
+can, for a storage that is built on `raft.wal.Files`.
 
 Source: the idea is openraft's suite for log stores.
 """
@@ -30,13 +30,13 @@ from raft.testing.simulated_disk import DiskStopped, SimulatedDisk
 
 
 class Storage(Protocol):
-    """The storage of a driver; it may have `close`, too, without arguments."""
+    """A driver's storage. It may also have a `close` method without arguments."""
 
     def load(self) -> Stored:
         """Return the state that was there when the storage was opened."""
 
     def write(self, persists: Sequence[Persist], /) -> object:
-        """Write these, in order; they are durable when this returns."""
+        """Write the `Persist`s in order; they must be durable when this returns."""
 
 
 Open: TypeAlias = Callable[[], Storage]
@@ -52,10 +52,10 @@ def essence(stored: Stored) -> tuple[HardState, Snapshot | None, list[Entry]]:
 
 
 class PersistModel:
-    """Makes `Persist`s as a server does, and knows the state after each of them.
+    """Generates `Persist`s as a server would, and tracks the expected state after each.
 
     Args:
-        rng: Decides what the server does.
+        rng: Determines the generated writes.
         start: The state that it starts from.
 
     Attributes:
@@ -67,7 +67,7 @@ class PersistModel:
         self._rng = rng
 
     def next(self) -> Persist:
-        """Return the next `Persist`: entries, replaced ones, a vote, or a snapshot."""
+        """Return the next `Persist`: new or replacement entries, a vote, or a snapshot."""
         kind = self._rng.random()
         if kind < 0.1:
             return self._snapshot_of_leader()
@@ -84,7 +84,7 @@ class PersistModel:
         snapshot: Snapshot | None = None,
         truncate_from: int = 0,
     ) -> Persist:
-        """Return a `Persist` of these values, and note the state after it."""
+        """Return a `Persist` of these values, and record the state after it."""
         old = self.states[-1]
         log = {entry.index: entry for entry in old.entries}
         if truncate_from:
@@ -107,7 +107,7 @@ class PersistModel:
         return Persist(len(self.states) - 1, hard_state, entries, snapshot, truncate_from)
 
     def prefix(self, stored: Stored) -> int:
-        """Return after how many `Persist`s the state was this one, or -1 if it never was."""
+        """Return the number of `Persist`s after which this state held, or -1 if it never did."""
         found = essence(stored)
         for number in range(len(self.states) - 1, -1, -1):
             if essence(self.states[number]) == found:
@@ -168,7 +168,7 @@ class PersistModel:
 
 
 def _same(found: Stored, expected: Stored) -> None:
-    """Assert that the state that was found is the one that was written."""
+    """Assert that the state that was loaded is the one that was written."""
     assert essence(found) == essence(expected), f"{found}\nis not\n{expected}"
 
 
@@ -181,7 +181,7 @@ def _close(storage: Storage) -> None:
 
 @contextmanager
 def _opened(open_storage: Open) -> Iterator[Storage]:
-    """Open the place, and close it at the end."""
+    """Open the storage, and close it at the end."""
     storage = open_storage()
     try:
         yield storage
@@ -190,13 +190,13 @@ def _opened(open_storage: Open) -> Iterator[Storage]:
 
 
 def _check_place(open_storage: Open, expected: Stored) -> None:
-    """Open the place and assert that it holds what was written."""
+    """Open the storage and assert that it holds what was written."""
     with _opened(open_storage) as storage:
         _same(storage.load(), expected)
 
 
 def _writes(open_storage: Open, *written: tuple[HardState, Entries, Snapshot | None, int]) -> None:
-    """Write each `Persist` on its own, open the place again after each, and compare."""
+    """Write each `Persist` separately, reopening and comparing the storage after each."""
     model = PersistModel(Random(0), Stored())
     for values in written:
         with _opened(open_storage) as storage:
@@ -212,7 +212,7 @@ def _log(first: int, *terms: int) -> Entries:
 
 
 def a_new_place_is_empty(open_storage: Open) -> None:
-    """Nothing is there before anything was written, however often it is opened."""
+    """A new storage is empty, however often it is opened."""
     for _ in range(2):
         with _opened(open_storage) as storage:
             found = storage.load()
@@ -221,7 +221,7 @@ def a_new_place_is_empty(open_storage: Open) -> None:
 
 
 def term_vote_and_commit_index_are_kept_together(open_storage: Open) -> None:
-    """The last hard state is there, whole: an old vote in a new term would be a second vote."""
+    """The last hard state is stored atomically: mixing terms and votes could allow two votes."""
     states = [
         HardState(1, "n1", 0),
         HardState(2, None, 0),
@@ -233,7 +233,7 @@ def term_vote_and_commit_index_are_kept_together(open_storage: Open) -> None:
 
 
 def entries_of_every_kind_are_kept(open_storage: Open) -> None:
-    """Commands, empty ones, configurations with their contexts; small and large payloads."""
+    """Commands, empty entries and configurations are stored, with small and large payloads."""
     kinds = Entries.of(
         [
             Entry(1, 1, kind=EntryKind.EMPTY),
@@ -247,7 +247,7 @@ def entries_of_every_kind_are_kept(open_storage: Open) -> None:
 
 
 def entries_replace_everything_from_their_first_index_on(open_storage: Open) -> None:
-    """A shorter run of a later term leaves nothing of the longer one before."""
+    """Shorter entries of a later term remove all entries from their first index on."""
     state = HardState(3)
     _writes(
         open_storage,
@@ -259,7 +259,7 @@ def entries_replace_everything_from_their_first_index_on(open_storage: Open) -> 
 
 
 def a_truncation_removes_the_tail(open_storage: Open) -> None:
-    """Without entries, and before those that come with it."""
+    """A truncation works alone, and is applied before the entries of the same `Persist`."""
     state = HardState(2)
     _writes(
         open_storage,
@@ -272,7 +272,7 @@ def a_truncation_removes_the_tail(open_storage: Open) -> None:
 
 
 def a_snapshot_leaves_the_entries_behind_it(open_storage: Open) -> None:
-    """Of a prefix of the log: what follows stays."""
+    """A snapshot of a prefix of the log keeps the entries after it."""
     state = HardState(1, None, 3)
     _writes(
         open_storage,
@@ -284,7 +284,7 @@ def a_snapshot_leaves_the_entries_behind_it(open_storage: Open) -> None:
 
 
 def a_snapshot_replaces_a_log_that_it_contradicts(open_storage: Open) -> None:
-    """Beyond the end, or of another term than the entry at its index (paper 7)."""
+    """A snapshot beyond the log's end, or with a conflicting term, replaces the log (paper 7)."""
     state = HardState(3)
     _writes(
         open_storage,
@@ -297,7 +297,7 @@ def a_snapshot_replaces_a_log_that_it_contradicts(open_storage: Open) -> None:
 
 
 def many_are_written_as_one_by_one(open_storage: Open) -> None:
-    """A group commit comes to the same, in order."""
+    """A group commit has the same result as separate writes in order."""
     model = PersistModel(Random(1), Stored())
     with _opened(open_storage) as storage:
         storage.write([model.next() for _ in range(50)])
@@ -305,7 +305,7 @@ def many_are_written_as_one_by_one(open_storage: Open) -> None:
 
 
 def nothing_is_forgotten_over_many_lives(open_storage: Open) -> None:
-    """Random histories over many lives."""
+    """Random histories survive many restarts."""
     for seed in range(5):
         rng = Random(seed)
         with _opened(open_storage) as storage:
@@ -335,15 +335,15 @@ STORAGE_CHECKS: tuple[Callable[[Open], None], ...] = (
 
 
 def check_crashes(open_on: Callable[[SimulatedDisk], Storage], rng: Random, *, lives: int) -> None:
-    """Crash a storage on a simulated disk again and again, and check the state that is left.
+    """Repeatedly crash a storage on a simulated disk, and check the recovered state.
 
-    Each life ends after any operation of the disk, by a kill or a power cut; a power cut loses
-    writes that were not synced. So a missing sync shows as a lost write.
+    Each run ends after a random disk operation, with a process kill or a power loss. A power loss
+    discards unsynced writes, so a missing sync appears as a lost write.
 
     Args:
         open_on: Opens the storage on a disk, which has the operations of `raft.wal.Files`.
-        rng: Decides what is written, when a life ends, and what each crash leaves.
-        lives: How often the storage is opened, written to, and killed or cut from power.
+        rng: Determines the writes, the crash points, and what survives each crash.
+        lives: Number of times that the storage is opened, written to and crashed.
 
     Raises:
         AssertionError: The storage lost a write, returned a state that was never written, or could
@@ -409,5 +409,5 @@ def _process(
         yield storage
     finally:
         disk.stop_at = 0
-        with suppress(Exception):  # Writes after the crash do not count: the process is over.
+        with suppress(Exception):  # Writes after the crash do not count: the process is dead.
             _close(storage)

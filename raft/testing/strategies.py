@@ -1,8 +1,8 @@
 """Hypothesis chooses the faults: scenarios for a property, and a state machine to subclass.
 
-Owns which steps are drawn and how a scenario ends: all faults are over, and the cluster agrees and
-comes to rest. This is the only module of the package that needs `hypothesis`, so nothing else
-imports it.
+This module defines the generated steps and the end of a scenario: all faults stop, and the cluster
+must converge and become idle. It is the only module of the package that needs `hypothesis`, so no
+other module imports it.
 
 A property of your own application:
 
@@ -10,8 +10,8 @@ A property of your own application:
     def test_my_application(scenario):
         play(scenario, Cluster(seed=1, application=MyApplication))
 
-With `config=Config(trailing_entries=0)` servers that fell behind are sent snapshots, so that
-`restore` is tried on a state that is not new, too.
+With `config=Config(trailing_entries=0)`, lagging servers receive snapshots, so `restore` is also
+tested on a non-empty state.
 
 >>> from hypothesis import find
 >>> from raft.testing import Cluster
@@ -96,7 +96,7 @@ class _Run(Run):
     """Steps that may happen to the leader."""
 
     def take(self, step: Step) -> None:
-        """Carry out a step; `LEADER` in it stands for the leader of this moment."""
+        """Perform a step; `LEADER` in the step means the current leader."""
         server = self.cluster.leader or self.cluster.names[0]
         found = {
             key: server for key in ("name", "source", "to") if getattr(step, key, None) == LEADER
@@ -121,15 +121,15 @@ def calls(method: str, *args: SearchStrategy[Any], servers: int = SERVERS) -> Se
     """Return steps that call an input of any server.
 
     Args:
-        method: The input's name; its time is added.
+        method: The input's name; the time argument is added automatically.
         args: A strategy for each argument before the time.
-        servers: How many there are.
+        servers: The number of servers.
     """
     return st.builds(Call, _names(servers), st.just(method), st.tuples(*args))
 
 
 def faults(servers: int = SERVERS) -> SearchStrategy[Step]:
-    """Return steps that crash, restart, cut off, heal and pause servers, and have them compact."""
+    """Return steps that crash, restart, partition, heal, pause and compact servers."""
     names = _names(servers)
     return _one_of(
         st.builds(Restart, names),
@@ -151,12 +151,12 @@ def _one_of(*groups: SearchStrategy[Step]) -> SearchStrategy[Step]:
 def scenarios(
     *uses: SearchStrategy[Step], servers: int = SERVERS, steps_max: int = 60
 ) -> SearchStrategy[list[Step]]:
-    """Return lists of steps: those of clients, and faults meanwhile.
+    """Return lists of steps that interleave client calls with faults.
 
     Args:
         uses: Results of `proposals` or `calls`, or your own; together as frequent as faults.
-        servers: How many there are.
-        steps_max: Most steps.
+        servers: The number of servers.
+        steps_max: Maximum number of steps.
     """
     steps = _one_of(_one_of(*uses), faults(servers)) if uses else faults(servers)
     # A single list would have five steps on average, which is too few for most faults.
@@ -167,12 +167,13 @@ def scenarios(
 def play(
     scenario: Iterable[Step], cluster: Cluster, *, servers: int = SERVERS, heals: bool = True
 ) -> list[Asked]:
-    """Play a scenario on a cluster, and return the calls of clients with their answers.
+    """Run a scenario on a cluster, and return the client calls with their responses.
 
     Args:
         scenario: The steps.
-        cluster: A new one, which is founded here; or one that has servers already.
-        servers: How many to found it with.
+        cluster: An empty cluster, which is bootstrapped here, or a cluster that already has
+            servers.
+        servers: Number of servers with which to bootstrap an empty cluster.
         heals: Whether all faults end after the last step, and the cluster has to recover.
 
     Raises:
@@ -203,7 +204,7 @@ def _recover(cluster: Cluster) -> None:
 
 
 class ClusterMachine(RuleBasedStateMachine):
-    """A cluster whose faults are rules; add your own use of it, and invariants, in a subclass.
+    """A Hypothesis state machine whose rules inject faults; subclass it to add rules and checks.
 
         class CounterMachine(ClusterMachine):
             def make_cluster(self):
@@ -217,8 +218,8 @@ class ClusterMachine(RuleBasedStateMachine):
 
     Attributes:
         cluster: The cluster under test.
-        asked: The `Call`s of clients, with their answers.
-        servers: How many found it; a subclass may set another number.
+        asked: The `Call`s of clients, with their responses.
+        servers: Number of initial voters; a subclass may override it.
     """
 
     servers = SERVERS
@@ -226,12 +227,12 @@ class ClusterMachine(RuleBasedStateMachine):
     _run: Run | None = None
 
     def make_cluster(self) -> Cluster:
-        """Return a new cluster; override it to test your own machine or application."""
+        """Return a new cluster; override it to test your own state machine or application."""
         return Cluster(seed=1)
 
     @property
     def asked(self) -> list[Asked]:
-        """The `Call`s of clients, with their answers."""
+        """The `Call`s of clients, with their responses."""
         assert self._run is not None
         return self._run.asked
 
@@ -242,7 +243,7 @@ class ClusterMachine(RuleBasedStateMachine):
 
     @initialize()
     def found(self) -> None:
-        """Found the cluster."""
+        """Bootstrap the cluster."""
         self.cluster = self.make_cluster()
         self._run = _begun(self.cluster, self.servers)
 

@@ -1,32 +1,32 @@
 """A run as a trace that etcd's published TLA+ specification of Raft can check.
 
-Owns the translation of a simulated run into the events of etcd-io/raft's state_trace.go. Lines are
+This module translates a simulated run into the events of etcd-io/raft's state_trace.go. Lines are
 passed to a callback; nothing is written here.
 
     cluster = TlaTrace(lines.append).cluster(seed=1)
 
-TLC checks them by etcd-io/raft's tla/Traceetcdraft.tla and .cfg and tla/etcdraft.tla, a few
-hundred lines in seconds; tla/README.md there has the command. That needs CommunityModules. TLC
-2.15 without them, with which this was tried, does it too: make a module of the lines that defines
-`TraceLog`, define the few operators that are missing, and leave out what uses `TLCGet`. There, a
-trace is accepted if TLC takes the step of its last line.
+TLC checks the lines against etcd-io/raft's tla/Traceetcdraft.tla and .cfg and tla/etcdraft.tla, a
+few hundred lines in seconds; tla/README.md there has the command. That needs CommunityModules. The
+traces were tested with TLC 2.15 without CommunityModules: put the lines in a module that defines
+`TraceLog`, define the few operators that are missing, and leave out what uses `TLCGet`. In that
+setup, a trace is accepted if TLC takes the step of its last line.
 
-The specification has no pre-votes, no watched quorums, no commit indexes in votes and no joint
-configurations: the first three are switched off, and the last must not be used. Reads, transfers
-and forwarding leave no trace. As there, a message that is received is shown with the state before
-it is handled, all else with the state after; servers are numbered; an own vote and an own
-acknowledgement are messages to oneself, which take effect when they are durable here.
+The specification has no pre-vote, check-quorum, commit indexes in votes or joint configurations:
+the first three are disabled, and the last must not be used. Reads, transfers and forwarding are not
+traced. As in etcd, a received message is logged with the state before it is handled, and every
+other event with the state after it. Servers are numbered. A server's own vote and acknowledgement
+are messages to itself, which take effect when they are durable.
 
-A run without an error is refused, too, if it has something that the specification excludes:
+TLC also rejects a correct run if it contains something that the specification excludes:
 
 - messages that arrive twice, priorities, demoted voters, or outputs that wait (`poll_delay`);
 - a vote that is refused only because the term's leader is known;
-- a crash while something is being written: whatever is on its way is durable there;
-- a restart that knows an earlier commit index than before. etcd writes each one down, the paper
-  none. Its `Restart` has to allow every `commitIndex` up to the durable one, and then the
-  configuration that was in force there;
-- a snapshot, unless it is for a server that knows of nothing committed; even then its answer is
-  of subtype "snapshot", for which `LoglineIsAppendEntriesResponse` has no name;
+- a crash during a write, because the specification treats pending writes as durable;
+- a restart with a lower commit index than before. etcd persists every commit index, and the paper
+  none. The specification's `Restart` must allow every `commitIndex` up to the durable one, with the
+  configuration as of that index;
+- a snapshot, unless it is for a server that knows of nothing committed; even then its response has
+  subtype "snapshot", for which `LoglineIsAppendEntriesResponse` has no name;
 - the last heartbeat to a removed member, which notifies it of the removal.
 
 Source: etcd-io/raft state_trace.go and tla/Traceetcdraft.tla.
@@ -77,15 +77,15 @@ _MESSAGES: dict[type, tuple[str, str]] = {
 class _Shown:
     """The state of a server as far as the trace has shown it.
 
-    The machine itself is ahead: when its first output for an input is fetched, it has handled the
-    whole input.
+    The `Raft` object is ahead of the trace: it has handled a whole input before its first output
+    for that input is polled.
 
     Attributes:
-        life: Number of the start.
+        life: The sequence number of the server's process.
         role: Its role.
-        term: The term that it campaigned for last in this life.
-        last_index: Last index of its log, while it campaigns or leads.
-        commit: Its commit index, while it leads.
+        term: The last term for which this process campaigned.
+        last_index: Last index of its log, while it is a candidate or the leader.
+        commit: Its commit index, while it is the leader.
         configuration: The configuration in force.
         vote: The last term in which it voted for itself, and the number of the `Persist` that
             makes that vote count; 0 once it counts.
@@ -108,7 +108,7 @@ class TlaTrace:
     """Writes one line of JSON for each step that the specification knows.
 
     Args:
-        write: Called with each line, without its end.
+        write: Called with each line, without the line terminator.
     """
 
     def __init__(self, write: Callable[[str], object]) -> None:
@@ -221,7 +221,7 @@ class TlaTrace:
     def _catch_up(self, name: str) -> None:
         """Show changes that no output has shown yet: a candidate's next term, a leader's entries.
 
-        Not once the leader is in a later term: its machine no longer shows what it did as leader.
+        Not once the leader is in a later term: its `Raft` no longer shows what it did as leader.
         """
         shown, machine = self._shown[name], self._machine(name)
         if shown.role is Role.CANDIDATE and machine.role is Role.CANDIDATE:
@@ -249,7 +249,7 @@ class TlaTrace:
         self._show("SendAppendEntriesResponse", name, _own_acknowledgement(machine, entry.index))
 
     def _written(self, name: str, persist: Persist) -> None:
-        """Note a write that makes an own vote or own entries count."""
+        """Record a write that makes the server's own vote or entries count."""
         shown, machine, state = self._shown[name], self._machine(name), persist.hard_state
         if machine.role is Role.CANDIDATE and state.term > shown.vote[0]:
             shown.vote = state.term, persist.seq
@@ -327,7 +327,7 @@ class TlaTrace:
         if event not in _BOOTSTRAP:
             self._begun.add(name)
         self._lines += 1
-        # etcd's validate.sh sorts lines by what is behind their second colon.
+        # etcd's validate.sh sorts lines by the text after their second colon.
         line = {"tag": "trace", "line": f"{self._lines:09}", "event": shown}
         self._write(json.dumps(line, separators=(",", ":")))
 

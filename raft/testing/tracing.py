@@ -1,4 +1,4 @@
-"""Records of a Raft cluster: the fields of its messages and states.
+"""Trace records of a Raft cluster: the fields of its messages and states.
 
 >>> from raft.testing import Cluster
 >>> cluster, records = Cluster(seed=1), []
@@ -27,7 +27,7 @@ _LOG_SHOWN = 24
 def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
     """Write records of a cluster from now on; `raft.testing.tracer` has the format.
 
-    The state of a server has, beside what `state` says, `due`: when its timer runs out.
+    In addition to the fields of `state`, a server's state has `due`, the time of its next timeout.
     """
 
     def state_of(name: str) -> Record:
@@ -57,7 +57,7 @@ def state(machine: Raft) -> Record:
 
 
 def message(sent: Message) -> Record:
-    """Return the fields of a message; of its entries only their number."""
+    """Return the fields of a message; entries are reduced to their count."""
     record = {"type": type(sent).__name__, **plain(sent)}
     for common in ("to", "source", "chunk"):
         record.pop(common, None)

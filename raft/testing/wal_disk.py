@@ -1,7 +1,7 @@
-"""A server's disk with real bytes on it: the write-ahead log, torn as real disks tear it.
+"""A server's disk that stores the real bytes of the write-ahead log, with torn writes.
 
-Slower than `raft.testing.disk`, and proves `raft.wal` with every crash: what was durable must come
-back, and what was not may come back in part only.
+It is slower than `raft.testing.disk`, but tests `raft.wal` at every crash: all durable writes must
+be recovered, and other writes may be recovered in part.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ class WalDisk(Disk):
     """The disk of one server, with segments of `raft.wal`.
 
     Args:
-        rng: Decides what crashes leave.
-        trailing: Entries that are kept behind a snapshot.
+        rng: Determines what survives a crash.
+        trailing: Number of entries covered by the snapshot to keep.
     """
 
     __slots__ = ("_bytes", "_driver", "_log_id", "_rng", "_segment_bytes")
@@ -50,7 +50,7 @@ class WalDisk(Disk):
         return super().sync(count)
 
     def crash(self, rng: Random) -> None:
-        """Lose power, perhaps in the middle of a write."""
+        """Simulate a power loss, possibly in the middle of a write."""
         floor = self.last_index
         for persist in self.pending:
             if persist.entries.payloads:
@@ -77,6 +77,6 @@ class WalDisk(Disk):
         self._base = stored.entries.first_index - 1 if self._entries else covered
 
     def stored(self) -> Stored:
-        """Return the recovered state, with the index of the application's own."""
+        """Return the recovered state, with the application's durable index."""
         stored = self._driver.load()
         return evolve(stored, applied=self.applied)

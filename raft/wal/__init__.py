@@ -1,32 +1,31 @@
 """A write-ahead log without I/O: a server's persistent state as bytes for the driver's files.
 
-`WalStorage` does all of it, on anything that has the six operations of `Files`: it keeps the rules
-below. Under it `WalWriter` turns `Persist`s into bytes to append; `Recovery` turns the bytes back
-into the state that a server starts from, and distinguishes corruption from a last write that a
-crash tore. `read_log` verifies a directory without writing to it, and `salvage` returns what is
-left of a damaged one.
+`WalStorage` follows all the rules below, on any object with the six operations of `Files`. At a
+lower level, `WalWriter` turns `Persist`s into bytes to append; `Recovery` turns the bytes back into
+the state that a server starts from, and distinguishes corruption from a torn last write. `read_log`
+verifies a directory without writing to it, and `salvage` returns what is left of a damaged one.
 
-Rules for the driver. Each is what makes recovery right after a crash at any moment:
+A driver must follow these rules for recovery to be correct after a crash at any moment:
 
-1. A segment is a new file, named by its number, that begins with the bytes of `begin_segment`.
-   Sync the previous segment, then the new file and its directory; report
-   that with `synced`. Until then the writer refuses to append.
+1. A segment is a new file, named by its number, that begins with the bytes of `begin_segment`. Sync
+   the previous segment, then the new file and its directory; report that with `synced`. Until then
+   the writer rejects appends.
 2. Append the bytes of `append` and `mark`, in the order of the calls, to the latest segment only.
-3. Report `synced(number)`, and `persisted(seq)` to the machine, only after a sync of every file
-   that holds records up to it. Any number of records may share one sync.
-4. A snapshot's data is a file of its own: synced, and its directory, before the `Persist` that
-   has it is appended. Keep it until a later snapshot's record is durable.
+3. Report `synced(number)`, and `persisted(seq)` to `Raft`, only after a sync of every file that
+   holds records up to it. Any number of records may share one sync.
+4. A snapshot's data is a separate file. Sync that file and its directory before appending the
+   `Persist` with the snapshot. Keep the file until a later snapshot's record is durable.
 5. After each sync append `watermark()` to a separate file, without syncing that file; after a
    restart, replace the file instead of appending. The watermark lets `Recovery` distinguish a log
    that has lost its end from a torn last write. A driver without such a file can append `mark()`
    to the segment, which detects a damaged last record but not a truncated or deleted segment.
 6. Start from `Recovery`, given the watermark file and all segments in order. Sync every file that
-   was read before the machine is created, as it acts on all that was read, durable or not. Then
+   was read before creating the `Raft`, because it acts on all that was read, durable or not. Then
    begin a new segment; never append to an old one, nor truncate or repair it.
 7. Delete only the segments that `release` returned, oldest first, and sync the directory after
    each: if the oldest came back without the next, there would be a gap.
-8. Stop at the first error of a write or a sync, and recover. Never repeat a failed sync: it may
-   have dropped the data, and succeed the next time without writing it.
+8. Stop at the first write or sync error, and recover. Never repeat a failed sync: it may have
+   dropped the data, and succeed the next time without writing it.
 
 >>> from raft import Entries, HardState, Persist
 >>> writer = WalWriter(Recovery().finish(), log_id=bytes(16))

@@ -1,7 +1,7 @@
-"""The disk as a write-ahead log needs it: six operations on the files of one directory.
+"""The disk interface of the write-ahead log: six operations on the files of one directory.
 
-Owns the interface, and what its operations promise. `raft.testing.SimulatedDisk` keeps the
-promises and nothing beyond them, so that a crash there shows which sync is missing.
+`raft.testing.SimulatedDisk` provides exactly these guarantees and no more, so a simulated crash
+reveals a missing sync.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from raft.stored import SnapshotData
 class Files(Protocol):
     """The files of one directory, to which no other process writes.
 
-    Every operation is complete when it returns, and raises any exception if it failed. After that
-    the log has to be opened anew.
+    Every operation is complete when it returns, and raises an exception if it fails. The log must
+    then be reopened.
     """
 
     def names(self) -> Sequence[str]:

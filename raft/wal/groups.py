@@ -54,7 +54,7 @@ class _State:
         self.base_index = self.base_position = self.size = 0
 
     def apply(self, persist: Persist) -> None:
-        """Change the state as a `Persist` demands."""
+        """Apply a `Persist` to the state."""
         self.hard_state, snapshot, entries = persist.hard_state, persist.snapshot, persist.entries
         if persist.truncate_from:
             self._truncate(persist.truncate_from)

@@ -39,7 +39,7 @@ def read_log(disk: Files, *, trailing: int = 1024) -> LogContents:
 
     Args:
         disk: The directory with the files.
-        trailing: Entries that are kept before a snapshot.
+        trailing: Number of entries covered by the snapshot to keep for slow followers.
 
     Raises:
         WalDamaged: Data that was durable is missing or unreadable.

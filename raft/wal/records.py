@@ -1,24 +1,25 @@
 """The bytes of the write-ahead log: preambles of segments, records and their bodies.
 
-Owns the format. Knows nothing of when segments begin and end (`raft.wal.writer`) nor of recovery
-(`raft.wal.recovery`).
+This module defines the format. `raft.wal.writer` manages segments, and `raft.wal.recovery` reads
+them.
 
 A segment is a file: a preamble, a record that repeats the state so far, then one record for each
-`Persist`. Every record has, besides its own number, the number up to which all were durable when
-it was written. That distinguishes corruption from a torn tail: a bad record is corruption if a
-later one says that it was durable once, and a torn tail if none does.
+`Persist`. Every record has, besides its own number, the number up to which all were durable when it
+was written. That distinguishes corruption from a torn tail: a bad record is corruption if a later
+one shows that it was durable, and a torn tail if none does.
 
 Checksums are seeded with the log's random id, the segment and the position. So neither a payload
-that imitates a record, nor an old record in a recycled or misplaced block, passes for one.
+that imitates a record, nor an old record in a recycled or misplaced block, is mistaken for a valid
+record.
 
-How the format grows:
-- elements that earlier releases can do without are appended to a body or to a snapshot's marker.
-  Earlier releases ignore them, and don't copy them into the next segment;
-- any other change needs a new `FORMAT_VERSION`, or a new kind of record. Earlier releases refuse
-  such a log by name (`WalForeign`) and leave it as it is: the later release can still open it.
+Rules for extending the format:
+- optional elements are appended to a body or to a snapshot's marker. Earlier releases ignore them,
+  and don't copy them into the next segment;
+- any other change needs a new `FORMAT_VERSION`, or a new kind of record. Earlier releases reject
+  such a log with `WalForeign` and leave it unchanged, so the later release can still open it.
 
-Source: the rule of torn tails is our own; record and segment are as in etcd's wal package, the
-checksum is CRC-32 (zlib).
+Source: the torn-tail rule is specific to this package; record and segment are as in etcd's wal
+package, the checksum is CRC-32 (zlib).
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ _MAGIC = b"RAFTWAL"
 _PREAMBLE = Struct("<7sB16sQI")
 PREAMBLE_BYTES = _PREAMBLE.size
 
-#: The first bytes of every record: a search for them finds the records behind a damaged one.
+#: The first bytes of every record: a search for them finds the records after a damaged one.
 RECORD_MAGIC = b"\xf5\xd7\x1a"
 # Magic, kind, size of the body, number, durable number, checksum of the body, checksum of the
 # header.
@@ -84,14 +85,14 @@ RECORD_KINDS = frozenset(RecordKind)
 
 @frozen
 class SnapshotMarker:
-    """A snapshot as the log has it, without its data, which is in a file of its own.
+    """The log's description of a snapshot, whose data is in a separate file.
 
     Attributes:
         index: Last index that it covers.
-        term: Term of the entry there.
-        configuration: The configuration in force there.
+        term: Term of the entry at `index`.
+        configuration: The configuration as of `index`.
         configuration_index: Index of the entry with that configuration.
-        size: Bytes of the data.
+        size: Size of the data.
         checksum: CRC-32 of the data.
     """
 
@@ -109,8 +110,8 @@ class SnapshotMarker:
         Args:
             snapshot: The snapshot.
             checksum: CRC-32 of its data, if it is known: a program that writes the data in pieces
-                computes it by `zlib.crc32(piece, checksum)`. Else it is computed in one go, about
-                a second for a gigabyte; run it in a thread of its own.
+                computes it by `zlib.crc32(piece, checksum)`. Otherwise this call computes it, which
+                takes about a second per gigabyte; use a separate thread.
 
         Complexity: O(1) with a checksum, else O(bytes of the data).
         """
@@ -125,18 +126,18 @@ class SnapshotMarker:
         )
 
     def matches(self, data: SnapshotData) -> bool:
-        """Return whether `data` is that of the marker's snapshot. Complexity: O(bytes)."""
+        """Return whether `data` matches this marker. Complexity: O(bytes)."""
         return len(memoryview(data).cast("B")) == self.size and crc32(data) == self.checksum
 
 
 @frozen
 class Body:
-    """The contents of a record: changes of the state before it.
+    """The contents of a record: changes to the preceding state.
 
     Attributes:
         hard_state: The new hard state.
         snapshot: A new snapshot, or None; in a segment's first record the latest.
-        truncate_from: If above 0, entries from this index on are gone.
+        truncate_from: If above 0, entries from this index on are deleted.
         entries: Replace everything from their first index on, if there are any; a segment's first
             record has none, and its log goes up to their first index.
     """
@@ -149,14 +150,14 @@ class Body:
 
 @frozen
 class Header:
-    """The head of a record.
+    """The header of a record.
 
     Attributes:
         kind: A `RecordKind`, unless a later release wrote the record.
-        size: Bytes of the body.
-        number: Rises by one from each record to the next, across segments; the first is 1.
+        size: Size of the body.
+        number: Increases by one from each record to the next, across segments; the first is 1.
         durable: Number up to which all records were durable when it was written.
-        checksum: Of the body.
+        checksum: The checksum of the body.
     """
 
     kind: int
@@ -197,7 +198,7 @@ def encode_record(kind: int, body: bytes, number: int, durable: int, seed: int) 
     Args:
         kind: Its `RecordKind`.
         body: Encoded body, at most `BODY_BYTES_MAX`; empty for a mark.
-        number: Its number.
+        number: The record's number.
         durable: Number up to which all records are known to be durable.
         seed: `segment_seed` plus the position of the record in the segment.
     """
@@ -207,7 +208,7 @@ def encode_record(kind: int, body: bytes, number: int, durable: int, seed: int) 
 
 
 def decode_header(data: bytes, seed: int) -> Header | None:
-    """Return the head of the record that `data` begins with, or None if it is not a record.
+    """Return the header at the start of `data`, or None if there is no valid record.
 
     Args:
         data: At least `HEADER_BYTES` bytes.

@@ -1,7 +1,6 @@
 """The recovered contents of a log, and the state that a server starts from.
 
-Owns how the log is joined with the snapshot's data, which is in a file of its own. Knows nothing
-of bytes (`raft.wal.recovery`).
+This module combines the log with the snapshot's data, which is in a separate file.
 """
 
 from __future__ import annotations
@@ -18,11 +17,11 @@ from raft.wal.records import SnapshotMarker
 
 @frozen
 class TornTail:
-    """Where the readable log ends: behind it is a write that a crash tore.
+    """The end of the readable log, which is followed by a torn write.
 
     Attributes:
         segment: Number of the segment.
-        position: Byte in it at which the first unreadable record begins.
+        position: Offset in the segment at which the first unreadable record begins.
     """
 
     segment: int
@@ -62,10 +61,10 @@ class Recovered:
         Args:
             data: The snapshot's data; None only if there is no snapshot.
             applied: Index up to which the application's own state is durable, if it keeps one.
-            trailing: Entries that are kept behind the snapshot, for slow followers.
+            trailing: Number of entries covered by the snapshot to keep for slow followers.
 
         Raises:
-            SnapshotMissing: `data` is not that of the snapshot that the log refers to.
+            SnapshotMissing: `data` does not match the snapshot that the log refers to.
         """
         marker = self.snapshot
         if marker is None:

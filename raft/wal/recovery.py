@@ -1,14 +1,13 @@
 """Recovering a server's state from the bytes of the write-ahead log.
 
-Owns the push parser of segments, and the decision between a torn tail and corruption. Knows
-nothing of files, whose contents the driver feeds to it, segment by segment; nor of how records
-change the state (`raft.wal.replay`).
+This module is a push parser for segments, and distinguishes a torn tail from corruption. The driver
+feeds it the file contents, segment by segment; `raft.wal.replay` applies the records.
 
-A record that can't be read is a hole. No record behind a hole is replayed; these are only searched
-for a proof that the hole was durable once. If there is one, the log is corrupted: the server must
-not start from it, because it may have acknowledged the record that is lost. The watermark is such
-a proof too, and the only one for the end of the log. Without a proof the hole is a torn tail, a
-last write that was never acknowledged.
+A record that can't be read is a hole. Records after a hole are not replayed; they are only searched
+for proof that the hole was once durable. If there is one, the log is corrupted: the server must not
+start from it, because it may have acknowledged the record that is lost. The watermark is such a
+proof too, and the only one for the end of the log. Without a proof the hole is a torn tail, a last
+write that was never acknowledged.
 """
 
 from __future__ import annotations
@@ -44,7 +43,7 @@ FIRST_SEGMENT_BYTES: Final = PREAMBLE_BYTES + HEADER_BYTES + len(encode_body(Bod
 class Recovery:
     """Reads a log: for each segment in ascending order `begin` and `feed`, then `finish`.
 
-    In memory are only the log so far and one record.
+    Only the log recovered so far and one record are held in memory.
 
     Args:
         watermark: The content of the watermark file. Without it, a log that has lost its end
@@ -80,17 +79,17 @@ class Recovery:
         self._wants_segment_record = False
         # Bytes of the longest segment so far.
         self._longest = 0
-        # Where the next record should have been, once something else was found there.
+        # Where the next record should have been, once something else appeared at that position.
         self._hole: TornTail | None = None
 
     def begin(self, segment: int) -> None:
-        """Begin with a segment.
+        """Begin reading a segment.
 
         Args:
-            segment: Its number, by its name.
+            segment: The segment's number, from its file name.
 
         Raises:
-            ValueError: The number is not above that of the segment before.
+            ValueError: The number is not above the previous segment's number.
             WalCorrupted: As for `feed`.
         """
         if segment <= self._segment:
@@ -111,7 +110,7 @@ class Recovery:
         Raises:
             ValueError: No segment was begun.
             WalCorrupted: A record that was durable once can't be read.
-            WalForeign: The segment is not one of this log and version.
+            WalForeign: The segment belongs to another log or format version.
         """
         if not self._segment:
             raise ValueError("call `begin` with the segment's number first")
@@ -188,18 +187,18 @@ class Recovery:
         return self._hole is None or self._wants_segment_record
 
     def _open_hole(self) -> None:
-        """Note that the next record can't be read; what follows is only searched."""
+        """Record that the next record is unreadable; later data is searched but not replayed."""
         self._wants_preamble = self._wants_segment_record = False
         if self._hole is None:
             self._hole = TornTail(self._segment, self._position)
 
     def _corrupted(self, reason: str) -> WalCorrupted:
-        """Return the error for the place of the hole, or for the present one."""
+        """Return the error for the hole's position, or else for the current position."""
         at = self._hole or TornTail(self._segment, self._position)
         return WalCorrupted(at.segment, at.position, reason)
 
     def _end_segment(self) -> None:
-        """Note the size of a segment, and a hole if its last record is not complete."""
+        """Record a segment's size, and a hole if its last record is incomplete."""
         if self._buffer and self._hole is None:
             self._open_hole()
         self._longest = max(self._longest, self._position + len(self._buffer))
@@ -210,7 +209,7 @@ class Recovery:
         self._position += size
 
     def _read_preamble(self) -> None:
-        """Read the first bytes of the segment, which say to which log it belongs."""
+        """Read the first bytes of the segment, which identify its log."""
         self._wants_preamble = False
         preamble = decode_preamble(bytes(self._buffer[:PREAMBLE_BYTES]))
         if preamble is None:

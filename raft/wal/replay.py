@@ -1,7 +1,7 @@
-"""The state that the records of a log add up to, one after the other.
+"""Replay of log records into a server's state.
 
-Owns what each record does to the hard state, the snapshot and the entries before it. Knows
-nothing of bytes, segments or damage (`raft.wal.recovery`).
+This module applies each record to the hard state, the snapshot and the entries. `raft.wal.recovery`
+parses the bytes and detects damage.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from raft.wal.records import Body, SnapshotMarker
 
 
 class Replay:
-    """The state that records add up to."""
+    """The state that results from the records applied so far."""
 
     def __init__(self) -> None:
         self.hard_state = HardState()
@@ -39,7 +39,7 @@ class Replay:
         """Return the log.
 
         Raises:
-            ValueError: It begins too late for the snapshot.
+            ValueError: There is a gap between the snapshot and the first entry.
         """
         log = self._log
         if log.base_index > self._covered:
@@ -47,7 +47,7 @@ class Replay:
         return log.entries(log.first_index, log.last_index)
 
     def begin_at(self, index: int) -> None:
-        """Begin at `index`, behind a log whose entries are not known."""
+        """Begin at `index`, after earlier entries that are unknown."""
         self._log = Log(index - 1)
 
     @property

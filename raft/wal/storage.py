@@ -22,16 +22,16 @@ WATERMARKS_MAX: Final = 1 << 14
 
 
 class WalStorage:
-    """Keeps a server's persistent state. The constructor recovers the state that is there.
+    """Keeps a server's persistent state. The constructor recovers the state from the disk.
 
-    It blocks: a server runs it in a thread of its own. `Persist`s that gathered meanwhile are
-    written together and share one sync.
+    Its methods block, so a server should call them on a dedicated thread. `Persist`s that
+    accumulate during a write are written together and share one sync.
 
     Args:
         disk: The directory with the files.
-        log_id: 16 random bytes, for a new log; an old one keeps its own.
-        segment_bytes: Size from which a new segment begins.
-        trailing: Entries that are kept behind a snapshot.
+        log_id: 16 random bytes, for a new log; an existing log keeps its ID.
+        segment_bytes: Size at which a new segment begins.
+        trailing: Number of entries covered by the snapshot to keep for slow followers.
 
     Raises:
         WalDamaged: Data that was durable is missing or unreadable (`WalCorrupted`,
@@ -41,7 +41,7 @@ class WalStorage:
     Attributes:
         recovered: The contents of the log when it was opened.
         stored: The state that the server starts from.
-        syncs: How often `Persist`s were synced, for statistics.
+        syncs: Number of syncs of `Persist`s, for statistics.
 
     >>> from random import Random
     >>> from raft import Entries, HardState

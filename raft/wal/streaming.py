@@ -1,8 +1,8 @@
 """Snapshots as files that are written, stored, sent and restored in chunks.
 
-Owns the snapshot files of a directory. The log, which may be any storage, keeps only a reference
-to the current file. A file is durable before the log refers to it, and is deleted only after the
-log refers to a later snapshot; a crash therefore leaves at most unreferenced files.
+This module manages the snapshot files of a directory. The log, which may be any storage, keeps only
+a reference to the current file. A file is durable before the log refers to it, and is deleted only
+after the log refers to a later snapshot; a crash therefore leaves at most unreferenced files.
 """
 
 from __future__ import annotations

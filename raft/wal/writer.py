@@ -1,7 +1,7 @@
 """Writing the write-ahead log: bytes for the driver to append, and segments that it may delete.
 
-Owns the sequence of records and segments. Does no I/O: the driver owns files, syncs and names,
-by the rules that `raft.wal` states. `raft.wal.recovery` reads the log back.
+This module sequences records and segments, but does no I/O: the driver manages files, syncs and
+names by the rules in `raft.wal`. `raft.wal.recovery` reads the log back.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ class WalWriter:
 
     Args:
         recovered: The result of `Recovery.finish`, for a new log too.
-        log_id: 16 random bytes for a new log; an old log keeps its own.
-        segment_bytes: Size from which `is_full` asks for a new segment.
+        log_id: 16 random bytes for a new log; an existing log keeps its ID.
+        segment_bytes: Size at which `is_full` becomes true.
 
     Raises:
         ValueError: `log_id` is missing for a new log, or is not 16 bytes.
@@ -103,10 +103,10 @@ class WalWriter:
         return encode_preamble(self._log_id, self.segment) + self._record(RecordKind.SEGMENT, body)
 
     def append(self, persist: Persist, *, marker: SnapshotMarker | None = None) -> bytes:
-        """Return the records of a `Persist`; `last_number` is that of the last of them.
+        """Return the records of a `Persist`; `last_number` becomes the last record's number.
 
         Args:
-            persist: The next `Persist` of the machine, in order.
+            persist: The next `Persist` of the server, in order.
             marker: The marker of its snapshot, if the checksum is known already. Without it the
                 checksum is computed here, over all of the data.
 
@@ -141,7 +141,7 @@ class WalWriter:
         return records[0] if len(records) == 1 else b"".join(records)
 
     def mark(self) -> bytes:
-        """Return a record that only says up to which number all records are durable.
+        """Return a record that contains only the number up to which all records are durable.
 
         Raises:
             ValueError: As for `append`.
@@ -159,7 +159,7 @@ class WalWriter:
         return encode_watermark(self._log_id, self.segment, self.durable, self._voters)
 
     def synced(self, number: int) -> None:
-        """Note that all records up to a number are durable.
+        """Record that all records up to a number are durable.
 
         Raises:
             ValueError: There is no such record yet.
@@ -174,11 +174,12 @@ class WalWriter:
         """Return the segments that are not needed any more, oldest first, and forget them.
 
         Args:
-            trailing: Entries to keep behind the last durable snapshot, for slow followers.
+            trailing: Number of entries covered by the last durable snapshot to keep for slow
+                followers.
 
         Returns:
-            Segments without an entry behind that; never the present segment, and none until the
-            present segment is durable.
+            The segments without any entry that must be kept. The current segment is never returned,
+            and no segment is returned until the current segment is durable.
         """
         if not self.segment or self.durable < self._header_number:
             return ()
