@@ -1,4 +1,4 @@
-"""The error of all refusals: a status of HTTP, and Consul's text for it."""
+"""The error for every rejected request: an HTTP status code and Consul's message."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from collections.abc import Mapping
 
 
 class ConsulError(Exception):
-    """A refusal; it has changed nothing.
+    """A rejected request, which has changed nothing.
 
     Attributes:
-        status: The status of HTTP.
-        text: The text of the answer.
-        headers: Further headers of the answer.
+        status: The HTTP status code.
+        text: The response body.
+        headers: Additional response headers.
     """
 
     def __init__(self, status: int, text: str, headers: Mapping[str, str] | None = None) -> None:

@@ -1,10 +1,11 @@
-"""A Consul for tests: a real one, in this process, without a binary or a container.
+"""A real Consul-compatible server for tests, in this process, without a binary or a container.
 
     with shoal.consul.testing.server() as consul:
         client = py_consul.Consul(port=consul.port)
 
-It is a single server on free ports of the loopback, and stores nothing after its end. It is ready
-when the block begins: it leads, and its node is healthy in the catalog.
+This is a single server on free loopback ports, and its data is discarded when it stops. The
+server is ready when the block begins: it is the leader, and its node is healthy in the
+catalog.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ _DEFAULTS: Final[dict[str, Any]] = {
 
 @frozen
 class Server:
-    """A running Consul.
+    """A running server.
 
     Attributes:
         host: The host of its HTTP interface.
@@ -63,7 +64,7 @@ class Server:
 
 @contextmanager
 def server(**settings: Any) -> Iterator[Server]:
-    """Run a Consul during the block.
+    """Run a server during the block.
 
     Args:
         settings: Settings that differ from the defaults, by their names in
@@ -71,7 +72,7 @@ def server(**settings: Any) -> Iterator[Server]:
 
     Raises:
         TypeError: A setting is unknown.
-        TimeoutError: It isn't ready in time.
+        TimeoutError: The server is not ready in time.
     """
     with running(Settings(**(_DEFAULTS | settings))) as started:
         yield started

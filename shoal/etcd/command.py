@@ -1,4 +1,4 @@
-"""The command line of a server, and of `restore`."""
+"""The command lines of the server and of `restore`."""
 
 from __future__ import annotations
 

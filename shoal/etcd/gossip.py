@@ -1,8 +1,9 @@
-"""The key that encrypts the gossip of servers with certificates.
+"""Distributes the gossip encryption key among servers that use peer TLS.
 
-etcd's flags know no such key, so the servers make one: the first founder does, when all others have
-said that they have none. Everybody else asks until a server tells it, at the port of
-`--listen-peer-urls` and by TLS, in which both sides prove who they are. It stays in a file.
+etcd has no flag for such a key, so the servers generate one: the first initial member does
+so once all the others have reported that they have none. Every other server polls its peers
+until one returns the key. The request goes to the port of `--listen-peer-urls` over mutual
+TLS. Each server saves the key in a file.
 
     answer     length of the key (1 byte), 0 if there is none yet; the key
 """
@@ -42,7 +43,7 @@ PATIENCE, PAUSE = 2.0, 0.2
 
 
 def known_key(directory: Path) -> bytes | None:
-    """Return the key that a server has; None if it has none yet.
+    """Return the server's saved key; None if it has none yet.
 
     Raises:
         CannotStart: The file is damaged.
@@ -56,11 +57,11 @@ def known_key(directory: Path) -> bytes | None:
 
 
 async def agree_on_key(settings: Settings, own: socket.socket) -> bytes:
-    """Return the key of the other servers, or a new one for all; it is on the disk then.
+    """Fetch the other servers' key, or generate one for all; save the key and return it.
 
     Args:
-        settings: The server's.
-        own: Listens where others ask.
+        settings: The server's settings.
+        own: Listens at the address where other servers request the key.
     """
     assert settings.peer_tls is not None
     certificates = FileCertificates(settings.peer_tls)
@@ -89,13 +90,13 @@ async def agree_on_key(settings: Settings, own: socket.socket) -> bytes:
 
 
 async def _have_none(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:  # noqa: ARG001
-    """Answer that we have no key yet."""
+    """Respond that this server has no key yet."""
     writer.write(b"\0")
     writer.close()
 
 
 class _Asking:
-    """The questions of one server; it reports each obstacle once."""
+    """One server's requests for the key; each distinct failure is logged once."""
 
     def __init__(self, name: str, certificates: FileCertificates) -> None:
         self._name = name
@@ -103,7 +104,7 @@ class _Asking:
         self._reported: set[str] = set()
 
     async def ask(self, addresses: Sequence[Address]) -> bytes | None:
-        """Return the key that another server has, b"" if it has none, None if it doesn't answer."""
+        """Return another server's key; b"" if it has none, None if it does not respond."""
         for address in addresses:
             try:
                 async with asyncio.timeout(PATIENCE):
@@ -129,7 +130,7 @@ class _Asking:
 
 
 class KeyedNode(FrontendNode):
-    """A node that tells its key to other servers that ask for it."""
+    """A node that returns its gossip key to other servers on request."""
 
     async def _drive(self, make: Callable[[Address, float], Any], at: Address) -> None:
         driver = await KeyDriver.start(make, self._on_output, *at)
@@ -139,12 +140,12 @@ class KeyedNode(FrontendNode):
 
 
 class KeyDriver(Driver[Any]):
-    """The driver of gossip, which also answers questions for the key.
+    """The gossip driver, which also serves requests for the key.
 
-    They begin as TLS does, and no message of gossip does.
+    A key request begins with a TLS handshake, which no gossip message does.
 
     Attributes:
-        certificates: Prove who is who; None if nobody may ask.
+        certificates: Authenticate both sides; None if key requests are not accepted.
     """
 
     certificates: Certificates | None = None
@@ -154,7 +155,7 @@ class KeyDriver(Driver[Any]):
         self._sessions: dict[int, TlsStream | None] = {}  # None for gossip
 
     def received(self, stream: int, data: bytes) -> None:
-        """Take the next bytes of a connection."""
+        """Process the next bytes of a connection."""
         if stream not in self._sessions:
             certificates = self.certificates if data[0] == HELLO else None
             self._sessions[stream] = None if certificates is None else certificates.accepting()

@@ -62,16 +62,16 @@ _NO_VERSION_2: Final = (
 
 
 class Server(FrontendServer):
-    """One server of an etcd, for `async with`.
+    """One etcd-compatible server, used as an async context manager.
 
     Args:
-        settings: Its configuration.
-        faults: Faults between it and its clients, for tests.
+        settings: The configuration.
+        faults: Faults to inject between the server and its clients, for tests.
 
     Attributes:
-        settings: The same.
-        node: Its node.
-        addresses: Where it serves clients, once it does.
+        settings: The configuration.
+        node: The server's node.
+        addresses: The client addresses, once the server is listening.
     """
 
     def __init__(self, settings: Settings, faults: Faults | None = None) -> None:
@@ -127,13 +127,13 @@ class Server(FrontendServer):
 
     @property
     def place(self) -> tuple[str, int]:
-        """Where it serves clients first."""
+        """The first address at which the server serves clients."""
         return self.addresses[0]
 
     def _begin_services(
         self, backend: Backend, cluster: Cluster, watching: Watching
     ) -> dict[bytes, Method]:
-        """Begin what goes on by itself; return all methods by their paths."""
+        """Start the services' background tasks; return all methods by path."""
         guard = LeaderGuard(backend)
         self.node.on_change = lambda: self._changed(backend, watching)
         self._begin(cluster.reconcile())
@@ -163,13 +163,13 @@ class Server(FrontendServer):
             self._leaving = asyncio.create_task(self._leave())
 
     async def _leave(self) -> None:
-        """Leave the cluster, as an operator has removed us from it."""
+        """Leave the cluster, because an operator has removed this server."""
         LOGGER.warning("%s: was removed from the cluster, and stops", self.settings.name)
         await self.node.leave()
         self.over.set()
 
     async def _key(self) -> bytes | None:
-        """Return the key of gossip; None without certificates for connections between servers."""
+        """Return the gossip key; None if peer TLS is not configured."""
         if self.settings.peer_tls is None:
             return None
         known = known_key(self.settings.data_dir)
@@ -215,9 +215,9 @@ def _bound(url: Url, flag: str = "listen-client-urls") -> socket.socket:
 
 
 def second_port(url: Url) -> int:
-    """Return the port for the log, a fixed distance from that of gossip; 0 for any that is free.
+    """Return the Raft port, at a fixed offset from the gossip port; 0 selects a free port.
 
-    Who has a firewall between the servers opens both.
+    A firewall between the servers must allow both ports.
     """
     port = url.port + PORT_DISTANCE
     if not 0 < url.port < PORTS_FIXED:
@@ -230,10 +230,10 @@ def second_port(url: Url) -> int:
 
 
 def own_place(url: Url) -> str | None:
-    """Return the address in a URL if others reach us there, for gossip, which has no names.
+    """Return a URL's IP address if peers can reach this server there; gossip cannot use names.
 
-    On a host with several networks it says which one is for the servers. A name may stand for
-    something in front of us, and that passes on no gossip.
+    On a host with several networks, the address selects the network for the servers. A host
+    name may refer to a proxy in front of this server, which would not forward gossip.
     """
     try:
         found = socket.getaddrinfo(*url.address, type=socket.SOCK_STREAM)[0][4]
@@ -249,7 +249,7 @@ def own_place(url: Url) -> str | None:
 
 
 def _announced(urls: Sequence[Url], addresses: Sequence[tuple[str, int]]) -> str:
-    """Return the text of a tag: URLs, with the port that was chosen where they leave that open."""
+    """Return a tag value: the URLs, with the bound port filled in where they leave it open."""
     chosen = iter(addresses)
     texts = [
         url.text if url.port or url.path else f"http://{format_address(next(chosen, url.address))}"

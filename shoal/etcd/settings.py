@@ -1,4 +1,4 @@
-"""A server's settings, checked: what `Server` is made of."""
+"""A server's validated settings, from which a `Server` is built."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _LOG_LEVELS: Final = {"WARN": "WARNING", "DPANIC": "ERROR", "PANIC": "ERROR", "F
 
 @frozen
 class Url:
-    """Where to listen, or to be reached.
+    """A URL to listen at or to advertise.
 
     Attributes:
         text: As it was given.
@@ -66,19 +66,21 @@ class Keepalive:
 
 @frozen(kw_only=True)
 class Settings:
-    """The settings of one server, by the names of etcd's flags.
+    """The settings of one server, named after etcd's flags.
 
     Attributes:
-        initial_cluster: The URL of each founder for other servers, by its name.
-        peer_tls: The files of the authority, the certificate and the key for connections between
-            servers; None for plain ones.
-        is_new: Whether the servers found a cluster, or this one joins one.
+        initial_cluster: The peer URL of each initial member, by name.
+        peer_tls: The CA, certificate and key files for connections between servers; None
+            for unencrypted connections.
+        is_new: Whether the servers bootstrap a new cluster, rather than this one joining
+            one.
         token_renews: Whether each use of a token restarts its `auth_token_ttl`.
-        corrupt_check_time: Seconds between two comparisons of the servers' keys; 0 for none.
+        corrupt_check_time: Seconds between two comparisons of the servers' keys; 0 for
+            none.
         cors: The allowed origins of web pages; empty for all.
         host_whitelist: The allowed `Host` headers of requests without TLS; empty for all.
         warnings: Messages about settings that have no effect, or not their full effect.
-        profile: The pace of gossip.
+        profile: The timing of gossip.
     """
 
     name: str
@@ -125,18 +127,18 @@ class Settings:
 
     @property
     def peer_address(self) -> str:
-        """Where the server listens for others, as `host:port`."""
+        """The address at which the server listens for peers, as `host:port`."""
         return format_address(self.listen_peer_urls[0].address)
 
     @property
     def peers(self) -> list[str]:
-        """Where the other founders are reached."""
+        """The addresses of the other initial members."""
         others = [urls for name, urls in self.initial_cluster.items() if name != self.name]
         return [format_address(url.address) for urls in others for url in urls]
 
     @property
     def founders(self) -> int:
-        """How many servers found the cluster; 0 for a server that joins one."""
+        """The number of servers that bootstrap the cluster; 0 for a server that joins one."""
         return len(self.initial_cluster) if self.is_new else 0
 
 
@@ -144,11 +146,11 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
     """Return the settings of a server.
 
     Args:
-        given: Texts by the names of flags; the others have their defaults.
-        profile: The pace of gossip.
+        given: String values by flag name; other flags have their defaults.
+        profile: The timing of gossip.
 
     Raises:
-        ConfigurationError: One is wrong, or they contradict each other.
+        ConfigurationError: A setting is invalid, or settings contradict each other.
     """
     given, ignored = effective(given)
     texts = {name: setting.default for name, setting in SETTINGS.items()} | given

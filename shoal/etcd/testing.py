@@ -1,4 +1,4 @@
-"""An etcd for tests: a real one, in this process, without a binary or a container."""
+"""A real etcd-compatible server for tests, in this process, without a binary or a container."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from shoal.net.addresses import format_address
 
 
 def server(**flags: Any) -> AbstractContextManager[RunningServer]:
-    """Run an etcd during the block. It is ready when the block begins, and forgets all at its end.
+    """Run a server during the block. It is ready on entry, and its data is discarded on exit.
 
     Args:
         flags: etcd's flags, with `_` for `-`: `quota_backend_bytes=1_000_000`.
 
     Raises:
-        ValueError: A flag is wrong.
+        ValueError: A flag is invalid.
     """
     texts = {name.replace("_", "-"): str(value) for name, value in flags.items()}
 

@@ -1,4 +1,4 @@
-"""A server's node in the ensemble: its addresses, its vote, and the version of the state."""
+"""A server's node in the ensemble: its addresses, voter status and state version."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ class ZookeeperNode(FrontendNode):
         return bool(self.machine.cluster) and 2 * len(elsewhere) > len(participants)
 
     def follow(self, members: dict[str, Member]) -> None:
-        """As the leader, give votes to exactly the participants among `members`."""
+        """As the leader, make exactly the participants among `members` voters."""
 
         def assign(raft_id: str, name: str) -> Assignment:
             known = self.machine.servers.get(raft_id)
@@ -134,7 +134,7 @@ def make_node(settings: Settings, profile: memberlist.Config | str) -> Zookeeper
 
 
 def private_key() -> bytes:
-    """Return a key for a node without peers, so that nobody can bypass ACLs at its ports."""
+    """Return a key for a node without peers, so that its ports cannot be used to bypass ACLs."""
     return secrets.token_bytes(32)
 
 

@@ -117,7 +117,7 @@ class Server(FrontendServer):
 
 
 def _refuse_unimported_data(settings: Settings) -> None:
-    """Raise `CannotStart` if a new server would serve an empty tree beside ZooKeeper's data."""
+    """Raise `CannotStart` if a new server would serve an empty tree despite ZooKeeper data."""
     if settings.state_directory.exists():
         return
     for directory in filter(None, (settings.directory, settings.log_directory)):

@@ -1,4 +1,4 @@
-"""A ZooKeeper for tests: a real one, in this process, without a JVM."""
+"""A real ZooKeeper-compatible server for tests, in this process, without a JVM."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from shoal.zookeeper.settings import make_settings
 
 
 def server(**keys: Any) -> AbstractContextManager[RunningServer]:
-    """Run a ZooKeeper during the block. It forgets all at its end.
+    """Run a server during the block. Its data is discarded on exit.
 
     Args:
-        keys: Those of `zoo.cfg`: `tickTime=100`.
+        keys: Settings of `zoo.cfg`, such as `tickTime=100`.
 
     Raises:
-        ConfigurationError: A key is wrong.
+        ConfigurationError: A setting is invalid.
     """
 
     def make(directory: Path, address: Address, faults: Faults) -> Server:

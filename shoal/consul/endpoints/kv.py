@@ -72,7 +72,7 @@ async def delete(agent: Agent, request: Request) -> Response:
 
 
 def _check_conflict(request: Request, *options: str) -> None:
-    """Refuse a request with more than one of some options."""
+    """Reject a request with more than one of several mutually exclusive options."""
     given = [name for name in sorted(options) if request.has(name)]
     if len(given) > 1:
         text = "&".join(f"{name}={request.get(name)}" for name in given)

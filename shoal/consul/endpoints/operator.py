@@ -1,4 +1,4 @@
-"""`/v1/operator/`: Raft's servers, autopilot, and the keys of gossip."""
+"""`/v1/operator/`: the Raft configuration, autopilot, and the gossip keyring."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ async def _need(agent: Agent, request: Request, level: Level) -> None:
 
 @route("GET", "/v1/operator/raft/configuration")
 async def raft_configuration(agent: Agent, request: Request) -> Response:
-    """List the servers that take part in Raft."""
+    """List the servers in the Raft configuration."""
     await agent.datacenters.check(request.datacenter)
     await _need(agent, request, READ)
     known = await consensus(agent, request.datacenter)
@@ -61,7 +61,7 @@ async def raft_configuration(agent: Agent, request: Request) -> Response:
 
 @route("DELETE", "/v1/operator/raft/peer")
 async def remove_peer(agent: Agent, request: Request) -> Response:
-    """Remove a server from Raft that will not come back."""
+    """Remove a permanently failed server from the Raft configuration."""
     id_, address = request.get("id"), request.get("address")
     if not id_ and not address:
         ways = "either ?id with the server's ID or ?address with IP:port of peer to remove"
@@ -193,7 +193,7 @@ _KEY: Final = Shape("keyringArgs", {"Key": TEXT})
 
 
 async def _keyring(agent: Agent, request: Request, change: KeyChange | None) -> Response:
-    """Answer with the keys of all members, or with `change` change a key of all members."""
+    """List the gossip keys of all members or, with `change`, change a key on all members."""
     relays, local = request.get("relay-factor"), request.get("local-only")
     if relays and not re.fullmatch(r"[-+]?[0-9]+", relays):
         reason = f'strconv.Atoi: parsing "{relays}": invalid syntax'
@@ -267,7 +267,7 @@ async def install_key(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/operator/keyring")
 async def use_key(agent: Agent, request: Request) -> Response:
-    """Make an installed key the primary one, with which members encrypt."""
+    """Make an installed key the primary key, which members use for encryption."""
     return await _keyring(agent, request, KeyChange.USE)
 
 

@@ -104,7 +104,7 @@ async def create(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/query/")
 async def get(agent: Agent, request: Request) -> Response:
-    """Return a list with a query."""
+    """Return a list that contains one query."""
     reply = await agent.read(request, queries.query, request.rest)
     return json_of(_found(reply), headers=reply.all_headers)
 
@@ -135,7 +135,7 @@ def _meta(reply: Reply) -> dict[str, Any]:
 
 @route("GET", "/v1/query/*/execute")
 async def execute(agent: Agent, request: Request) -> Response:
-    """Execute a query: return the instances that it finds, if need be in other datacenters."""
+    """Execute a query and return the matching instances, failing over to other datacenters."""
     limit = request.get("limit")
     if limit and not re.fullmatch(r"[-+]?[0-9]+", limit):
         refuse(500, f'Bad limit: strconv.Atoi: parsing "{limit}": invalid syntax')

@@ -80,7 +80,7 @@ async def renew(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/session/info/")
 async def info(agent: Agent, request: Request) -> Response:
-    """Return a list with a session."""
+    """Return a list that contains one session."""
     reply = await agent.read(request, sessions.info, request.named("Missing session"))
     return json_of(reply.value, headers=reply.headers)
 

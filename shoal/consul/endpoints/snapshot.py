@@ -39,7 +39,7 @@ async def save(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/snapshot")
 async def restore(agent: Agent, request: Request) -> Response:
-    """Replace the whole state by that of a snapshot; `web.server` has checked the right to it."""
+    """Replace the whole state with a snapshot; `web.server` has checked the permission."""
     try:
         _, data = await asyncio.to_thread(unpack, request.body)
     except BadArchive as error:

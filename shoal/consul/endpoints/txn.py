@@ -50,7 +50,7 @@ def _operations(value: Any) -> list[dict[str, Any]]:
 
 @route("PUT", "/v1/txn")
 async def txn(agent: Agent, request: Request) -> Response:
-    """Run a transaction; if it changes nothing, as a read."""
+    """Run a transaction; a read-only transaction is executed as a read."""
     steps = _steps(agent, request)
     if len(steps) > OPERATIONS_MAX:
         count = f"({len(steps)} > {OPERATIONS_MAX})"

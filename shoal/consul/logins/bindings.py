@@ -1,6 +1,6 @@
-"""Binding rules: which roles and identities a login brings, by what is known of its owner.
+"""Binding rules: they map the identity of a login to roles and ACL identities.
 
-Source: Consul's documentation of binding rules; what version 1.7.3 answers.
+Source: Consul's documentation of binding rules; the responses of version 1.7.3.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ _VARIABLE: Final = re.compile(r"\$\$\{|\$\{\s*([^{}]*?)\s*\}")
 
 @frozen
 class Identity:
-    """What an auth method tells of the owner of a token.
+    """The identity that an auth method reports for the owner of a bearer token.
 
     Attributes:
-        fields: For selectors, as `FIELDS` has them.
-        variables: For the names that rules bring, such as "value.nomad_service".
+        fields: The values for selectors, as `FIELDS` defines them.
+        variables: The values for bind names, such as "value.nomad_service".
     """
 
     fields: Mapping[str, Any]
@@ -65,7 +65,7 @@ def fill(template: str, variables: Mapping[str, str]) -> str:
 
 
 def check_rule(rule: Mapping[str, Any], kind: str, variables: Iterable[str]) -> None:
-    """Refuse a binding rule that can't work.
+    """Reject an invalid binding rule.
 
     Args:
         rule: The rule.
@@ -73,7 +73,7 @@ def check_rule(rule: Mapping[str, Any], kind: str, variables: Iterable[str]) -> 
         variables: The names of the method's variables.
 
     Raises:
-        ConsulError: It is wrong.
+        ConsulError: The rule is invalid.
     """
     bind_type, bind_name = rule["BindType"], rule["BindName"]
     if not bind_type:
@@ -98,16 +98,16 @@ def check_rule(rule: Mapping[str, Any], kind: str, variables: Iterable[str]) -> 
 def bind(
     rules: Iterable[Mapping[str, Any]], kind: str, identity: Identity, datacenter: str
 ) -> dict[str, Any]:
-    """Return the links of a new token by the rules that match.
+    """Return the roles and identities that the matching rules grant to a new token.
 
     Args:
         rules: The rules of the auth method.
-        kind: Its type.
-        identity: The owner of the token that was shown.
-        datacenter: Our datacenter, where identities of nodes hold.
+        kind: The type of the auth method.
+        identity: The owner of the bearer token.
+        datacenter: The local datacenter, in which node identities are valid.
 
     Raises:
-        ConsulError: A rule brings a wrong name.
+        ConsulError: A rule produces an invalid name.
     """
     links: dict[str, Any] = {"Roles": [], "ServiceIdentities": [], "NodeIdentities": []}
     for rule in rules:

@@ -1,4 +1,4 @@
-"""Requests to the servers that issue tokens, which an operator has named in an auth method."""
+"""Requests to the token issuers that an operator has configured in auth methods."""
 
 from __future__ import annotations
 
@@ -33,16 +33,16 @@ async def fetch(
     token: str = "",
     body: Any = None,
 ) -> Any:
-    """Return the JSON that a server answers.
+    """Send a request, and return the decoded JSON response.
 
     Args:
-        url: The address.
-        authority: The CA of the server's certificate, in PEM; "" for those of the system.
-        token: Our own token there.
-        body: What to send, as JSON; None for a GET.
+        url: The URL.
+        authority: The CA of the server's certificate, in PEM; "" for the system's CAs.
+        token: The bearer token that authenticates this request.
+        body: The value to send as JSON; None for a GET request.
 
     Raises:
-        ConsulError: It doesn't answer, or not with JSON.
+        ConsulError: The server does not respond, or the response is not JSON.
     """
     if urlsplit(url).scheme not in {"http", "https"}:
         raise ConsulError(500, f"not an address of HTTP: {url}")
@@ -72,10 +72,10 @@ async def fetch(
 
 
 class KeySets:
-    """The public keys of issuers, by their addresses and the CA of their certificates."""
+    """A cache of issuers' public keys, by URL and CA."""
 
     def __init__(self) -> None:
-        # When an issuer was asked, when it last answered, and its keys by their names.
+        # The time of the last request, the time of the last response, and the keys by ID.
         self._known: dict[tuple[str, ...], tuple[float, float, dict[str, Any]]] = {}
         self._locks: defaultdict[tuple[str, ...], asyncio.Lock] = defaultdict(asyncio.Lock)
 
@@ -83,7 +83,8 @@ class KeySets:
         """Return the keys that may have signed a token.
 
         Raises:
-            ConsulError: The issuer doesn't tell them, or the token is malformed.
+            ConsulError: The keys cannot be fetched from the issuer, or the token is
+                malformed.
         """
         if settings.keys:
             return list(settings.keys)
@@ -97,7 +98,8 @@ class KeySets:
             now = time.monotonic()
             if now > known_at + KEPT:
                 found = {}
-            # Anybody may try to log in, so an issuer has a pause, also one that fails.
+            # Anyone can attempt a login, so rate-limit requests to an issuer, even a
+            # failing one.
             if (not found or (name and name not in found)) and now > asked_at + PAUSE:
                 self._known[place] = now, known_at, found
                 found = await fetch_keys(settings)
@@ -108,10 +110,10 @@ class KeySets:
 
 
 async def fetch_keys(settings: Settings) -> dict[str, Any]:
-    """Return an issuer's present keys by their names.
+    """Return an issuer's current keys by key ID.
 
     Raises:
-        ConsulError: It doesn't tell them.
+        ConsulError: The keys cannot be fetched.
     """
     url = settings.keys_url
     if settings.discovery_url:

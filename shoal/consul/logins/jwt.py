@@ -1,4 +1,4 @@
-"""Auth methods of type `jwt`. Signatures, algorithms, audiences, issuers and times are PyJWT's.
+"""Auth methods of type `jwt`. PyJWT checks signatures, algorithms, audiences, issuers and times.
 
 Source: Consul's documentation of the method; RFC 7519.
 """
@@ -48,20 +48,21 @@ CONFIG: Final = Shape(
 
 @frozen
 class Settings:
-    """The settings of a method.
+    """The settings of a `jwt` auth method.
 
     Attributes:
         keys: The public keys, in PEM.
-        keys_url: The address of a set of public keys, instead of `keys`.
-        discovery_url: The address of an issuer that tells that address, instead of both.
-        authority: The CA of that server's certificate, in PEM; "" for those of the system.
+        keys_url: The URL of a JSON Web Key Set, instead of `keys`.
+        discovery_url: The issuer's OIDC discovery URL, instead of `keys` or `keys_url`.
+        authority: The CA of that server's certificate, in PEM; "" for the system's CAs.
         algorithms: The allowed algorithms.
-        audiences: The allowed audiences; any of them suffices.
+        audiences: The allowed audiences; any one of them suffices.
         issuer: The issuer; "" for any.
-        claims: The claims that become attributes, and the names of those.
-        lists: The same for claims that are lists.
-        expiration_leeway: Seconds that a token without an expiration is valid.
-        start_leeway: Seconds before its expiration from which a token without another time is.
+        claims: Maps claims to the names of the attributes that they become.
+        lists: Maps list claims to the names of the attributes that they become.
+        expiration_leeway: Seconds for which a token without an expiration time is valid.
+        start_leeway: Seconds for which a token with only an expiration time is valid before
+            it.
         skew: Seconds by which clocks may differ.
     """
 
@@ -83,7 +84,7 @@ def read_settings(config: dict[str, Any]) -> Settings:
     """Return the settings in a method's `Config`.
 
     Raises:
-        ValueError: They are wrong.
+        ValueError: The settings are invalid.
     """
     given = CONFIG.read(config) or {}
     keys, url = given.get("JWTValidationPubKeys", []), given.get("JWKSURL", "")
@@ -117,7 +118,7 @@ def read_settings(config: dict[str, Any]) -> Settings:
 
 
 def _leeway(nanoseconds: int, default: float) -> float:
-    """Return a leeway in seconds; for Consul 0 is the default, and less than 0 is none."""
+    """Return a leeway in seconds; as in Consul, 0 selects the default and a negative value none."""
     return default if nanoseconds == 0 else max(0.0, nanoseconds / SECOND)
 
 
@@ -126,11 +127,11 @@ def verify(token: str, keys: Iterable[Any], settings: Settings) -> dict[str, Any
 
     Args:
         token: The token.
-        keys: Public keys, in PEM or as PyJWT has them.
-        settings: What has to hold.
+        keys: Public keys, in PEM or as PyJWT objects.
+        settings: The conditions that the token must meet.
 
     Raises:
-        ConsulError: It is not valid, or not now.
+        ConsulError: The token is invalid, has expired, or is not valid yet.
     """
     wrong: Exception = ValueError("no known key successfully validated the token signature")
     for key in keys:
@@ -154,7 +155,7 @@ def verify(token: str, keys: Iterable[Any], settings: Settings) -> dict[str, Any
 
 
 def _check_times(claims: dict[str, Any], settings: Settings) -> None:
-    """Refuse a token without any time, and judge one without some of them by the others."""
+    """Reject a token without any time claim; derive missing time claims from the others."""
     begin = max(float(claims.get(name, 0)) for name in ("nbf", "iat"))
     end, now = float(claims.get("exp", 0)), time.time()
     if not begin and not end:
@@ -166,10 +167,10 @@ def _check_times(claims: dict[str, Any], settings: Settings) -> None:
 
 
 def identity_of(claims: dict[str, Any], settings: Settings) -> Identity:
-    """Return what binding rules may know of a token's owner.
+    """Return the identity of a token's owner, for binding rules.
 
     Raises:
-        ConsulError: A claim is not what the settings say.
+        ConsulError: A claim does not have the type that the settings require.
     """
     values = {
         name: _text(claim, value)

@@ -1,4 +1,4 @@
-"""Auth methods of type `kubernetes`: the cluster itself says whose token it is.
+"""Auth methods of type `kubernetes`: the Kubernetes API server identifies a token's owner.
 
 Source: Consul's documentation of the method; the TokenReview and ServiceAccount of Kubernetes' API.
 """
@@ -33,10 +33,10 @@ SERVICE_NAME: Final = "consul.hashicorp.com/service-name"
 
 
 def check_config(config: dict[str, Any]) -> None:
-    """Refuse wrong settings.
+    """Validate the settings of a `kubernetes` auth method.
 
     Raises:
-        ValueError: They are wrong.
+        ValueError: The settings are invalid.
     """
     given = CONFIG.read(config) or {}
     for name in ("Host", "CACert", "ServiceAccountJWT"):
@@ -53,10 +53,10 @@ def check_config(config: dict[str, Any]) -> None:
 
 
 async def verify(token: str, config: dict[str, Any]) -> Identity:
-    """Return what is known of the service account whose token it is.
+    """Return the identity of the service account that owns a token.
 
     Raises:
-        ConsulError: The cluster doesn't know it, or doesn't answer.
+        ConsulError: The Kubernetes API server does not know the token, or does not respond.
     """
     try:
         jwt.decode(token, options={"verify_signature": False})  # the cluster does that

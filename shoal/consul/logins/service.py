@@ -1,7 +1,7 @@
-"""A login at a server: from the token of somebody else to a token of Consul.
+"""The login service, which exchanges a bearer token for a Consul token.
 
-Only servers do it, as they know the settings of auth methods, and may create tokens. Other agents
-pass a login on to one of them.
+Only servers run it, because they have the auth method settings and may create tokens.
+Client agents forward logins to a server.
 """
 
 from __future__ import annotations
@@ -36,12 +36,12 @@ TOKEN_MAX: Final = 1 << 16
 
 
 class LoginService:
-    """Logs programs in.
+    """Handles logins on one server.
 
     Args:
-        datacenter: The name of our datacenter.
+        datacenter: The name of the local datacenter.
         link: The connection to the state.
-        node: Our server, whose copy of the state has the secret of the servers' own token.
+        node: The local server, whose replica has the secret of the servers' own token.
     """
 
     def __init__(self, datacenter: str, link: StateClient, node: ConsulNode) -> None:
@@ -51,12 +51,12 @@ class LoginService:
         self._keys = KeySets()
 
     async def log_in(self, method: str, token: str, meta: dict[str, str]) -> Record:
-        """Return a new token of Consul.
+        """Return a new Consul token.
 
         Args:
             method: The name of the auth method.
-            token: The token to show to it.
-            meta: What to note in the description of the new token.
+            token: The bearer token to present to the auth method.
+            meta: Metadata for the description of the new token.
 
         Raises:
             ConsulError: The method is unknown, the token is not valid, or no rule matches.
@@ -79,7 +79,7 @@ class LoginService:
         return await self._link.write(secret, auth_methods.log_in, method, fields | links)
 
     def wrap_relay(self, others: Relay | None) -> Relay:
-        """Return a relay for the logins at other agents, and what else they pass on to `others`."""
+        """Return a relay that handles forwarded logins, and passes other requests to `others`."""
 
         async def answer(data: bytes) -> Answer:
             try:
@@ -112,7 +112,7 @@ class LoginService:
         except ConsulError as error:
             if error.status != 500:
                 raise
-            # Who is not known yet need not know the issuer's address.
+            # Do not reveal the issuer's address to an unauthenticated client.
             LOGGER.warning("a login by %s failed: %s", method["Name"], error.text)
             raise ConsulError(500, "the issuer of these tokens does not answer") from None
 
@@ -127,10 +127,10 @@ def encode_login(method: str, token: str, meta: dict[str, str]) -> bytes:
 
 
 async def check_method(method: Record) -> None:
-    """Refuse an auth method that can't work; ask its issuer for the keys.
+    """Validate an auth method, which includes fetching its issuer's keys.
 
     Raises:
-        ConsulError: It is wrong, or the issuer doesn't answer.
+        ConsulError: The auth method is invalid, or the issuer does not respond.
     """
     if method["Type"] not in FIELDS:
         raise invalid(f"Type should be one of: [{' '.join(FIELDS)}]")
@@ -155,5 +155,5 @@ def variables_of(method: Record) -> Iterable[str]:
 
 
 def invalid(reason: str) -> ConsulError:
-    """Return the refusal of an auth method."""
+    """Return the error for an invalid auth method."""
     return ConsulError(500, f"Invalid Auth Method: {reason}")

@@ -38,7 +38,7 @@ _HEADERS: Final = {
 
 @cache
 def _contents() -> dict[str, Response]:
-    """Return the answers with the files, by path."""
+    """Return the response for each file, by path."""
     found = {
         f"{PATH}{file.relative_to(_FILES).as_posix()}": Response(
             body=file.read_bytes(), kind=_KINDS[file.suffix], headers=_HEADERS
@@ -49,7 +49,7 @@ def _contents() -> dict[str, Response]:
 
 
 def answer(path: str, method: str) -> Response:
-    """Return the answer with the file of a path below `/ui/`."""
+    """Return the response with the file for a path below `/ui/`."""
     if method not in {"GET", "HEAD"}:
         return empty(405, headers={"Allow": "GET,HEAD"})
     return _contents().get(path) or empty(404)

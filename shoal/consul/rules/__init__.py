@@ -1,1 +1,1 @@
-"""Rules over plain values: no state, no time, no network."""
+"""Pure functions on plain values: no state, clock or network."""

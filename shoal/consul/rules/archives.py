@@ -38,7 +38,8 @@ def pack(meta: dict[str, Any], state: bytes) -> bytes:
             info.size, info.mode = len(data), 0o600
             archive.addfile(info, io.BytesIO(data))
         size = archive.offset
-    # An archive ends with two empty blocks; Consul's commands refuse more, which `tarfile` adds.
+    # An archive ends with two empty blocks. `tarfile` adds more, which Consul's commands
+    # reject.
     return gzip.compress(buffer.getvalue()[: size + 2 * tarfile.BLOCKSIZE], 1)
 
 
@@ -75,7 +76,7 @@ def unpack(data: bytes) -> tuple[dict[str, Any], bytes]:
 
 
 def _check_sums(files: dict[str, bytes]) -> None:
-    """Refuse an archive whose files don't match its checksums."""
+    """Reject an archive whose files do not match its checksums."""
     sums: dict[str, str] = {}
     for line in files[_SUMS].decode(errors="replace").splitlines():
         digest, _, name = line.partition("  ")

@@ -1,4 +1,4 @@
-"""The settings of autopilot in an agent's files, which a new cluster begins with."""
+"""The autopilot settings in configuration files, which are a new cluster's initial settings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rules for results of checks: when a state changes, and how much of an output is kept.
+"""Rules for check results: when the status changes, and how much output is kept.
 
 Source: Consul agent/checks/check.go (StatusHandler), agent/agent.go (reapServices).
 """
@@ -66,7 +66,7 @@ class Streak:
 
 
 class Tail:
-    """Keeps only the end of an output, to limit its memory.
+    """Keeps only the end of an output, to bound memory use.
 
     Args:
         size: Bytes that are kept.
@@ -89,7 +89,7 @@ class Tail:
 
     @property
     def report(self) -> str:
-        """`text`, after a line with the size of the whole output if some of it was dropped."""
+        """`text`, preceded by a line with the total output size if the output was truncated."""
         if self.total <= self._size:
             return self.text
         return f"Captured {self._size} of {self.total} bytes\n...\n{self.text}"
@@ -111,7 +111,7 @@ def output_max(definition: Mapping[str, Any], limit: int = 0) -> int:
 
 
 def aliased(checks: Iterable[Mapping[str, Any]]) -> Result:
-    """Return the result of an alias check: that of the worst of `checks`."""
+    """Return the result of an alias check: the worst result among `checks`."""
     worst = max(checks, key=lambda check: ORDER.index(check["Status"]), default=None)
     if worst is None or worst["Status"] == PASSING:
         return Result(PASSING, "All checks passing.")

@@ -90,7 +90,7 @@ _CHECK_TYPE: Final = Shape("CheckType", _CHECK, aliases=_aliases(_CHECK) | _ARGU
 
 
 def _check_type(value: Any, field: str) -> Definition:
-    """Read a check within a service: it may repeat whose it is, which changes nothing."""
+    """Read a check inside a service definition; a repeated reference to the service is ignored."""
     check = _CHECK_TYPE(value, field)
     return {name: part for name, part in check.items() if name not in _OWN}
 
@@ -121,7 +121,7 @@ SERVICE: Final = Shape("structs.Alias", _SERVICE_FIELDS, aliases=_aliases(_SERVI
 
 
 class Invalid(ValueError):
-    """A definition can't be used; the message is Consul's."""
+    """A definition is invalid; the message is Consul's."""
 
 
 # --- services
@@ -164,7 +164,7 @@ def read_service(definition: Definition) -> tuple[Definition, list[Definition]]:
 
 
 def read_weights(weights: Definition | None) -> Definition:
-    """Return a service's weights in DNS: while its checks pass, and while one warns.
+    """Return a service's DNS weights for the passing and warning states.
 
     Raises:
         Invalid: A weight is out of range.
@@ -184,12 +184,12 @@ def read_weights(weights: Definition | None) -> Definition:
 def check_meta(
     meta: Mapping[str, str], what: str = "Service Meta", *, may_be_consuls: bool = True
 ) -> None:
-    """Refuse metadata with too many pairs, or with a wrong one.
+    """Reject metadata with too many pairs, or with an invalid pair.
 
     Args:
         meta: The pairs.
-        what: What the error calls the pairs.
-        may_be_consuls: Whether keys may begin with "consul-", as Consul's own do.
+        what: The name of the metadata in error messages.
+        may_be_consuls: Whether keys may begin with the reserved prefix "consul-".
 
     Raises:
         Invalid: There are too many pairs, or one has a wrong key or value.
@@ -215,7 +215,7 @@ def check_meta(
 
 
 def _tagged_addresses(given: Definition | None, address: str, port: int) -> Definition | None:
-    """Return the given addresses by their tags, with the LAN and WAN ones of the service's own."""
+    """Return the tagged addresses, with LAN and WAN entries for the service's own address."""
     addresses = {
         tag: {"Address": tagged.get("Address", ""), "Port": tagged.get("Port", 0)}
         for tag, tagged in (given or {}).items()
@@ -234,10 +234,10 @@ def _tagged_addresses(given: Definition | None, address: str, port: int) -> Defi
 
 
 def validate_check(check: Definition) -> None:
-    """Refuse a check whose fields contradict each other.
+    """Reject a check whose fields contradict each other.
 
     Raises:
-        Invalid: They do.
+        Invalid: The fields contradict each other.
     """
     interval, ttl = check.get("Interval", 0), check.get("TTL", 0)
     is_run = any(check.get(name) for name in ("ScriptArgs", "HTTP", "TCP", "GRPC", "H2PING"))

@@ -1,7 +1,7 @@
-"""Which records answer a question, given what the catalog found.
+"""Builds the DNS records for a question from the results of a catalog lookup.
 
-An address may itself be a name. The caller looks such names up before, and passes their records in
-`known`, by name.
+An address may itself be a host name. The caller resolves such names beforehand, and passes
+their records in `known`, keyed by name.
 """
 
 from __future__ import annotations
@@ -39,11 +39,11 @@ class Answer:
 
     Attributes:
         code: "NOERROR", "NXDOMAIN", "SERVFAIL", "REFUSED" or "NOTIMP".
-        records: The records that were asked for.
-        authority: Records that name the servers for our domain.
-        additional: Records that the client would ask for next.
-        is_ours: Whether we are the authority for the name.
-        for_subnet: Whether another part of the network would get another answer.
+        records: The records of the answer section.
+        authority: Records that name the servers for the Consul domain.
+        additional: Records that the client would query next.
+        is_ours: Whether the answer is authoritative.
+        for_subnet: Whether the answer depends on the client's subnet.
     """
 
     code: str = "NOERROR"
@@ -86,7 +86,7 @@ def node_answer(
 def meta_records(name: str, ttl: int, node: Mapping[str, Any]) -> Iterator[Record]:
     """Yield a node's `Meta` as text: `key=value`, or the value alone for keys with "rfc1035-".
 
-    The pairs that users wrote come first, as an answer may be cut.
+    User-defined pairs come first, because the answer may be truncated.
     """
     pairs = (node.get("Meta") or {}).items()
     for key, value in sorted(pairs, key=lambda pair: pair[0].startswith("consul-")):
@@ -148,8 +148,8 @@ def service_answer(
 ) -> Answer:
     """Return the answer with the addresses of a service's instances.
 
-    An alias is the answer only where there is no address, and it is a single one: a name that has
-    an alias has no other records (RFC 1034, 3.6.2).
+    A CNAME is returned only if there is no address, and then only one: a name that has a
+    CNAME has no other records (RFC 1034, 3.6.2).
     """
     if kind == "SRV":
         return _srv_answer(config, question, ttl, instances, known)
@@ -228,7 +228,7 @@ def address_answer(config: DnsConfig, question: str, kind: str, address: str) ->
 
 
 def soa_record(config: DnsConfig, serial: int) -> Record:
-    """Return the SOA record of our domain; its TTL is also that of the answer "no such name"."""
+    """Return the SOA record of the Consul domain; its TTL also applies to negative answers."""
     soa, domain = config.soa, config.domain
     figures = serial, soa.refresh, soa.retry, soa.expire, soa.min_ttl
     data = f"ns.{domain}", f"hostmaster.{domain}", *figures

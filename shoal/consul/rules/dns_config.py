@@ -1,4 +1,4 @@
-"""The settings of DNS: `dns_config` in an agent's configuration."""
+"""The DNS settings: `dns_config` in an agent's configuration."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from shoal.parsing.durations import SECOND, parse_duration
 
 @frozen(kw_only=True)
 class Soa:
-    """The figures of the SOA record, in seconds."""
+    """The timers of the SOA record, in seconds."""
 
     refresh: int = 3600
     retry: int = 600
@@ -22,21 +22,23 @@ class Soa:
 
 @frozen(kw_only=True)
 class DnsConfig:
-    """The settings of DNS.
+    """The DNS settings.
 
     Attributes:
-        domain: The domain of all our names.
+        domain: The Consul domain.
         node_ttl: Seconds for which clients may cache answers about nodes.
-        service_ttl: The same for services, by `NAME`, `PREFIX*` or `*`.
-        only_passing: Whether instances with a warning are left out, too.
-        enable_truncate: Whether the flag TC is set in an answer that was cut.
-        udp_answer_limit: Records in an answer over UDP to a client without EDNS.
-        a_record_limit: Addresses in any answer; 0 for all.
+        service_ttl: The TTL of answers about services, by `NAME`, `PREFIX*` or `*`.
+        only_passing: Whether instances with a warning are also omitted.
+        enable_truncate: Whether the TC flag is set in a truncated answer.
+        udp_answer_limit: The maximum number of records in a UDP answer to a client without
+            EDNS.
+        a_record_limit: The maximum number of addresses in any answer; 0 for no limit.
         disable_compression: Whether repeated names are written in full.
-        enable_additional_node_meta_txt: Whether answers about nodes also contain their `Meta`.
-        allow_stale: Whether any server may answer, even if its state is old.
-        recursor_timeout: Seconds to wait for another server.
-        soa: The figures of the SOA record.
+        enable_additional_node_meta_txt: Whether answers about nodes also contain their
+            `Meta`.
+        allow_stale: Whether any server may answer, even if its state is stale.
+        recursor_timeout: Seconds to wait for a recursor.
+        soa: The timers of the SOA record.
     """
 
     domain: str = "consul."

@@ -18,7 +18,7 @@ from attrs import frozen
 
 
 class Kind(Enum):
-    """The kind of thing that a name asks for."""
+    """The kind of record that a name refers to."""
 
     NODE = auto()
     SERVICE = auto()
@@ -31,7 +31,7 @@ class Kind(Enum):
 
 @frozen
 class Target:
-    """The thing that a name asks for.
+    """The node, service, query or address that a name refers to.
 
     Attributes:
         kind: The kind of thing.
@@ -77,7 +77,7 @@ def read_name(name: str, domains: Iterable[str], *, is_srv: bool) -> Target:
 
 
 def _read_labels(labels: list[str], *, is_srv: bool) -> Target:
-    """Return the thing that the labels before the domain ask for."""
+    """Return the target that the labels before the domain refer to."""
     for at in reversed(range(len(labels))):
         if (kind := _KINDS.get(labels[at])) is not None:
             parts, rest = labels[:at], labels[at + 1 :]

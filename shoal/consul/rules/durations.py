@@ -1,4 +1,4 @@
-"""The former place of `shoal.parsing.durations`."""
+"""Compatibility alias for `shoal.parsing.durations`."""
 
 from shoal.parsing.durations import SECOND, format_duration, parse_duration
 

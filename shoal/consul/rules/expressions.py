@@ -1,4 +1,4 @@
-"""Regular expressions of users, run by RE2 as in Consul: no expression can run for ever."""
+"""User-supplied regular expressions, run by RE2 as in Consul, so that matching time is bounded."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _OPTIONS.max_mem = 1 << 20
 
 
 class BadExpression(ValueError):
-    """A text is not a regular expression; the message is Go's."""
+    """A string is not a valid regular expression; the message is Go's."""
 
 
 @lru_cache(256)

@@ -60,7 +60,7 @@ _FALSE_WITHOUT_KEY: Final = ("==", "in", "is not empty")
 
 
 class FilterError(ValueError):
-    """An expression is wrong, or does not fit the fields."""
+    """An expression is invalid, or does not match the available fields."""
 
 
 def compile_filter(expression: str, fields: Fields) -> Test:
@@ -112,7 +112,7 @@ class _Parser:
         return tests[0] if len(tests) == 1 else lambda value: any(test(value) for test in tests)
 
     def end(self) -> None:
-        """Refuse any text after the expression."""
+        """Reject any text after the expression."""
         if self._next < len(self._tokens):
             raise self._error()
 
@@ -213,7 +213,7 @@ class _Parser:
         return FilterError(f"1:{at + 1} ({at}): no match found")
 
     def _test(self, operator: str, selector: list[str], value: str) -> Test:
-        """Return the test of a record: that of the value which a selector finds in it."""
+        """Return a predicate that tests the value that a selector finds in a record."""
         name = ".".join(selector)
         kind, steps = _resolve(self._fields, selector)
         if operator not in _operators(kind):

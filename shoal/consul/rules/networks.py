@@ -1,4 +1,4 @@
-"""Networks whose members may do something."""
+"""Allowlists of IP networks."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Networks:
         self._networks = [ip_network(text) for text in texts]
 
     def has(self, host: str) -> bool:
-        """Return whether an IP address is in one of them; what is no address is in none."""
+        """Return whether an IP address is in one of the networks; an invalid address is in none."""
         if not self._networks:
             return True
         try:

@@ -1,6 +1,6 @@
-"""Snapshots of HashiCorp's Consul: the records that another cluster can take over.
+"""Reads the importable records of HashiCorp Consul snapshots.
 
-After a header comes each record: a byte with its type, and the record in MessagePack.
+A header is followed by the records, each a type byte and a MessagePack value.
 
 Source: Consul agent/consul/fsm/{snapshot,snapshot_oss}.go, agent/structs/structs.go.
 """
@@ -29,7 +29,7 @@ _HEADER: Final = b"\x81\xa9LastIndex"
 
 
 def is_original(state: bytes) -> bool:
-    """Return whether a snapshot is of HashiCorp's Consul."""
+    """Return whether a snapshot was written by HashiCorp Consul."""
     return state.startswith(_HEADER)
 
 

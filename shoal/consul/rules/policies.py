@@ -1,7 +1,7 @@
-"""The rules of Consul's access control: read from text, with Consul's errors.
+"""Parses Consul's ACL rules, with Consul's error messages.
 
-Unknown resources are ignored, as in Consul; `kvstore` itself refuses them. Capitals make no
-difference, except in labels.
+Unknown resources are ignored, as in Consul, although `kvstore` itself rejects them. Rules
+are case-insensitive, except for labels.
 
 Source: Consul acl/policy.go, acl/policy_authorizer.go.
 """
@@ -18,11 +18,11 @@ from kvstore.errors import RulesError
 
 
 class BadRules(ValueError):
-    """A text can't be read as rules; the message is Consul's."""
+    """The rules cannot be parsed; the message is Consul's."""
 
 
 class GrantsNothing(BadRules):
-    """A rule that Consul refuses, and that earlier releases let pass, though it grants nothing."""
+    """A rule that grants nothing, which Consul rejects but earlier releases of Shoal accepted."""
 
 
 _LEVELS: Final = {level.name.lower(): level for level in Level}
@@ -92,7 +92,7 @@ def read_rules(
 
 
 def _check_intentions(form: str, labels: tuple[Item, ...]) -> None:
-    """Refuse a service's rule whose right to intentions has an unknown level."""
+    """Reject a service rule whose `intentions` permission has an unknown level."""
     for label in labels:
         given = {item.name.lower(): item.value for item in fields(label.value) or ()}
         word, level = given.get("intentions", ""), _level(given.get("intentions"), capitals=True)

@@ -84,7 +84,7 @@ _DURATIONS: Final = ("Interval", "Timeout", "DeregisterCriticalServiceAfter", "T
 
 
 def definition(value: Any, field: str) -> dict[str, Any]:
-    """Read the definition of a check, without its empty fields, as Consul's answers omit them."""
+    """Read a check definition, dropping empty fields as Consul's responses do."""
     given = _DEFINITION(value, field)
     for name in _DURATIONS[:3]:
         longer = given.pop(f"{name}Duration", 0)

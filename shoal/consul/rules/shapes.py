@@ -1,7 +1,8 @@
-"""Reads JSON into records as Go does: names in any case, no unknown fields, the right types.
+"""Decodes JSON into records as Go does: case-insensitive names, no unknown fields, strict types.
 
-A `Shape` has the kind of each field that a record may have. A record is read in the order of its
-shape, so that equal records have equal bytes in the log. Fields that are missing stay missing.
+A `Shape` defines the kind of each field that a record may have. Fields are read in the
+order of the shape, so that equal records have equal bytes in the log. Missing fields stay
+missing.
 """
 
 from __future__ import annotations
@@ -105,7 +106,7 @@ def _wrong(value: Any, field: str, go_type: str) -> Malformed:
 
 
 def text(value: Any, field: str) -> str:
-    """Read a text; halves of characters, which only JSON can write, are replaced as Go does."""
+    """Read a string; unpaired surrogates from JSON escapes are replaced, as in Go."""
     if not isinstance(value, str):
         raise _wrong(value, field, "string")
     if value.isascii():
@@ -124,14 +125,14 @@ def any_value(value: Any, field: str) -> Any:  # noqa: ARG001 (the signature of 
 
 
 def number(value: Any, field: str) -> int:
-    """Read a whole number that Go's `int` holds."""
+    """Read an integer that fits in Go's `int`."""
     if isinstance(value, bool) or not isinstance(value, int) or not -(2**63) <= value < 2**64:
         raise _wrong(value, field, "int")
     return value
 
 
 def unsigned(value: Any, field: str) -> int:
-    """Read a whole number that Go's `uint64` holds."""
+    """Read an integer that fits in Go's `uint64`."""
     if isinstance(value, bool) or not isinstance(value, int) or not 0 <= value < 2**64:
         raise _wrong(value, field, "uint64")
     return value
@@ -191,7 +192,7 @@ def list_of(kind: Kind) -> Kind:
 
 
 def texts(value: Any, field: str) -> list[str]:
-    """Read a list of texts."""
+    """Read a list of strings."""
     return [item or "" for item in list_of(TEXT)(value, field)]
 
 

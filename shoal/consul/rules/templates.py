@@ -17,14 +17,14 @@ _NAMES: Final = ("name.full", "name.prefix", "name.suffix", "agent.segment")
 
 
 class BadTemplate(ValueError):
-    """A template can't be filled; the message is Consul's."""
+    """A template cannot be rendered; the message is Consul's."""
 
 
 def check_template(query: Mapping[str, Any]) -> None:
-    """Refuse a query whose template can't be filled.
+    """Reject a query whose template cannot be rendered.
 
     Raises:
-        BadTemplate: It can't be filled.
+        BadTemplate: The template cannot be rendered.
     """
     kind, expression = query["Template"]["Type"], query["Template"]["Regexp"]
     if kind != "name_prefix_match":

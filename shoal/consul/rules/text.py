@@ -1,4 +1,4 @@
-"""Checks of texts, with Consul's errors, and what others may see of them."""
+"""String validation with Consul's error messages, and password redaction."""
 
 from __future__ import annotations
 

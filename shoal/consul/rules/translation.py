@@ -1,4 +1,4 @@
-"""Replaces addresses in answers about other datacenters by those for the WAN."""
+"""Translates addresses in responses about other datacenters to WAN addresses."""
 
 from __future__ import annotations
 

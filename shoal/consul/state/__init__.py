@@ -1,1 +1,1 @@
-"""The replicated state: the functions for writes and queries. Pure, like the machines."""
+"""The replicated state: write and query functions. Pure, like the sans-I/O state machines."""

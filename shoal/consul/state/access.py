@@ -1,4 +1,4 @@
-"""The rights of a request, as the functions of `state` check them."""
+"""The permissions of a request, as the functions of `state` check them."""
 
 from __future__ import annotations
 
@@ -16,26 +16,26 @@ WRITE: Final = Level.WRITE
 
 
 class Access(Protocol):
-    """The rights of a request.
+    """The permissions of a request.
 
     Attributes:
-        lists_need_right: Whether listing keys needs the right `list`.
+        lists_need_right: Whether listing keys needs the `list` permission.
     """
 
     lists_need_right: bool
 
     def allows(self, resource: str, label: str, level: Level) -> bool:
-        """Return whether a right is granted, such as `WRITE` on the service "web"."""
+        """Return whether a permission is granted, such as `WRITE` on the service "web"."""
 
     def allows_all(self, prefix: str, level: Level) -> bool:
-        """Return whether a right is granted on all keys with a prefix."""
+        """Return whether a permission is granted on all keys with a prefix."""
 
     def may_name(self, key: str) -> bool:
         """Return whether a request may name a key or a prefix at all."""
 
 
 class Everything:
-    """All rights, for when access control is off."""
+    """Grants every permission; used when ACLs are disabled."""
 
     lists_need_right = False
 
@@ -56,17 +56,17 @@ EVERYTHING: Final = Everything()
 
 
 class Asked:
-    """The rights of one request, and whether anything has asked for them yet.
+    """The permissions of one request, with a record of whether any has been checked.
 
-    Consul's own records lie in hidden keys of the same tree as the users' keys. Nobody has a right
-    to a hidden key as a key, not even with all rights: so no request can cross from one to the
-    other, by whatever name, prefix or operation.
+    Consul's own records are stored under hidden keys in the same tree as the users' keys.
+    No token, not even a management token, can access a hidden key through the key-value
+    API, whatever name, prefix or operation it uses.
 
     Args:
-        access: The rights of the request's token.
+        access: The permissions of the request's token.
 
     Attributes:
-        any_asked: Whether a right was asked for.
+        any_asked: Whether any permission has been checked.
     """
 
     __slots__ = ("_access", "any_asked", "lists_need_right")
@@ -77,28 +77,28 @@ class Asked:
         self.lists_need_right = access.lists_need_right
 
     def allows(self, resource: str, label: str, level: Level) -> bool:
-        """Return whether a right is granted; for hidden keys it never is."""
+        """Return whether a permission is granted; it is never granted on hidden keys."""
         self.any_asked = True
         if resource == "key" and label.startswith(HIDDEN):
             return False
         return self._access.allows(resource, label, level)
 
     def allows_all(self, prefix: str, level: Level) -> bool:
-        """Return whether a right is granted on all keys with a prefix; hidden ones are none."""
+        """Return whether a permission is granted on all keys with a prefix; False if hidden."""
         self.any_asked = True
         return self.may_name(prefix) and self._access.allows_all(prefix, level)
 
     def may_name(self, key: str) -> bool:
-        """Return whether a key, or those with a prefix, are the users'."""
+        """Return whether a key or prefix is in the users' key space."""
         self.any_asked = True
         return not key.startswith(HIDDEN)
 
 
 def need(access: Access, resource: str, label: str, level: Level, why: str = "") -> None:
-    """Refuse a request that lacks a right.
+    """Reject a request that lacks a permission.
 
     Raises:
-        ConsulError: The right is missing.
+        ConsulError: The permission is missing.
     """
     if not access.allows(resource, label, level):
         raise denied(why)

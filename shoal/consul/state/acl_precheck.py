@@ -1,8 +1,8 @@
 """A pre-check of a write against the newest ACL rules, during a rolling upgrade.
 
-All servers must decide alike about an entry of the log, so the old rules hold there until the last
-server is upgraded. But an upgraded one need not let everything into the log: it refuses what the
-new rules forbid, before it sends that to the leader.
+All servers must apply a log entry identically, so the old rules apply in the log until the
+last server is upgraded. An upgraded server can still reject a write that the new rules
+forbid, before sending it to the leader.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ from shoal.consul.state.replica import ConsulReplica
 
 
 def is_needed(replica: ConsulReplica, token: str) -> bool:
-    """Return whether the log still has the old rules, and a request comes from others."""
+    """Return whether the log still uses the old rules and the request is not the servers' own."""
     return not replica.covers_records and replica.secret not in {"", token}
 
 
 def refusal(replica: ConsulReplica, call: Call) -> Any:
-    """Return the answer to a transaction that is refused, None for a write that may be done.
+    """Return the response to a rejected transaction, or None if the write may proceed.
 
     Raises:
-        ConsulError: The token lacks a right.
+        ConsulError: The token lacks a permission.
     """
     access = Asked(replica.access(call.token, call.at))
     index = replica.store.applied_index + 1

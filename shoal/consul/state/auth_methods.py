@@ -1,9 +1,9 @@
 """Auth methods, binding rules, and the tokens of logins: `/v1/acl/auth-method`, `binding-rule`.
 
-A log of the last release has none of them, and its servers refuse these calls: so do we while some
-of them take part, or copies of the state would differ.
+Servers of the last release reject these calls. Upgraded servers therefore reject them too
+while any older server is in the cluster; otherwise the replicas would diverge.
 
-Source: Consul's documentation of its HTTP interface; what version 1.7.3 answers.
+Source: Consul's HTTP API documentation; the responses of version 1.7.3.
 """
 
 from __future__ import annotations
@@ -56,10 +56,10 @@ def put_method(state: Draft, method: Record) -> Record:
 
 
 def check_name(name: str) -> None:
-    """Refuse an invalid name of an auth method.
+    """Validate the name of an auth method.
 
     Raises:
-        ConsulError: It is invalid.
+        ConsulError: The name is invalid.
     """
     if not name:
         _refuse("Invalid Auth Method: no Name is set")
@@ -69,10 +69,10 @@ def check_name(name: str) -> None:
 
 
 def check_type(known: Record, method: Record) -> None:
-    """Refuse to change the type of an auth method.
+    """Reject a change to the type of an auth method.
 
     Raises:
-        ConsulError: It has another one.
+        ConsulError: The existing auth method has a different type.
     """
     if known["Type"] != method["Type"]:
         _refuse("the Type field of an Auth Method is immutable")
@@ -110,7 +110,7 @@ def methods(state: Reader) -> Found:
 
 
 def _described(record: Record | None) -> Record:
-    """Return an auth method in the format of answers."""
+    """Return an auth method in the response format."""
     assert record is not None
     optional = {
         "DisplayName": record["DisplayName"],

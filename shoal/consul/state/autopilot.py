@@ -34,7 +34,7 @@ def _need(state: Reader, level: Level) -> None:
 
 
 def configure(state: Draft, wanted: Record, cas: int | None) -> bool:
-    """Replace the settings; return whether it was done, or `cas` was not the present index."""
+    """Replace the settings; return False if `cas` does not match the current index."""
     _need(state, WRITE)
     known = state.record(*_NAME)
     if cas is not None and cas != (0 if known is None else known["ModifyIndex"]):
@@ -44,13 +44,13 @@ def configure(state: Draft, wanted: Record, cas: int | None) -> bool:
 
 
 def remove(state: Draft, raft_id: str) -> None:
-    """Ask the leader to remove a server from Raft's configuration."""
+    """Request that the leader remove a server from the Raft configuration."""
     _need(state, WRITE)
     state.put({"ID": raft_id}, "removals", raft_id)
 
 
 def removed(state: Draft, raft_id: str) -> None:
-    """Note that a server is no longer in Raft's configuration."""
+    """Record that a server is no longer in the Raft configuration."""
     _need(state, WRITE)
     state.delete("removals", raft_id)
 
@@ -70,7 +70,7 @@ def configuration(state: Reader) -> Found:
 
 
 def allowed(state: Reader) -> Found:
-    """Refuse a request without the right to see the servers' health."""
+    """Reject a request without permission to read the servers' health."""
     _need(state, READ)
     return Found(None, 0)
 

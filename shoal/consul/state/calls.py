@@ -1,7 +1,7 @@
 """The functions that requests call by name, in the log and between agents.
 
-A function is called `MODULE.FUNCTION`, and takes the state and its arguments. Names and the order
-of arguments must never change, as they are in existing logs.
+A function is named `MODULE.FUNCTION`, and takes the state followed by its arguments. The
+names and the order of arguments must never change, because existing logs contain them.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ def encode_call(call: Call) -> bytes:
 
 
 def decode_call(data: bytes) -> Call:
-    """Return the argument of `encode_call`; malformed bytes raise any error."""
+    """Decode the result of `encode_call`; malformed bytes may raise any exception."""
     name, arguments, token, at = msgpack.unpackb(data, use_list=True, strict_map_key=False)
     return Call(name, tuple(arguments), token, at)
 
@@ -112,6 +112,6 @@ UNASKED: Final = OPEN | {
     "tokens.bootstrap",
     "auth_methods.log_out",
     "old_tokens.token",
-    # A query without a name belongs to whoever knows its id.
+    # Any client that knows the ID of an unnamed query has access to it.
     *(f"queries.{name}" for name in ("create", "update", "delete", "query", "execute", "found_by")),
 }

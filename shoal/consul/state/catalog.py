@@ -1,4 +1,4 @@
-"""`/v1/catalog`: registration of nodes, services and checks, and the rights for it.
+"""`/v1/catalog`: registration of nodes, services and checks, and its permission checks.
 
 Source: Consul agent/consul/catalog_endpoint.go, agent/consul/acl.go.
 """
@@ -122,13 +122,13 @@ def _differs(known: Record | None, described: Record) -> bool:
     return known is None or any(known[name] != described[name] for name in _NODE_FIELDS)
 
 
-# --- rights
+# --- permissions
 
 
 def _check_rights(
     state: Draft, node: str, service: Record | None, checks: list[Record], *, needs_node: bool
 ) -> None:
-    """Refuse a registration without the necessary rights.
+    """Reject a registration without the necessary permissions.
 
     Source: Consul agent/consul/acl.go vetRegisterWithACL.
     """
@@ -148,7 +148,7 @@ def _check_rights(
 def _check_right_to_check(
     state: Draft, node: str, service: Record | None, check: Record, *, may_node: bool
 ) -> None:
-    """Refuse a check without the rights to register it, and to replace the present one."""
+    """Reject a check without permission to register it and to replace the existing one."""
     if check["Node"] != node:
         reason = f"Node '{check['Node']}' for check '{check['CheckID']}'"
         raise ConsulError(500, f"{reason} doesn't match register request node '{node}'")
@@ -165,7 +165,7 @@ def _check_right_to_check(
 
 
 def _check_right_to_remove(state: Draft, node: str, service_id: str, check_id: str) -> None:
-    """Refuse to remove a record without the rights for it."""
+    """Reject the removal of a record without the necessary permissions."""
     if state.access.allows("node", node, WRITE):
         return
     if service_id:

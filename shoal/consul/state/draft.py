@@ -1,4 +1,4 @@
-"""A write under way: it can read its own changes, and all of them are applied together, or none."""
+"""A pending write: it can read its own changes, which are applied atomically."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ T = TypeVar("T")
 
 
 class Draft(Reader):
-    """The state for one write, with its changes.
+    """The state for one write, with its pending changes.
 
     Args:
         store: The tree.
-        access: The rights of the request.
+        access: The permissions of the request.
         at: The time of the request, in seconds since 1970.
         next_index: Returns the index that the next change will have.
         apply: Executes a command.
@@ -65,7 +65,7 @@ class Draft(Reader):
     def put(
         self, record: Record, table: str, *names: str, owner: str = "", is_change: bool = False
     ) -> bool:
-        """Write a record; return whether it differs from the present one.
+        """Write a record; return whether it differs from the existing one.
 
         Args:
             record: The record.
@@ -94,13 +94,13 @@ class Draft(Reader):
         return was_there
 
     def touch(self, *names: str) -> None:
-        """Set the index of a table or a service to that of this change."""
+        """Set the index of a table or a service to the index of this change."""
         key = path("changed", *names)
         self._touched[key] = None
         self._written.pop(key, None)
 
     def forget(self, *names: str) -> None:
-        """Delete the index of a vanished service."""
+        """Delete the index of a service that has no instances left."""
         key = path("changed", *names)
         self._touched.pop(key, None)
         self._write_row(key, None)
@@ -108,7 +108,7 @@ class Draft(Reader):
     def begins(self, *names: str) -> bool:
         """Return whether this is the first call with these names since the last commit.
 
-        For what has to be done only once for many records.
+        Use this for work that is needed only once for many records.
         """
         is_first = names not in self._begun
         self._begun.add(names)
@@ -119,9 +119,9 @@ class Draft(Reader):
         self._ended[binding] = None
 
     def commit(self, operations: Sequence[Operation] = ()) -> Sequence[Any] | TxnFailed:
-        """Apply all changes together with operations on keys; return the results of these.
+        """Apply all changes together with key operations; return the operations' results.
 
-        If one operation is refused, nothing is changed.
+        If any operation is rejected, nothing is changed.
 
         Raises:
             ConsulError: Everything was applied, but the results are too large to return.
@@ -147,14 +147,14 @@ class Draft(Reader):
         return results
 
     def give_up(self) -> None:
-        """Forget all changes."""
+        """Discard all changes."""
         for changes in (self._written, self._owners, self._changed, self._touched, self._ended):
             changes.clear()
         self._below.clear()
         self._begun.clear()
 
     def _write_row(self, key: str, data: bytes | None) -> None:
-        """Note a change of a row, None for its deletion."""
+        """Record a change to a row; None deletes the row."""
         self._written[key] = data
         end = key.find("/", len(ROOT))
         while end >= 0:
@@ -188,7 +188,7 @@ class Draft(Reader):
         return None if data is None else self._stamped(key, data)
 
     def _rows(self, prefix: str) -> Iterator[Row]:
-        """Yield the present rows with a prefix; later writes don't affect them."""
+        """Yield the current rows with a prefix; later writes do not affect them."""
         written = self._written_below(prefix)
         if not written:
             return iter([*super()._rows(prefix)])

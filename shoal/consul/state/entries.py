@@ -123,7 +123,7 @@ def run(state: Reader, kind: str, what: Record) -> list[Record]:
     """Execute one operation; return its results.
 
     Raises:
-        ConsulError: The operation is refused.
+        ConsulError: The operation is rejected.
     """
     entry, verb = _KINDS[kind], what.get("Verb", "")
     if verb != "get":
@@ -155,7 +155,7 @@ def run(state: Reader, kind: str, what: Record) -> list[Record]:
 
 
 def fault(state: Reader, kind: str, what: Record) -> str:
-    """Return why an operation is refused before the transaction runs, or ""."""
+    """Return why an operation is rejected before the transaction runs, or ""."""
     if what.get("Verb") == "get":
         return ""
     record = what[kind]
@@ -182,7 +182,7 @@ def _may_read(state: Reader, kind: str, found: Record) -> bool:
 
 
 def _may_write(state: Reader, kind: str, what: Record) -> bool:
-    """Return whether the request may write a record, and replace the present one."""
+    """Return whether the request may write a record and replace the existing one."""
     record, access = what[kind], state.access
     if kind == "Service":
         known = _find_service(state, what)

@@ -1,4 +1,4 @@
-"""The lookup of nodes, services and checks in the catalog, and their format in answers."""
+"""Catalog lookups of nodes, services and checks, and their response format."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def checks_of(state: Reader, node: str) -> Iterator[Record]:
 
 
 def checks_by_service(state: Reader, node: str) -> dict[str, list[Record]]:
-    """Return the checks of a node by the ids of their services; "" has those of the node itself."""
+    """Return a node's checks by service ID; the node-level checks are under ""."""
     found: dict[str, list[Record]] = {}
     for check in checks_of(state, node):
         found.setdefault(check["ServiceID"], []).append(check)
@@ -108,7 +108,7 @@ def service_index(state: Reader, name: str, *tables: str) -> tuple[int, Watch]:
 
 
 def describe_service(service: Record) -> Record:
-    """Return a service in the format of answers about nodes and health."""
+    """Return a service in the response format for nodes and health."""
     shown: dict[str, Any] = {"Kind": service["Kind"]} if service.get("Kind") else {}
     shown |= {
         "ID": service["ID"],

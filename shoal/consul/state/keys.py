@@ -20,12 +20,12 @@ from shoal.consul.state.draft import Draft
 from shoal.consul.state.reader import KEY_WATCH, PREFIX_WATCH, Found, Reader, Shown
 from shoal.consul.state.tree import Record
 
-# Refusals that are answered by `false`.
+# Rejections that produce the response `false`.
 _FALSE: Final = (CasMismatch, Held, Delayed, NotHeld)
 
 
 def describe(row: Row) -> Record:
-    """Return a key in the format of answers; its value is still bytes."""
+    """Return a key in the response format; its value is still bytes."""
     key, value, flags, created, changed, _, lock, _, _ = row
     count, session = (0, "") if lock is None else lock[:2]
     shown = {"LockIndex": count, "Key": key, "Flags": flags, "Value": value or None}
@@ -54,7 +54,7 @@ def tree(state: Reader, prefix: str) -> Found:
 
 
 def names(state: Reader, prefix: str, separator: str) -> Found:
-    """Return the keys with a prefix, each cut behind the first separator after the prefix."""
+    """Return the keys with a prefix, each truncated after the first separator past the prefix."""
     _need_list(state, prefix)
     found: list[str] = [row[KEY] for row in _readable(state, prefix)]
     if separator:
@@ -65,7 +65,7 @@ def names(state: Reader, prefix: str, separator: str) -> Found:
 
 
 def _need_list(state: Reader, prefix: str) -> None:
-    """Refuse a list without the right `list`, if that is needed, and one of hidden keys."""
+    """Reject a listing of hidden keys, or one without the `list` permission if that is required."""
     if not state.access.may_name(prefix):
         raise denied()
     if state.access.lists_need_right:
@@ -73,7 +73,7 @@ def _need_list(state: Reader, prefix: str) -> None:
 
 
 def _readable(state: Reader, prefix: str) -> Iterator[Row]:
-    """Return what is below a prefix and may be read."""
+    """Return the entries below a prefix that the request may read."""
     rows, access = state.store.records(prefix), state.access
     if access.allows_all(prefix, READ):
         return rows
@@ -81,7 +81,7 @@ def _readable(state: Reader, prefix: str) -> Iterator[Row]:
 
 
 def _index_below(state: Reader, prefix: str) -> int:
-    """Return the index of the last change of keys with a prefix, or of all keys without any."""
+    """Return the index of the last change below a prefix, or of any key if there is none below."""
     tree, end = state.store.state.tree, prefix_end(prefix)
     if prefix and (tree.keys.has(prefix, end) or tree.deleted_keys.has(prefix, end)):
         return state.store.index_below(prefix)
@@ -129,10 +129,10 @@ def delete_tree(state: Draft, prefix: str) -> bool:
 
 
 def check_session(id_: str) -> None:
-    """Refuse an invalid id of a session.
+    """Validate a session ID.
 
     Raises:
-        ConsulError: `id_` is not the id of a session.
+        ConsulError: `id_` is not a valid session ID.
     """
     if not id_:
         raise ConsulError(500, "raft apply failed: missing session")

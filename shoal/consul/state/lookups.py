@@ -1,8 +1,8 @@
-"""Indexes in memory: where the records are that have a certain name, or belong to a service.
+"""In-memory secondary indexes, which find records by name or by service.
 
-They are no part of the replicated state. Each server makes its own from the records, those of one
-directory when somebody first asks there, and then follows the changes of that directory. So what
-earlier releases stored needs no upgrade, and servers of different releases agree.
+The indexes are not part of the replicated state. Each server builds the index of a
+directory on the first lookup there, and then updates it as the directory changes. Data from
+earlier releases therefore needs no migration, and servers of different releases agree.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Lookups:
     """The indexes of one store.
 
     Args:
-        store: The store; `follow` has to hear of all its changes.
+        store: The store; `follow` must be called for all its changes.
     """
 
     def __init__(self, store: Store) -> None:
@@ -54,7 +54,7 @@ class Lookups:
         self._indexes: dict[str, _Index] = {}
 
     def keys(self, text: str, table: str, *names: str) -> Iterable[str]:
-        """Return the keys of the records with a text, in a table or a part of it."""
+        """Return the keys of the records indexed under a string, in a table or part of a table."""
         directory = path(table, *names, "")
         index = self._indexes.get(directory)
         if index is None:
@@ -66,7 +66,7 @@ class Lookups:
         return index.get(text.lower(), ())
 
     def follow(self, changes: Iterable[Change]) -> None:
-        """Take over what has changed in the store."""
+        """Update the indexes with the store's changes."""
         if not self._indexes:
             return
         for change in changes:

@@ -1,4 +1,4 @@
-"""The agents in the catalog: the leader writes their state there, as gossip knows it.
+"""The agents in the catalog: the leader records their gossip membership status.
 
 Source: Consul agent/consul/leader.go (handleAliveMember and its siblings).
 """
@@ -21,7 +21,7 @@ _FAILED: Final = ("critical", "Agent not live or unreachable")
 
 
 def alive(state: Draft, node: Record, service: Record | None) -> None:
-    """Register a living agent.
+    """Register a live agent.
 
     Args:
         state: The state.
@@ -39,7 +39,7 @@ def alive(state: Draft, node: Record, service: Record | None) -> None:
 
 
 def failed(state: Draft, node: str) -> None:
-    """Note that an agent has failed, which ends its sessions."""
+    """Record that an agent has failed, which ends its sessions."""
     need(state.access, "operator", "", WRITE)
     if find_node(state, node) is not None:
         _put_health(state, node, *_FAILED)

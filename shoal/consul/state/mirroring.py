@@ -1,6 +1,6 @@
-"""The tokens, policies and roles of the primary datacenter, as another one copies them.
+"""Replication of the primary datacenter's tokens, policies and roles to a secondary datacenter.
 
-Tokens that are marked as local stay where they are.
+Local tokens are not replicated.
 
 Source: Consul agent/consul/acl_replication.go.
 """
@@ -25,7 +25,7 @@ _INDEXES: Final = ("CreateIndex", "ModifyIndex")
 
 
 def records(state: Reader) -> Found:
-    """Return the records for all datacenters, each as its table, its id and its content."""
+    """Return the records to replicate, each as its table, ID and content."""
     need(state.access, "acl", "", WRITE)  # as there are secrets in it
     shown = [
         [table, id_, {name: value for name, value in record.items() if name not in _INDEXES}]
@@ -43,7 +43,7 @@ def copied(state: Reader) -> Found:
 
 
 def copy(state: Draft, written: list[list[Any]], deleted: list[list[str]]) -> None:
-    """Write and delete records as it was done in the primary datacenter."""
+    """Apply the primary datacenter's writes and deletions."""
     need(state.access, "acl", "", WRITE)
     for table, id_ in deleted:
         _check_table(table)
@@ -70,7 +70,7 @@ def _check_table(table: str) -> None:
 
 
 def _put_token(state: Draft, token: Record) -> None:
-    """Write a token; one of our own with the same secret gives way."""
+    """Write a token, replacing any local token with the same secret."""
     known = state.record("secrets", token["SecretID"])
     if known is not None and known["Accessor"] != token["AccessorID"]:
         delete_token(state, state.record("tokens", known["Accessor"]))

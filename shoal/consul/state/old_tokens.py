@@ -1,4 +1,4 @@
-"""Tokens of before Consul 1.4, which have a secret but no accessor: `/v1/acl/create` and others.
+"""Legacy tokens (before Consul 1.4), with a secret but no accessor: `/v1/acl/create` and others.
 
 Source: Consul agent/consul/acl_endpoint_legacy.go.
 """
@@ -19,7 +19,7 @@ from shoal.consul.state.tree import Record
 
 
 def put(state: Draft, token: Record, accessor: str) -> str:
-    """Write a token of the old kind; return its secret."""
+    """Write a legacy token; return its secret."""
     need(state.access, "acl", "", WRITE)
     if token["Type"] not in {"client", "management"}:
         _refuse("Invalid ACL Type")
@@ -54,7 +54,7 @@ def delete(state: Draft, secret: str) -> bool:
 
 
 def token(state: Reader, secret: str) -> Found:
-    """Return a token in the old format, or None if it has no such form."""
+    """Return a token in the legacy format, or None if it cannot be represented in that format."""
     record = token_of(state, secret)
     if record is None or not _is_old(record):
         return state.found(None, "tokens")
@@ -62,14 +62,14 @@ def token(state: Reader, secret: str) -> Found:
 
 
 def tokens(state: Reader) -> Found:
-    """Return all tokens in the old format, which has secrets: it needs the right to write them."""
+    """Return all tokens in the legacy format, which has secrets and so needs write permission."""
     need(state.access, "acl", "", WRITE)
     shown = [_describe(record) for record in state.records("tokens") if _is_old(record)]
     return state.found(shown, "tokens")
 
 
 def _is_old(record: Record) -> bool:
-    """Return whether a token has an old form: it has its own rules, or all rights."""
+    """Return whether a token has a legacy form: it has its own rules, or all permissions."""
     return bool(record["Type"]) or GLOBAL_MANAGEMENT in record["Policies"]
 
 

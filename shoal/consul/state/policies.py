@@ -98,7 +98,7 @@ def policy_by_name(state: Reader, name: str) -> Record | None:
 
 
 def describe_policy(record: Record | None) -> Record:
-    """Return a policy in the format of answers."""
+    """Return a policy in the response format."""
     assert record is not None
     shown: Record = {name: record[name] for name in ("ID", "Name", "Description", "Rules")}
     if record["Datacenters"]:
@@ -174,7 +174,7 @@ def role_by_name(state: Reader, name: str) -> Record | None:
 
 
 def describe_role(state: Reader, record: Record | None) -> Record:
-    """Return a role in the format of answers."""
+    """Return a role in the response format."""
     assert record is not None
     shown: Record = {name: record[name] for name in ("ID", "Name", "Description")}
     return shown | described_links(state, record) | stamps(record)
@@ -204,10 +204,10 @@ def link_policies(state: Reader, links: Iterable[Record]) -> list[str]:
 
 
 def check_identities(owner: Record) -> None:
-    """Refuse invalid identities of services and nodes.
+    """Validate service identities and node identities.
 
     Raises:
-        ConsulError: One of them is invalid.
+        ConsulError: An identity is invalid.
     """
     for kind, field in (("Service", "ServiceName"), ("Node", "NodeName")):
         for identity in owner[f"{kind}Identities"]:
@@ -243,7 +243,7 @@ def distinct_identities(owner: Record) -> Record:
 
 
 def described_links(state: Reader, owner: Record) -> Record:
-    """Return the links of a token or a role to existing records, with their present names."""
+    """Return a token's or role's links to existing records, with the records' current names."""
     shown: dict[str, Any] = {}
     for field, table in (("Policies", "policies"), ("Roles", "roles")):
         records = (state.record(table, id_) for id_ in owner.get(field, ()))
@@ -267,7 +267,7 @@ def stamps(record: Record) -> Record:
 
 
 def check_id(id_: str, what: str) -> None:
-    """Refuse an invalid id.
+    """Validate an ID.
 
     Raises:
         ConsulError: `id_` is not a UUID.

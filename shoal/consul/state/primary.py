@@ -1,4 +1,4 @@
-"""Where tokens, policies and roles are kept: in the primary datacenter, if another one is that."""
+"""Restricts changes to replicated tokens, policies and roles to the primary datacenter."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ COPIED: Final = "copied"
 
 
 def primary_of(state: Draft) -> str:
-    """Return the primary datacenter, "" if that is ours."""
+    """Return the primary datacenter, or "" if the local datacenter is the primary."""
     settings = state.record("settings", "acl") if state.checks_records else None
     return "" if settings is None else str(settings.get("Primary", ""))
 
 
 def check_home(state: Draft, table: str, id_: str = "") -> None:
-    """Refuse to change a copied record, or to make one here that is for all datacenters.
+    """In a secondary datacenter, reject changing a replicated record or creating a global one.
 
     Args:
         state: The state.
         table: The table of the record.
-        id_: Its id; "" for a new one.
+        id_: The record's ID; "" for a new record.
 
     Raises:
-        ConsulError: It is to be done in the primary datacenter.
+        ConsulError: The change must be made in the primary datacenter.
     """
     primary = primary_of(state)
     if primary and (not id_ or state.record(COPIED, table, id_) is not None):

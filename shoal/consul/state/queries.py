@@ -52,7 +52,7 @@ def delete(state: Draft, id_: str) -> None:
 
 
 def _known(state: Draft, id_: str) -> Record:
-    """Return a query to change, after checking the right for it."""
+    """Return a query to change, after checking the permission for it."""
     if (fault := check_uuid(id_)) is not None:
         _refuse(f"Prepared Query lookup failed: failed prepared query lookup: {fault}")
     known = state.record("queries", id_)
@@ -92,7 +92,7 @@ def _rivals(state: Draft, query: Record) -> list[Record]:
 
 
 def _plain(state: Reader, name: str) -> list[Record]:
-    """Return the queries with a name that are no templates."""
+    """Return the queries with a given name that are not templates."""
     found = state.matching(name, "queries") if name else ()
     return [query for query in found if not query["Template"]["Type"]]
 
@@ -215,7 +215,7 @@ def run(state: Reader, record: Record, here: str, near: str, seed: int) -> list[
 
 
 def _by_rights_of(state: Reader, token: str) -> Reader:
-    """Return the state with the rights of a token.
+    """Return the state with the permissions of a token.
 
     Raises:
         ConsulError: The token is unknown or has expired.
@@ -246,11 +246,11 @@ def resolve(state: Reader, name: str) -> Record | None:
     return None if best is None else render(best, name)
 
 
-# --- rights
+# --- permissions
 
 
 def _may(access: Access, record: Record, level: int) -> bool:
-    """Return whether the request has a right on a query."""
+    """Return whether the request has a permission on a query."""
     if _has_name(record):
         return access.allows("query", record["Name"], READ if level == READ else WRITE)
     return level != READ or access.allows("acl", "", WRITE)

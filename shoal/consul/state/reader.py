@@ -1,4 +1,4 @@
-"""The state for one request: records, their indexes, and the request's rights."""
+"""The state for one request: records, their indexes, and the request's permissions."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ CHANGED: Final = f"{ROOT}changed/"
 
 @frozen
 class Found:
-    """The answer to a read.
+    """The result of a read.
 
     Attributes:
         value: The value.
         index: The index of the value, for `X-Consul-Index`.
-        watch: The keys whose change may change the answer.
-        seen: The index of the whole store when it was read, to wait from.
+        watch: The keys whose change may change the result.
+        seen: The store's index at the time of the read, from which a blocking query waits.
     """
 
     value: Any
@@ -46,14 +46,14 @@ class Found:
 
 
 class Shown:
-    """A list of rows that are put into the format of answers only when somebody goes through it.
+    """A list of rows that are converted to the response format lazily, during iteration.
 
-    A long list holds up the server for a tenth of the time by this. It is that of the moment when
-    it was made, as rows never change.
+    This cuts the time for which a long list blocks the event loop to a tenth. Rows are
+    immutable, so the list reflects the state at the time it was created.
 
     Args:
         rows: The rows.
-        describe: Returns one in the format of answers.
+        describe: Converts one row to the response format.
     """
 
     def __init__(self, rows: Iterable[_T], describe: Callable[[_T], Record]) -> None:
@@ -72,10 +72,10 @@ class Reader:
 
     Args:
         store: The tree.
-        access: The rights of the request.
+        access: The permissions of the request.
         at: The time of the request, in seconds since 1970.
         keys_index: The index of the last change of any of the users' keys.
-        lookups: The indexes of the store; without them they are made afresh.
+        lookups: The store's secondary indexes; new ones are built if this is omitted.
     """
 
     def __init__(
@@ -96,7 +96,7 @@ class Reader:
 
     @property
     def checks_records(self) -> bool:
-        """Whether each record needs a right of its own to be changed; see `tokens.establish`."""
+        """Whether writes check the permission for each record; see `tokens.establish`."""
         return isinstance(self.access, Asked)
 
     def record(self, table: str, *names: str) -> Record | None:
@@ -109,7 +109,7 @@ class Reader:
         return map(_record, self._rows(path(table, *names, "")))
 
     def matching(self, text: str, table: str, *names: str) -> Iterator[Record]:
-        """Yield the records that `lookups` finds by a text, in the order of their names."""
+        """Yield the records that `lookups` finds for a string, sorted by name."""
         wanted = text.lower()
         for key in sorted(self._keys_matching(wanted, table, *names)):
             row = self._row(key)
@@ -123,7 +123,7 @@ class Reader:
             yield tuple(map(unescape, row[0][len(prefix) :].split("/"))), _record(row)
 
     def names(self, table: str, *names: str) -> Iterator[tuple[str, ...]]:
-        """Yield what `items` yields, without the records, and so without decoding them."""
+        """Yield only the names that `items` yields, without decoding the records."""
         prefix = path(table, *names, "")
         for row in self._rows(prefix):
             yield tuple(map(unescape, row[0][len(prefix) :].split("/")))

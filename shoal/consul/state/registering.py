@@ -1,12 +1,12 @@
-"""The writes of the catalog, with all their consequences.
+"""Catalog writes, with their cascading effects.
 
-A change sets the index of its table, and of all services whose health it may affect. A vanished
-service leaves only the index of that change, in `VANISHED`.
+A change sets the index of its table, and of every service whose health it may affect. When
+a service loses its last instance, only the index of that change remains, in `VANISHED`.
 
-The functions without an underscore check the right to the record as it is, and as it will be. What
-else goes with a record needs no further right: its services with a node, and its checks with both.
-Deviation: Consul asks only for the right to a node's new name, and so lets a token take the place
-of any node whose id it knows.
+The public functions check the permission for a record both before and after the change.
+Dependent records (a node's services, and the checks of both) need no additional permission.
+Deviation: Consul checks only the permission for a node's new name, and so lets a token
+replace any node whose ID it knows.
 
 Source: Consul agent/consul/state/catalog.go.
 """
@@ -59,7 +59,7 @@ def _node_with_id(state: Draft, id_: str) -> Record | None:
     """Return the node with an id, or None."""
     known = state.record("nodeids", id_.lower())
     node = None if known is None else find_node(state, known["Node"])
-    # Old data has ids of machines whose name belongs to another machine by now.
+    # Old data may map an ID to a node name that now belongs to another node.
     return node if node is not None and node["ID"].lower() == id_.lower() else None
 
 
@@ -190,13 +190,13 @@ def _delete_check(state: Draft, check: Record) -> None:
 
 
 def _need(state: Draft, kind: str, *names: str) -> None:
-    """Refuse a request that may not write all records with some names."""
+    """Reject a request that may not write all records with the given names."""
     for name in names if state.checks_records else ():
         need(state.access, kind, name, WRITE)
 
 
 def _need_either(state: Draft, node: str, service: str) -> None:
-    """Refuse a request that may write neither a node nor its service; "" stands for none."""
+    """Reject a request that may write neither a node nor its service; "" means no service."""
     record = find_node(state, node)
     name = node if record is None else record["Node"]
     if (
@@ -234,7 +234,7 @@ def _weights(given: Record | None) -> Record:
 
 
 def _check_name(state: Draft, node: Record, whose: str, *, may_adopt: bool) -> None:
-    """Refuse a name that belongs to a living node with another id."""
+    """Reject a name that belongs to a live node with another ID."""
     known = find_node(state, node["Node"])
     if known is None or known["ID"].lower() == node["ID"].lower():
         return
@@ -268,7 +268,7 @@ def _index_by_name(state: Draft, check: Record) -> None:
 
 
 def _touch_services(state: Draft, node: str) -> None:
-    """Touch all services of a node; those that are written later are touched by that."""
+    """Touch all services of a node; a service written later is touched by its own write."""
     if state.begins("touching services", node.lower()):
         for service in services_of(state, node):
             state.touch(SERVICE, service["Service"].lower())

@@ -1,9 +1,9 @@
-"""One copy of the state: it applies the entries of the log, and answers reads.
+"""One replica of the state: it applies log entries and serves reads.
 
-An entry is either a command of `kvstore`, such as a leader's own, or a call: the name of a function
-of this folder and its arguments. The function runs where the entry is applied, on every server, so
-that no other change can come in between. It must use only the state and its arguments: no clock and
-no randomness.
+An entry is either a `kvstore` command, such as the leader's internal commands, or a call:
+the name of a function in this package and its arguments. The function runs on every server
+when the entry is applied, so no other change can interleave. It must use only the state and
+its arguments: no clock and no randomness.
 """
 
 from __future__ import annotations
@@ -63,12 +63,12 @@ CONFIG: Final = attrs.evolve(
 
 
 class ConsulReplica(Replica):
-    """The tree with Consul's records, as one server has it.
+    """One server's replica of the tree with Consul's records.
 
     Attributes:
-        consensus: Returns the state of the server's own Raft.
+        consensus: Returns the server's own Raft status.
         gate: The server's own ACL settings.
-        lookups: Finds records by more than their keys.
+        lookups: The secondary indexes.
     """
 
     tells_waiting = False
@@ -111,11 +111,11 @@ class ConsulReplica(Replica):
 
     @property
     def covers_records(self) -> bool:
-        """Whether each record needs a right of its own to be changed."""
+        """Whether writes check the permission for each individual record."""
         return self._rights.cover_records(self.store)
 
     def access(self, secret: str, at: float) -> Access:
-        """Return the rights of a token, given its secret.
+        """Return the permissions of a token, given its secret.
 
         Raises:
             ConsulError: The token is unknown.
@@ -141,7 +141,7 @@ class ConsulReplica(Replica):
     # --- requests of other agents
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:
-        """Refuse what is no call of an agent: only calls have a token, and are checked."""
+        """Reject anything but an agent's call: only calls carry a token and are checked."""
         if kind in _CALLED:
             is_call = not data or data.startswith(CALL)
             call = data
@@ -170,10 +170,10 @@ class ConsulReplica(Replica):
     # --- reads
 
     def read(self, call: Call) -> Found:
-        """Execute a read on the present state.
+        """Execute a read on the current state.
 
         Raises:
-            ConsulError: The read is refused.
+            ConsulError: The read is rejected.
         """
         if not self.admits(call):
             raise ConsulError(500, NOT_IN_EFFECT)
@@ -187,7 +187,7 @@ class ConsulReplica(Replica):
         return Found(found.value, index, found.watch, self.store.applied_index)
 
     def query(self, data: bytes) -> Answer:
-        """Answer a read of another agent; empty `data` asks only whether our copy is up to date."""
+        """Serve another agent's read; empty `data` only checks that this replica is up to date."""
         if not data:
             return Done(b"")
         if not data.startswith(CALL):
@@ -195,10 +195,11 @@ class ConsulReplica(Replica):
         return Done(answered(lambda: self._told(decode_call(data[1:]))))
 
     def _told(self, call: Call) -> tuple[Any, ...]:
-        """Return what another agent learns by a read."""
+        """Return the part of a read's result that may be sent to another agent."""
         found = self.read(call)
         if call.name == name_of(queries.execute) and found.value:
-            # It may execute the query by the rights of the query's own token, but not have that.
+            # The agent may execute the query with the query's token, but must not receive
+            # the token.
             query, instances = found.value
             found = attrs.evolve(found, value=[query | {"Token": ""}, instances])
         return attrs.astuple(found)
@@ -206,7 +207,7 @@ class ConsulReplica(Replica):
     # --- writes
 
     def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
-        """Execute an entry; return the encoded answer."""
+        """Execute an entry; return the encoded response."""
         now = milliseconds if milliseconds is None or milliseconds <= TIME_MAX else None
         largest = max(ANSWER_BYTES_MAX, 2 * len(data))  # it is kept, in case the client asks again
         if data.startswith(CALL):
@@ -223,7 +224,8 @@ class ConsulReplica(Replica):
         def apply(command: Command) -> Result:
             _check_asked(call, access)
             if not covers_records and (refusal := _refusal(command)) is not None:
-                # The same steps as on those servers, whose store refuses it.
+                # Take the same steps as servers of earlier releases, whose store rejects
+                # the value.
                 self._apply(index, Noop(), now, largest)
                 return refusal
             return self._apply(index, command, now, largest)
@@ -276,10 +278,10 @@ class ConsulReplica(Replica):
 
 
 def _check_asked(call: Call, access: Access) -> None:
-    """Refuse a call that has not asked for any right.
+    """Reject a call that has not checked any permission.
 
     Raises:
-        ConsulError: It hasn't, though it should.
+        ConsulError: The call should have checked a permission, but did not.
     """
     if isinstance(access, Asked) and not access.any_asked and call.name not in UNASKED:
         raise denied(f"{call.name} has checked no right")
@@ -287,14 +289,14 @@ def _check_asked(call: Call, access: Access) -> None:
 
 @attrs.frozen
 class _TooLargeYet(TooLarge):
-    """A value that servers of earlier releases refuse."""
+    """A value that servers of earlier releases reject."""
 
     def __str__(self) -> str:
         return f"{TooLarge.__str__(self)} until all servers are upgraded"
 
 
 def _refusal(command: Command) -> TxnFailed | None:
-    """Return the refusal of values that are too large for servers of earlier releases."""
+    """Return the error for values that are too large for servers of earlier releases."""
     for number, operation in enumerate(command.then if isinstance(command, Txn) else (command,)):
         size = len(getattr(operation, "value", None) or b"")
         if size > VALUE_SIZE_MAX:
@@ -304,10 +306,10 @@ def _refusal(command: Command) -> TxnFailed | None:
 
 
 def answered(decide: Callable[[], Any]) -> bytes:
-    """Return the result of a function, or its refusal, as bytes.
+    """Return the result of a function, or its rejection, as bytes.
 
-    Any other error is a refusal as well: all servers have the same entry in their logs, and it must
-    not stop them.
+    Any other exception also becomes a rejection: all servers have the same entry in their
+    logs, and it must not crash them.
     """
     try:
         return bytes(msgpack.packb((200, decide()), default=_whole))
@@ -321,7 +323,7 @@ def answered(decide: Callable[[], Any]) -> bytes:
 
 
 def _whole(value: object) -> object:
-    """Return what a read has left for later."""
+    """Evaluate the lazy parts of a read's result."""
     if isinstance(value, SnapshotWriter):
         return b"".join(value)
     if isinstance(value, Shown):
@@ -330,10 +332,10 @@ def _whole(value: object) -> object:
 
 
 def read_answer(data: bytes) -> Any:
-    """Return the result in an answer.
+    """Return the result in a response.
 
     Raises:
-        ConsulError: The answer is a refusal.
+        ConsulError: The response is a rejection.
     """
     status, value = msgpack.unpackb(data, use_list=True, strict_map_key=False)
     if status != 200:

@@ -1,4 +1,4 @@
-"""The rights of tokens, by the policies, roles and tokens in the state.
+"""Resolves tokens to permissions, using the policies, roles and tokens in the state.
 
 Source: Consul agent/consul/acl.go.
 """
@@ -33,11 +33,11 @@ _CACHE_MAX: Final = 1024
 
 
 class TokenAccess:
-    """The rights of one token.
+    """The permissions of one token.
 
     Args:
-        authorizer: The authorizer with its rules.
-        lists_need_right: Whether listing keys needs the right `list`.
+        authorizer: The authorizer with the token's rules.
+        lists_need_right: Whether listing keys needs the `list` permission.
     """
 
     def __init__(self, authorizer: Authorizer, *, lists_need_right: bool) -> None:
@@ -46,7 +46,7 @@ class TokenAccess:
         self.lists_need_right = lists_need_right
 
     def allows(self, resource: str, label: str, level: Level) -> bool:
-        """Return whether a right is granted, such as `WRITE` on the service "web"."""
+        """Return whether a permission is granted, such as `WRITE` on the service "web"."""
         if resource == "key":
             return self._authorizer.allows_key(label, level)
         asked = resource, label, level
@@ -59,7 +59,7 @@ class TokenAccess:
         return known
 
     def allows_all(self, prefix: str, level: Level) -> bool:
-        """Return whether a right is granted on all keys with a prefix."""
+        """Return whether a permission is granted on all keys with a prefix."""
         return self._authorizer.decide_prefix(prefix, level).allowed
 
     def may_name(self, key: str) -> bool:  # noqa: ARG002
@@ -68,7 +68,7 @@ class TokenAccess:
 
 
 class Rights:
-    """Computes the rights of tokens, and caches them until a change."""
+    """Computes the permissions of tokens, and caches them until the ACL records change."""
 
     def __init__(self) -> None:
         self._store: Store | None = None
@@ -82,11 +82,11 @@ class Rights:
         return self._settings
 
     def cover_records(self, store: Store) -> bool:
-        """Return whether each record needs a right of its own to be changed."""
+        """Return whether writes check the permission for each individual record."""
         return bool(self.settings(store).get("CoverRecords"))
 
     def _refresh(self, store: Store) -> None:
-        """Forget what is cached if it may have changed."""
+        """Clear the cache if it may be stale."""
         changed = store.state.tree.records.get(_CHANGED)  # each change makes a new one
         is_same = store is self._store and changed is self._changed
         if not is_same or len(self._known) >= _CACHE_MAX:
@@ -95,7 +95,7 @@ class Rights:
             self._settings = Reader(store, EVERYTHING, 0.0).record("settings", ACL) or {}
 
     def of(self, store: Store, secret: str, at: float) -> Access:
-        """Return the rights of a token, given its secret.
+        """Return the permissions of a token, given its secret.
 
         Raises:
             ConsulError: The token is unknown or has expired.
@@ -142,7 +142,7 @@ def resolve(state: Reader, secret: str) -> Found:
 
 
 def access_from(resolved: Record | None) -> tuple[float, Access]:
-    """Return when a token expires (0 for never) and its rights, from the value of `resolve`."""
+    """Return a token's expiry time (0 for never) and permissions, from the result of `resolve`."""
     if resolved is None:
         return 0.0, EVERYTHING
     policies = [

@@ -1,4 +1,4 @@
-"""The state of the servers' consensus."""
+"""The Raft status of the servers."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from shoal.consul.state.reader import Found, Reader
 
 
 def consensus(state: Reader) -> Found:
-    """Return the leader and the voters, as the answering server knows them."""
+    """Return the leader and the voters, from the responding server's view."""
     return Found(state.consensus(), 0)
 
 

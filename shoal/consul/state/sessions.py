@@ -1,7 +1,8 @@
 """Sessions: `/v1/session`.
 
-A session is a session of `kvstore`, which has the locks and the TTL, and a record that it owns.
-When it ends, the record is deleted in the same step as the locks are freed.
+A Consul session consists of a `kvstore` session, which has the locks and the TTL, and a
+record owned by that session. When the session ends, the record is deleted and the locks are
+released in one step.
 
 Source: Consul agent/consul/session_endpoint.go, agent/consul/state/session.go.
 """
@@ -135,7 +136,7 @@ def _check_ttl(text: str, least: int) -> int:
 
 
 def _allow(state: Draft, ttl: int) -> None:
-    """Lower the store's least TTL if a session has a shorter one."""
+    """Lower the store's minimum TTL if a session has a shorter one."""
     config = state.store.config
     if 0 < ttl < config.session_ttl_min:
         state.apply(Configure(evolve(config, session_ttl_min=ttl)))

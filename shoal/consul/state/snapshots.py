@@ -1,7 +1,7 @@
 """Saving and restoring the whole state: `/v1/snapshot`.
 
-A snapshot is uploaded in parts, as it is too large for one entry of the log. The last call makes
-every server join them where the log is applied.
+A snapshot is uploaded in parts, because it is too large for one log entry. Every server
+joins the parts when it applies the final call.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ PART: Final = 400_000
 
 
 def allowed(state: Reader) -> Found:
-    """Refuse a request that may not save or restore the state."""
+    """Reject a request that may not save or restore the state."""
     need(state.access, "acl", "", WRITE)
     return Found(None, state.store.applied_index)
 

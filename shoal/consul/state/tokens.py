@@ -74,14 +74,14 @@ EMPTY: Final[Record] = {
 
 
 def establish(state: Draft, settings: Record, master: Record | None) -> str:
-    """Store the settings of access control when a leader is elected; return the servers' secret.
+    """Store the ACL settings when a leader is elected; return the servers' secret.
 
     Args:
         state: The state.
-        settings: The settings; also a new secret for the servers, used if there is none yet.
-            `CoverRecords` says that each record needs a right of its own to be changed, as soon as
-            all servers check that; `Primary` names the datacenter that keeps the tokens.
-        master: The accessor and the secret of the management token in the configuration, or None.
+        settings: The settings, and a new secret for the servers that is used if there is
+            none yet. `CoverRecords` enables permission checks for each individual record,
+            once all servers support them. `Primary` names the primary datacenter.
+        master: The accessor and the secret of the configured management token, or None.
     """
     known = state.record("settings", ACL)
     if known is not None:
@@ -120,10 +120,11 @@ def bootstrap(state: Draft, accessor: str, secret: str, reset: int) -> Record:
 
     Args:
         state: The state.
-        accessor: Its accessor.
-        secret: Its secret.
-        reset: The index in the file by which an operator allows it once more; 0 without the file.
-            Only a server can say so, by its own token: others could guess it.
+        accessor: The token's accessor.
+        secret: The token's secret.
+        reset: The index in the reset file, with which an operator allows another bootstrap;
+            0 without the file. It is accepted only with the servers' own token, because
+            other clients could guess it.
     """
     if primary := primary_of(state):
         raise denied(f"the first token is made in the primary datacenter, {primary}")
@@ -191,12 +192,13 @@ def _expiry(state: Draft, ttl: int, expires: float) -> float:
 
 
 def update(state: Draft, token: Record, expires: float = 0.0) -> Record:
-    """Replace the rights of a token; return it.
+    """Replace the permissions of a token; return the token.
 
     Args:
         state: The state.
-        token: Its new fields.
-        expires: The request's expiration time, which must be the present one; 0 if it has none.
+        token: The token's new fields.
+        expires: The request's expiration time, which must equal the current one; 0 for
+            none.
     """
     need(state.access, "acl", "", WRITE)
     accessor = token["AccessorID"]
@@ -218,7 +220,7 @@ def update(state: Draft, token: Record, expires: float = 0.0) -> Record:
 
 
 def clone(state: Draft, source: str, accessor: str, secret: str, description: str) -> Record:
-    """Create a token with the rights of another; return it."""
+    """Create a token with the permissions of another token; return the new token."""
     need(state.access, "acl", "", WRITE)
     check_id(source, "token")
     known = state.record("tokens", source)
@@ -290,7 +292,7 @@ def expired(state: Reader) -> Found:
 
 
 def _rules(record: Record | None) -> Record:
-    """Return the field that only tokens of the old kind have, and only one at a time shows."""
+    """Return the `Rules` field of a legacy token, which is shown only when one token is read."""
     return {"Rules": record["Rules"]} if record and record["Rules"] else {}
 
 
@@ -303,7 +305,7 @@ def _shown(state: Reader, record: Record | None) -> Record | None:
 
 
 def describe(state: Reader, record: Record | None) -> Record:
-    """Return a token in the format of answers."""
+    """Return a token in the response format."""
     assert record is not None
     shown: Record = {name: record[name] for name in ("AccessorID", "SecretID", "Description")}
     shown |= described_links(state, record)

@@ -1,6 +1,6 @@
 """Transactions on keys, nodes, services and checks: `/v1/txn`. All operations succeed, or none.
 
-Operations on keys are those of `kvstore`, and run in one step with the other records.
+Key operations are executed by `kvstore`, in the same step as the changes to other records.
 
 Source: Consul agent/consul/txn_endpoint.go, agent/consul/state/txn.go.
 """
@@ -56,7 +56,7 @@ def changes_something(step: Step) -> bool:
 
 
 def read(state: Reader, steps: list[Step]) -> Found:
-    """Answer a transaction that changes nothing."""
+    """Execute a read-only transaction."""
     return Found(_run(state, steps), 0)
 
 
@@ -86,7 +86,7 @@ def _run(state: Reader, steps: list[Step]) -> Outcome:
 
 
 def _shown(result: _Result) -> Record:
-    """Return a result in the format of answers."""
+    """Return a result in the response format."""
     return {"KV": describe(result)} if isinstance(result, tuple) else result
 
 
@@ -170,7 +170,7 @@ def _describe(pair: KVPair) -> Record:
 
 
 def _refused_before(state: Reader, steps: list[Step]) -> dict[int, str]:
-    """Return what is refused before any operation runs: missing names and rights, lock-delays."""
+    """Return the errors found before execution: missing names or permissions, and lock delays."""
     errors = {}
     for place, (kind, what) in enumerate(steps):
         is_key = kind == "KV"

@@ -5,7 +5,7 @@ r"""The keys of Consul's own records: hidden keys, in the same tree as the users
     \0consul/changed/nodes          touched whenever the table changes: its index
     \0consul/changed/service/NAME   touched whenever the health of a service may have changed
 
-So a record's `CreateIndex` and `ModifyIndex` are those of its key, writing the same record again
+A record's `CreateIndex` and `ModifyIndex` are its key's indexes, writing the same record again
 changes nothing, and a blocking query waits for one key of `changed`, whatever it reads.
 """
 
@@ -44,7 +44,7 @@ def table_of(key: str) -> str:
 
 
 def escape(name: str) -> str:
-    """Return a name as a part of a key, with its slashes escaped."""
+    """Return a name as a key component, with its slashes escaped."""
     return name.replace("%", "%25").replace("/", "%2F").replace("\0", "%00")
 
 
@@ -63,6 +63,6 @@ def encode(record: Record) -> bytes:
 
 
 def decode(data: bytes) -> Record:
-    """Return the argument of `encode`."""
+    """Decode the result of `encode`."""
     record: Record = msgpack.unpackb(data, strict_map_key=False)
     return record

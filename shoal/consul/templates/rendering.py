@@ -1,4 +1,4 @@
-"""Fills a template with the data found so far, and lists the missing data."""
+"""Renders a template with the data fetched so far, and lists the missing data."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _UNKNOWN: Final = jinja2.ChainableUndefined()
 
 
 class TemplateFault(Exception):
-    """A template is wrong, or can't be filled; the message names its line or the error."""
+    """A template is invalid or cannot be rendered; the message names the line or the error."""
 
 
 @frozen

@@ -83,8 +83,9 @@ class Runner:
         """Write the files whenever their data changes.
 
         Args:
-            once: Whether to end after lookup file was written once.
-            report: Called with the names of missing data that it waits for.
+            once: Whether to stop after each file has been written once.
+            report: Called with the names of the missing data that the runner is waiting
+                for.
 
         Returns:
             0, or with `once` the exit code of a command that failed.
@@ -117,7 +118,7 @@ class Runner:
             self._wait(version)
 
     def reload(self) -> None:
-        """Read the templates again soon; a handler of signals may call this."""
+        """Schedule a reload of the templates; safe to call from a signal handler."""
         with self._news:
             self._is_stale = True
             self._version += 1
@@ -129,7 +130,7 @@ class Runner:
         except TemplateFault as error:
             print(f"template: {error}; the earlier templates stay", file=sys.stderr)
 
-    # --- news
+    # --- changes
 
     def _snapshot(self) -> tuple[int, dict[Lookup, Any]]:
         with self._news:
@@ -147,7 +148,7 @@ class Runner:
                 return
 
     def _watch(self, used: frozenset[Lookup]) -> None:
-        """Request the data that templates use, and stop the requests for all other."""
+        """Start requests for the data that templates use, and stop all other requests."""
         with self._news:
             for lookup in self._watched - used:
                 self._watched.discard(lookup)

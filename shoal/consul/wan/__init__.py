@@ -1,1 +1,1 @@
-"""Other datacenters: the pool of all their servers, and how requests get there."""
+"""Federation: the WAN pool of all datacenters' servers, and request forwarding."""

@@ -1,8 +1,8 @@
-"""Other datacenters for a client: it sends its requests through the servers of its own.
+"""A client agent's access to other datacenters, through its own datacenter's servers.
 
-The session is between the client and the other datacenter, so that a write is executed once
-whatever gets lost on the way. A server knows the others from the pool of all datacenters' servers;
-see `pool`.
+The session is between the client and the remote datacenter, so a write is executed once
+even if messages are lost on the way. Servers discover each other through the WAN pool; see
+`pool`.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from shoal.node.wire.responses import Answer
 
 
 class WanClient:
-    """The pool of all datacenters' servers, as a client knows it through its own servers.
+    """A client agent's view of the WAN pool, obtained through its own servers.
 
     Args:
         settings: The agent's settings.
         node: The agent's node.
 
     Attributes:
-        datacenters: The names of all with a living server, the nearest first.
+        datacenters: The names of the datacenters with a live server, nearest first.
         peers: The servers of all datacenters.
     """
 
@@ -72,7 +72,7 @@ class WanClient:
         """Fire an event in another datacenter.
 
         Raises:
-            Refused: It is too large, or no server was reached.
+            Refused: The event is too large, or no server was reached.
         """
         try:
             answer = await self.pass_on("tell", token, datacenter, event)
@@ -85,7 +85,7 @@ class WanClient:
         """Send a request to the relay of one of our servers, once.
 
         Raises:
-            ConnectionError: The server may have executed it, or not.
+            ConnectionError: The server may or may not have executed the request.
         """
         return await self._node.requests.send_once(RequestKind.RELAY, msgpack.packb(asked))
 
@@ -96,7 +96,7 @@ class WanClient:
 
 
 class _DistantRequests(StoreClient):
-    """Asks the servers of another datacenter through ours, which choose the server."""
+    """Sends requests to another datacenter through local servers, which choose the target."""
 
     def __init__(self, pool: WanClient, datacenter: str, name: str, patience: float) -> None:
         rng = Random(SystemRandom().getrandbits(64))

@@ -36,15 +36,15 @@ class Elsewhere:
         self.requests = requests
 
     def contact(self) -> tuple[int, bool]:
-        """Return that it has a leader: its servers know better."""
+        """Report that a leader is known; the remote servers make the real check."""
         return 0, True
 
 
 async def access_by(link: StateClient, token: str) -> Access:
-    """Return the rights of a token in a datacenter; policies may hold in some of them only.
+    """Return a token's permissions in a datacenter; policies may apply only in some datacenters.
 
     Raises:
-        ConsulError: The token is unknown there, or no server answers.
+        ConsulError: The token is unknown in that datacenter, or no server responds.
     """
     reply = await link.read("", Reading(consistency="stale"), rights.resolve, token)
     return rights.access_from(reply.value)[1]
@@ -96,10 +96,10 @@ class Datacenters:
         return self._links[name]
 
     async def check(self, name: str) -> None:
-        """Refuse a datacenter that can't be reached; "" is our own.
+        """Reject an unreachable datacenter; "" is the local datacenter.
 
         Raises:
-            ConsulError: It can't be reached.
+            ConsulError: The datacenter is unreachable.
         """
         if not self.is_here(name) and name not in await self.names():
             raise ConsulError(500, _NO_PATH)
@@ -108,7 +108,7 @@ class Datacenters:
         """Join a server of another datacenter.
 
         Raises:
-            ConsulError: It can't be reached, or we are not a server.
+            ConsulError: The other server is unreachable, or this agent is not a server.
         """
         if not isinstance(self._pool, WanPool):
             raise ConsulError(500, "WAN join is only possible from a server")
@@ -119,10 +119,11 @@ class Datacenters:
                 raise ConsulError(500, reason) from None
 
     async def access(self, token: str, name: str) -> Access:
-        """Return the rights of a token in another datacenter.
+        """Return the permissions of a token in another datacenter.
 
         Raises:
-            ConsulError: It is unknown there, or the datacenter can't be reached.
+            ConsulError: The token is unknown in that datacenter, or the datacenter is
+                unreachable.
         """
         return await access_by(await self.link(name), token)
 
@@ -130,7 +131,7 @@ class Datacenters:
         """Fire an event in another datacenter.
 
         Raises:
-            ConsulError: It is too large.
+            ConsulError: The event is too large.
         """
         assert self._pool is not None, "without a pool there are no other datacenters"
         try:
@@ -177,10 +178,10 @@ class Datacenters:
     async def gossip_keys(
         self, token: str, change: KeyChange | None, key: bytes, *, everywhere: bool
     ) -> list[PoolAnswered]:
-        """Have members of our pool, or all, change a key, or list their keys if `change` is None.
+        """Change a key in the local pool or all pools, or list the keys if `change` is None.
 
         Raises:
-            ConsulError: A datacenter doesn't answer.
+            ConsulError: A datacenter does not respond.
         """
         pool = self._pool if everywhere else None
         if isinstance(pool, WanClient):

@@ -1,7 +1,8 @@
-"""The pool of all datacenters' servers, and the connections to their states.
+"""The WAN pool of all datacenters' servers, and the connections to their states.
 
-Every server is in it, under the name `NODE.DATACENTER`, and announces its port for servers there.
-So a request for another datacenter goes straight to one of its servers.
+Every server is a member under the name `NODE.DATACENTER`, and announces its server port to
+the pool. A request for another datacenter therefore goes directly to one of that
+datacenter's servers.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ _LOOK: Final = 3.0
 
 
 class WanPool:
-    """Our member in the pool of all datacenters' servers.
+    """This server's member of the WAN pool.
 
     Args:
         settings: The agent's settings.
@@ -83,7 +84,7 @@ class WanPool:
         await self._member.set_tags(self._tags | {"port": own.tags["port"], TAG: tag})
 
     async def close(self) -> None:
-        """Disconnect without leaving: the server stays a member for when it comes back."""
+        """Disconnect without leaving, so that the server is still a member when it restarts."""
         for requests in self._requests.values():
             await requests.close()
         await self._member.close()
@@ -104,7 +105,7 @@ class WanPool:
 
     @property
     def datacenters(self) -> list[str]:
-        """The names of all with a living server: our own first, then by distance."""
+        """The datacenters with a live server: the local one first, then by distance."""
         home = self._settings.datacenter
         distances: dict[str, float] = {home: -1.0}
         for peer in self.peers:
@@ -151,7 +152,7 @@ class WanPool:
         """Join a server of another datacenter.
 
         Raises:
-            CannotJoin: It can't be reached.
+            CannotJoin: The other server is unreachable.
         """
         await self._member.join([self._seed(address)])
 
@@ -162,16 +163,16 @@ class WanPool:
         """Fire an event in another datacenter.
 
         Raises:
-            Refused: It is too large.
+            Refused: The event is too large.
         """
         await self._member.fire(EVENT + datacenter, event)
 
     async def gossip_keys(self, change: KeyChange | None, key: bytes) -> KeysAnswered:
-        """Have all members change a key, or list their keys if `change` is None."""
+        """Request that all members change a key, or list their keys if `change` is None."""
         return await self._member.gossip_keys(change, key)
 
     async def events(self, node: ConsulNode, prefix: str) -> None:
-        """As the leader, fire the events of other datacenters in ours."""
+        """As the leader, fire the events received from other datacenters in the local one."""
         async for event in self._member.events():
             home = EVENT + self._settings.datacenter
             if isinstance(event, UserEventReceived) and event.name == home and node.leads:
@@ -180,7 +181,7 @@ class WanPool:
                     await node.fire(prefix + name.decode(errors="replace"), payload)
 
     async def look(self, node: ConsulNode) -> None:
-        """Join all servers of our datacenter to the pool, again and again."""
+        """Periodically join all servers of the local datacenter to the WAN pool."""
         while True:
             there = {peer.name for peer in self.peers if peer.status is Status.ALIVE}
             for peer in node.known:

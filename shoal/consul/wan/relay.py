@@ -47,7 +47,7 @@ class Relay:
     pool: WanPool
 
     async def __call__(self, data: bytes) -> Answer:
-        """Answer a request; never raise."""
+        """Handle a request; never raises."""
         try:
             asked = msgpack.unpackb(data)
         except (ValueError, TypeError):
@@ -71,7 +71,7 @@ class Relay:
         return answers.Refused("there is no way to that datacenter")
 
     def _may(self, token: str, resource: str, name: str, level: Level) -> bool:
-        """Return whether a token has a right in our datacenter."""
+        """Return whether a token has a permission in the local datacenter."""
         replica = self.node.replica_here
         assert replica is not None, "only servers have a relay"
         try:
@@ -95,7 +95,7 @@ class Relay:
         return bytes(msgpack.packb((self.pool.datacenters, peers)))
 
     async def _ask(self, datacenter: str, kind: RequestKind, question: bytes) -> Answer:
-        """Ask a server of another datacenter, once: the client repeats its request if need be."""
+        """Forward a request to another datacenter once; the client retries if necessary."""
         try:
             return await self.pool.requests(datacenter).send_once(kind, question)
         except ConnectionError as error:
@@ -116,7 +116,7 @@ class Relay:
     async def _change_keys(
         self, token: str, change: KeyChange | None, key: bytes, pool: WanPool | None
     ) -> Answer:
-        """Have members change a key, or list their keys if `change` is None."""
+        """Request that members change a key, or list their keys if `change` is None."""
         if not self._may(token, "keyring", "", READ if change is None else WRITE):
             return _DENIED
         try:

@@ -1,1 +1,1 @@
-"""The HTTP server, its routes, and its requests and answers as values."""
+"""The HTTP server, its routes, and its request and response types."""

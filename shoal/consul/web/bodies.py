@@ -1,8 +1,8 @@
-"""The bodies of requests under way: each has a time, and all together have a size.
+"""Limits on incoming request bodies: a timeout for each, and a total size for all.
 
-A body has `TIME`, and a second more for each `RATE` bytes that have come. If all unfinished ones
-together have more than `SIZE_MAX` bytes, the one that began first is given up: who sends his body
-without a break is done before.
+A body's timeout is `TIME`, plus one second for each `RATE` bytes received. If the
+incomplete bodies together exceed `SIZE_MAX` bytes, the oldest is aborted; a client that
+sends its body without pausing finishes before it becomes the oldest.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ class Bodies:
         self._size = 0
 
     async def read(self, content: StreamReader, limit: int) -> tuple[bytes, int]:
-        """Return a body and its size; of one with more than `limit` bytes only the size so far.
+        """Return a body and its size; beyond `limit` bytes, return only the size read so far.
 
         Raises:
-            ConsulError: It takes too long.
+            ConsulError: Reading the body timed out.
         """
         parts, size, began = [], 0, asyncio.get_running_loop().time()
         time = asyncio.timeout_at(began + TIME)
@@ -60,7 +60,7 @@ class Bodies:
             self._size += size
 
     def _make_room(self, limit: int) -> None:
-        """Give up the oldest bodies while all together are too large."""
+        """Abort the oldest bodies until the total size is within the limit."""
         while self._size > limit:
             oldest = next(iter(self._sizes))
             self._size -= self._sizes.pop(oldest)

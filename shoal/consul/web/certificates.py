@@ -1,4 +1,4 @@
-"""TLS as an agent's configuration has it: certificates, versions and cipher suites."""
+"""The agent's TLS configuration: certificates, versions and cipher suites."""
 
 from __future__ import annotations
 

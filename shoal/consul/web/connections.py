@@ -1,12 +1,12 @@
-"""Connections of HTTP clients, and the limits of what one can cost.
+"""HTTP client connections, and the limits on the resources that each can use.
 
 | a client that | |
 |---|---|
 | opens a connection, or sends a part of a request's head | has `HEAD_TIME` for the rest |
-| is one of more than `SILENT_MAX` such clients | gives way to the newest |
+| is one of more than `SILENT_MAX` such clients | is disconnected, oldest first |
 | takes too long for the handshake of TLS | has `HANDSHAKE_TIME` |
-| was answered, and may ask again | is forgotten after 2 minutes, or if others need the room |
-| has more than `http_max_conns_per_client` connections | is told so |
+| is idle between requests | is disconnected after 2 minutes, or to make room for others |
+| has more than `http_max_conns_per_client` connections | gets an error response |
 
 `bodies` has the limits of bodies.
 """
@@ -50,15 +50,16 @@ _UNESCAPED: Final = re.compile(rb"[A-Z]+ (\S*[\x80-\xff]\S*) HTTP/1\.[01]\r?\n")
 
 
 class _Connection(web.RequestHandler):
-    """A connection whose requests may have paths in plain UTF-8, which aiohttp refuses."""
+    """A connection that accepts request paths in raw UTF-8, which aiohttp rejects."""
 
     __slots__ = ("limiter",)
 
     limiter: ConnectionLimiter
 
     def data_received(self, data: bytes) -> None:
-        """Take bytes of the client (asyncio calls this)."""
-        # While it waits for a request these are no bytes of a body, which must stay as they are.
+        """Process bytes from the client (asyncio calls this)."""
+        # Between requests, the bytes are not part of a body; body bytes must stay
+        # unchanged.
         is_head = self._waiter is not None and not data.isascii()
         if is_head and (line := _UNESCAPED.match(data)) is not None:
             path = quote(line[1], safe=_SAFE).encode()
@@ -81,11 +82,13 @@ class ConnectionLimiter:
     """Tracks the connections with no request in flight, and closes the oldest over a limit.
 
     Args:
-        room: Returns how many more connections there may be; negative if some must go.
+        room: Returns how many more connections are allowed; negative if some must be
+            closed.
 
     Attributes:
-        silent: Those that owe the head of a request, with the time since when.
-        idle: Those that were answered and may ask again, with the same.
+        silent: The connections with incomplete request headers, and when each began
+            waiting.
+        idle: The keep-alive connections between requests, and when each became idle.
     """
 
     def __init__(self, room: Callable[[], int]) -> None:
@@ -97,7 +100,7 @@ class ConnectionLimiter:
         self.idle: dict[_Connection, float] = {}
 
     def begun(self, connection: _Connection) -> None:
-        """Note that a connection was opened, or has sent a part of a head."""
+        """Record that a connection was opened, or has sent part of the request headers."""
         self.idle.pop(connection, None)
         self.silent.setdefault(connection, self._loop.time())
         if self._timer is None:
@@ -105,12 +108,12 @@ class ConnectionLimiter:
         self._evictor.check()
 
     def asked(self, connection: _Connection) -> None:
-        """Note that a request has come, or that the connection has ended."""
+        """Record that a request has arrived, or that the connection has closed."""
         self.silent.pop(connection, None)
         self.idle.pop(connection, None)
 
     def answered(self, connection: _Connection) -> None:
-        """Note that a request was answered."""
+        """Record that a response was sent."""
         if connection.transport is not None:
             self.idle[connection] = self._loop.time()
 
@@ -119,7 +122,7 @@ class ConnectionLimiter:
         connection.force_close()
 
     def _expire(self) -> None:
-        """End those that have taken too long, and look again when the next one will have."""
+        """Close the connections that have timed out, and schedule the next check."""
         self._timer = None
         while self.silent:
             connection, since = next(iter(self.silent.items()))
@@ -144,11 +147,11 @@ class ConnectionLimiter:
 
 
 class LimitedServer(web.Server):
-    """A server that limits the connections of each client, and of all.
+    """A server that limits the number of connections, per client and in total.
 
     Args:
-        limit: Returns the most connections at once of one client; 0 for any number.
-        handler: Answers requests.
+        limit: Returns the maximum concurrent connections of one client; 0 for no limit.
+        handler: Handles requests.
         options: See `aiohttp.web.Server`.
     """
 
@@ -166,7 +169,7 @@ class LimitedServer(web.Server):
         return connection
 
     def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
-        """Count a connection; close it at once if its client has too many."""
+        """Count a connection; close it immediately if its client has too many."""
         super().connection_made(handler, transport)
         host = self._hosts[handler] = str((transport.get_extra_info("peername") or ("",))[0])
         self._count[host] += 1
@@ -180,7 +183,7 @@ class LimitedServer(web.Server):
     def connection_lost(
         self, handler: web.RequestHandler, exc: BaseException | None = None
     ) -> None:
-        """Count a connection no more."""
+        """Stop counting a connection."""
         super().connection_lost(handler, exc)
         assert isinstance(handler, _Connection)
         self._limiter.asked(handler)
@@ -191,13 +194,13 @@ class LimitedServer(web.Server):
 
 
 def connections_max() -> int:
-    """Return the most connections at once: the agent needs some of its open files for itself."""
+    """Return the maximum number of connections, reserving file descriptors for the agent."""
     files = files_max()
     return files - files_reserved(files)
 
 
 class SecureSite(web.SockSite):
-    """A listener for HTTPS whose clients have a few seconds to agree on keys."""
+    """An HTTPS listener with a TLS handshake timeout of a few seconds."""
 
     async def start(self) -> None:
         """Accept connections."""

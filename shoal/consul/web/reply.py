@@ -28,7 +28,7 @@ _SILENT: Final = (
 
 
 def refused(error: ConsulError, route: str) -> ConsulError:
-    """Return the error of a refused read, with the headers that Consul sends on its path."""
+    """Return the error for a rejected read, with the headers that Consul sends on that path."""
     if route.startswith(_SILENT):
         return error
     return ConsulError(error.status, error.text, REFUSED)
@@ -41,8 +41,9 @@ class Reply:
     Attributes:
         found: The result.
         consistency: "leader", "consistent" or "stale".
-        last_contact: Milliseconds since the last message of the leader to the server that answered.
-        knows_leader: Whether that server knows a leader.
+        last_contact: Milliseconds since the responding server's last contact with the
+            leader.
+        knows_leader: Whether the responding server knows a leader.
     """
 
     found: Found
@@ -57,7 +58,7 @@ class Reply:
 
     @property
     def headers(self) -> dict[str, str]:
-        """The headers with the index and the contact to the leader."""
+        """The headers that report the index and the last leader contact."""
         return {
             "X-Consul-Index": str(self.found.index or 1),
             "X-Consul-KnownLeader": "true" if self.knows_leader else "false",

@@ -1,4 +1,4 @@
-"""A request: its path, options and body, with Consul's errors for wrong ones."""
+"""An HTTP request's path, query parameters and body, with Consul's errors for invalid ones."""
 
 from __future__ import annotations
 
@@ -37,9 +37,11 @@ class Reading:
 
     Attributes:
         consistency: "leader", "consistent" or "stale".
-        index: The index of an earlier answer, to wait for a change; 0 not to wait.
-        wait: The most seconds to wait.
-        max_stale: The most seconds that a stale answer may be behind the leader; None for any.
+        index: The index of an earlier response, to wait for a change; 0 to return
+            immediately.
+        wait: The maximum time to wait, in seconds.
+        max_stale: The maximum lag of a stale read behind the leader, in seconds; None for
+            any.
     """
 
     consistency: str = "leader"
@@ -54,24 +56,24 @@ _PLAIN: Final = Reading()
 
 @define(eq=False)
 class Checks:
-    """Whether anybody has asked for the rights of a request.
+    """Tracks whether any permission has been checked for a request.
 
     Attributes:
-        by_state: Whether a function of `state` was called, which asks for each record.
-        rights: The rights that endpoints have got to ask for themselves.
+        by_state: Whether a function of `state` was called; these check each record.
+        rights: The permission objects handed to endpoints for their own checks.
     """
 
     by_state: bool = False
     rights: list[Asked] = field(factory=list)
 
     def watched(self, access: Access) -> Access:
-        """Return rights that remember whether they were asked for."""
+        """Wrap permissions so that any check of them is recorded."""
         self.rights.append(Asked(access))
         return self.rights[-1]
 
     @property
     def were_made(self) -> bool:
-        """Whether any right was asked for."""
+        """Whether any permission has been checked."""
         return self.by_state or any(access.any_asked for access in self.rights)
 
 
@@ -82,11 +84,11 @@ class Request:
     Attributes:
         method: "GET", ...
         path: The path, decoded.
-        options: The options after the question mark, in their order.
+        options: The query parameters, in order.
         headers: The headers; the server's mapping ignores the case of names.
         body: The body.
         route: The endpoint's own part of the path; the rest is its argument.
-        checks: Whether anybody has asked for its rights.
+        checks: Tracks whether the request's permissions have been checked.
     """
 
     method: str
@@ -210,7 +212,7 @@ class Request:
 
 
 def check_namespace(request: Request) -> None:
-    """Refuse a request for one namespace: its answer would be about the whole state.
+    """Reject a request for a namespace, because the response would cover the whole state.
 
     Raises:
         ConsulError: The request names a namespace.
@@ -226,12 +228,12 @@ def check_namespace(request: Request) -> None:
 
 
 def refuse(status: int, text: str) -> NoReturn:
-    """Refuse a request."""
+    """Reject a request."""
     raise ConsulError(status, text)
 
 
 def _is_unsigned(text: str) -> bool:
-    """Return whether a text is a number of 64 bits; Python raises for thousands of digits."""
+    """Return whether a string is a 64-bit number; `int` would raise for thousands of digits."""
     return text.isascii() and text.isdecimal() and len(text) <= 40 and int(text) < 1 << 64
 
 

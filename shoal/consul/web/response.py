@@ -1,4 +1,4 @@
-"""An answer: its status, headers and body, in Consul's formats."""
+"""An HTTP response: its status, headers and body, in Consul's formats."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ LONG: Final = 64
 
 @frozen(kw_only=True)
 class Response:
-    """One answer.
+    """One response.
 
     Attributes:
-        status: The status of HTTP.
-        headers: Headers in addition to those of every answer.
+        status: The HTTP status code.
+        headers: Headers in addition to the common ones.
         value: The body as a value, which is sent as JSON if `body` and `stream` are None.
         body: The body as bytes; b"" for an empty one.
         kind: The `Content-Type` of `body`.
-        stream: Yields the parts of an endless body.
+        stream: Yields the chunks of a streaming body.
     """
 
     status: int = 200
@@ -43,19 +43,19 @@ class Response:
 
 
 def json_of(value: Any, *, headers: Mapping[str, str] | None = None, status: int = 200) -> Response:
-    """Return an answer in JSON."""
+    """Return a JSON response."""
     return Response(status=status, headers=headers or {}, value=value)
 
 
 def empty(status: int = 200, *, headers: Mapping[str, str] | None = None) -> Response:
-    """Return an answer without a body."""
+    """Return a response without a body."""
     return Response(status=status, headers=headers or {}, body=b"")
 
 
 def text_of(
     text: str, status: int = 200, *, headers: Mapping[str, str] | None = None, kind: str = PLAIN
 ) -> Response:
-    """Return an answer in plain text, or in another kind of text."""
+    """Return a response in plain text, or with another textual content type."""
     return Response(
         status=status, headers=headers or {}, body=text.encode(errors="replace"), kind=kind
     )
@@ -105,7 +105,7 @@ def json_pieces(value: Any, *, pretty: bool = False) -> Iterator[bytes]:
 
 
 def _members(value: dict[str, Any], *, pretty: bool) -> Iterator[bytes]:
-    """Yield an object of a few members, some of them long, each in pieces of its own."""
+    """Yield an object with few members in pieces, splitting each long member separately."""
     before = b"{"
     for name, member in value.items():
         yield before + (b"\n    " if pretty else b"") + write_json(name) + b": "[: 1 + pretty]
@@ -121,19 +121,18 @@ def _whole(value: Any, *, pretty: bool = False) -> Iterator[bytes]:
 
 
 def compressed(pieces: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield pieces as gzip does, some of them empty."""
+    """Yield the gzip-compressed pieces; some may be empty."""
     press = compressobj(1, wbits=16 + MAX_WBITS)
     yield from map(press.compress, pieces)
     yield press.flush()
 
 
 async def in_turns(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
-    """Yield pieces, and make each in another turn of the event loop.
+    """Yield pieces, producing each in a separate event-loop iteration.
 
-    All that an agent does shares one loop. So whatever takes long is cut into pieces: probes of
-    other members, heartbeats of Raft and other requests are answered in between. On a thread of
-    its own it would hold them up more: they would wait for Python's lock, for 5 ms after each
-    system call.
+    The whole agent shares one event loop, so long operations are split into pieces; gossip
+    probes, Raft heartbeats and other requests are handled in between. A separate thread
+    would delay them more, because they would wait 5 ms for the GIL after each system call.
     """
     for piece in pieces:
         if piece:

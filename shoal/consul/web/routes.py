@@ -1,4 +1,4 @@
-"""The functions that answer requests, by path and method.
+"""The request handlers, by path and method.
 
 An endpoint registers itself by a decorator:
 
@@ -6,9 +6,9 @@ An endpoint registers itself by a decorator:
     @route("GET", "/v1/catalog/node/")          the rest of the path is its argument
     @route("GET", "/v1/query/*/execute")        here it is the part in place of the star
 
-It must ask for a right: `agent.read` and `agent.write` do so for each record, and `agent.access`
-returns the rights for all else. An answer for which nobody has asked is withheld, except where the
-route says that it is for everybody:
+An endpoint must check a permission: `agent.read` and `agent.write` do so for each record,
+and `agent.access` returns the permissions for everything else. If no permission was
+checked, the response is withheld, unless the route is declared public:
 
     @route("GET", "/v1/status/leader", is_public=True)
 """
@@ -35,7 +35,7 @@ PUBLIC: Final[set[tuple[str, str]]] = set()
 
 
 def route(method: str, path: str, *, is_public: bool = False) -> Callable[[Endpoint], Endpoint]:
-    """Register a function that answers requests; with `is_public` those of everybody."""
+    """Register a request handler; with `is_public`, it need not check any permission."""
 
     def register(endpoint: Endpoint) -> Endpoint:
         methods = ROUTES.setdefault(path, {})

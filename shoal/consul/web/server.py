@@ -1,7 +1,7 @@
-"""The HTTP server: it passes requests to the endpoints, and sends their answers.
+"""The HTTP server: it passes requests to the endpoints, and sends their responses.
 
-It adds the headers that all answers share, redirects wrong paths, and limits the size of requests.
-The protocol itself is `aiohttp`'s.
+The server adds the common headers, redirects non-canonical paths, and limits the size of
+requests. `aiohttp` implements the protocol.
 """
 
 from __future__ import annotations
@@ -87,11 +87,11 @@ class HttpServer:
     def __init__(self, agent: Agent) -> None:
         self._agent = agent
         settings = agent.settings
-        # One without a slash would block nothing.
+        # A prefix without a slash would block nothing.
         self._blocked = tuple(f"/{path.lstrip('/')}" for path in settings.http_block_endpoints)
         self._writers = Networks(settings.allow_write_http_from)
         self._extra = dict(settings.http_response_headers)
-        # Headers of every answer below `/v1/`.
+        # Headers of every response below `/v1/`.
         policy = settings.acl_default_policy if settings.acl_enabled else "allow"
         self._common = {"Vary": "Accept-Encoding", "X-Consul-Default-ACL-Policy": policy}
         if settings.translate_wan_addrs:
@@ -144,7 +144,8 @@ class HttpServer:
         for each in (host or self._agent.settings.client_addr).split():
             family = socket.AF_INET6 if ":" in each else socket.AF_INET
             listener = tcp_listener((each, port), family)
-            # asyncio accepts as many at once as may wait, and then finds no file left.
+            # asyncio accepts a whole backlog in one step, which could exhaust the file
+            # descriptors.
             site = kind(self._runner, listener, ssl_context=context, backlog=_ACCEPTED)
             await site.start()
             listener.listen(_BACKLOG)
@@ -204,7 +205,7 @@ class HttpServer:
         return cleaned
 
     def _outside(self, path: str, method: str) -> Response:
-        """Answer a path that is not an endpoint's, such as that of the web page."""
+        """Serve a path that is not an endpoint, such as the web UI."""
         if self._agent.settings.ui:
             if path == "/":
                 return _redirect(page.PATH, "", method)
@@ -237,7 +238,7 @@ class HttpServer:
     async def _call(
         self, incoming: web.BaseRequest, path: str, options: dict[str, list[str]], route: str
     ) -> Response:
-        """Return an endpoint's answer, or that for the error which it raised."""
+        """Return an endpoint's response, or the response for the error that it raised."""
         method, began = incoming.method, perf_counter()
         try:
             ask = partial(
@@ -262,7 +263,7 @@ class HttpServer:
             self._agent.telemetry.answered(method, route, began)
 
     async def _body(self, incoming: web.BaseRequest, route: str) -> bytes:
-        """Return the body; refuse it if it is too large."""
+        """Return the body; reject it if it is too large."""
         limit, name = self._limits.get(route, (_BODY_MAX, "limits"))
         size = incoming.content_length or 0
         body, content = b"", incoming.content
@@ -324,10 +325,10 @@ async def _stream(
 
 
 def _invite(incoming: web.BaseRequest) -> None:
-    """Ask for the body, if the client waits for that; curl does so for a second.
+    """Send `100 Continue` if the client waits for it, as curl does for a second.
 
     Raises:
-        ConsulError: It expects something else.
+        ConsulError: The `Expect` header has another value.
     """
     expected = incoming.headers.get("Expect", "")
     if expected and expected.lower() != "100-continue":
@@ -337,7 +338,7 @@ def _invite(incoming: web.BaseRequest) -> None:
 
 
 def _checked(request: Request, answer: Response) -> Response:
-    """Return an answer; a refusal in its place if nobody has asked for a right to it."""
+    """Return the response, or an error instead if no permission was checked for it."""
     is_empty = answer.stream is None and not answer.body and not answer.value
     if (
         request.checks.were_made

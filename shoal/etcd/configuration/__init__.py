@@ -1,1 +1,1 @@
-"""How a server is configured: etcd's flags, its variables, and its file."""
+"""Server configuration: etcd's flags, environment variables and configuration file."""

@@ -25,7 +25,7 @@ _OTHERS: Final = re.compile(r"ETCD_(PORT|SERVICE_(HOST|PORT))(_.*)?|ETCD_UNSUPPO
 
 
 class ConfigurationError(ValueError):
-    """A setting is wrong; the message names it."""
+    """A setting is invalid; the message names the setting."""
 
 
 def read_settings(arguments: Sequence[str], environment: Mapping[str, str]) -> dict[str, str]:
@@ -43,10 +43,10 @@ def read_settings(arguments: Sequence[str], environment: Mapping[str, str]) -> d
 
 
 def effective(given: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the given settings that work, and for each of the others why it has no effect.
+    """Return the given settings that take effect, and the reason for each one that does not.
 
     Raises:
-        ConfigurationError: A setting is unknown or refused.
+        ConfigurationError: A setting is unknown or rejected.
     """
     working, ignored = {}, {}
     for written, text in (_gates(given.get("feature-gates", "")) | dict(given)).items():

@@ -1,4 +1,4 @@
-"""What etcd's automatic compaction keeps.
+"""The retention settings of automatic compaction.
 
 Source: etcd's documentation "Maintenance", server/etcdserver/api/v3compactor.
 """
@@ -13,7 +13,7 @@ from shoal.parsing.durations import SECOND, parse_duration
 
 @frozen
 class Retention:
-    """How much of the past is kept: so many revisions, or seconds; 0 of both for all of it."""
+    """How much history is kept, in revisions or seconds; if both are 0, all history is kept."""
 
     revisions: int = 0
     seconds: float = 0.0

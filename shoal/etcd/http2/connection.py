@@ -1,9 +1,10 @@
-"""The server's end of one HTTP/2 connection: its frames, its streams, and what clients may send.
+"""The server side of one HTTP/2 connection: frames, streams and limits on clients.
 
-It has no socket: it is given the bytes that were received, and hands those to send to `write`. The
-owner is told of requests, and answers them by `sender`.
+The connection has no socket: the caller passes in received bytes, and outgoing bytes go to
+`write`. The owner is notified of requests, and responds through `sender`.
 
-A client can make us hold at most `stream_window` bytes for each of `streams_max` streams.
+A client can make the server buffer at most `stream_window` bytes for each of `streams_max`
+streams.
 
 Source: RFC 9113.
 """
@@ -56,7 +57,7 @@ UNREAD_MAX: Final = 10_000
 
 
 class ConnectionFailed(Exception):
-    """The client broke the protocol."""
+    """The client violated the protocol."""
 
     def __init__(self, code: Error, reason: str) -> None:
         super().__init__(reason)
@@ -64,30 +65,30 @@ class ConnectionFailed(Exception):
 
 
 class Owner(Protocol):
-    """What is told of requests."""
+    """Receives the requests of a connection."""
 
     def began(self, stream: Stream, headers: Sequence[Header]) -> None:
-        """Take the headers of a request."""
+        """Handle the headers of a request."""
 
     def received(self, stream: Stream, data: bytes) -> None:
-        """Take a part of its body; `stream.has_ended` says whether it is the last."""
+        """Handle a part of a request body; `stream.has_ended` is true for the last part."""
 
     def was_reset(self, stream: Stream) -> None:
-        """Forget a request that the client gave up."""
+        """Discard a request that the client cancelled."""
 
 
 class Connection:
-    """The server's end of a connection, after the client's preface.
+    """The server side of a connection, after the client's preface.
 
     Args:
-        owner: Is told of requests.
+        owner: Receives the requests.
         write: Sends bytes.
-        wake: Has `sender.flush` called soon: there is something to send.
+        wake: Schedules a call of `sender.flush`, because there is data to send.
         streams_max: Maximum number of concurrent streams.
         stream_window: The window of each stream; at least twice the largest message.
 
     Attributes:
-        sender: Sends answers, and has the requests under way.
+        sender: Sends responses, and tracks the requests in flight.
         is_over: Whether the connection has to be closed.
         pings: The number of pings that the client has sent.
     """
@@ -134,7 +135,7 @@ class Connection:
     # --- from the socket
 
     def receive(self, data: bytes) -> None:
-        """Take received bytes; after an error of the client `is_over` is set."""
+        """Process received bytes; a protocol error by the client sets `is_over`."""
         if self.is_over:
             return
         buffer = self._buffer + data if self._buffer else data
@@ -147,7 +148,7 @@ class Connection:
         self.sender.flush()
 
     def set_room(self, has_room: bool) -> None:
-        """Note whether the socket takes more."""
+        """Record whether the socket accepts more data."""
         self.sender.has_room = has_room
         if has_room:
             self._unread = 0
@@ -156,7 +157,7 @@ class Connection:
     # --- from the owner
 
     def taken(self, stream: Stream) -> None:
-        """Let the client send more on a stream, as its messages until now were taken."""
+        """Extend a stream's flow-control window, because its messages so far were consumed."""
         if stream.unconfirmed > self._stream_window // 2 and not stream.has_ended:
             self.sender.put(number_frame(WINDOW_UPDATE, stream.id, stream.unconfirmed))
             stream.unconfirmed = 0
@@ -166,13 +167,13 @@ class Connection:
         self.sender.put(frame(PING, 0, 0, bytes(8)))
 
     def reset(self, stream: Stream, code: Error) -> None:
-        """End a stream at once."""
+        """Reset a stream immediately."""
         if stream.id in self.sender.streams:
             self.sender.forget(stream)
             self.sender.put(number_frame(RST_STREAM, stream.id, code))
 
     def end(self, code: Error = Error.NO_ERROR, reason: str = "") -> None:
-        """End the connection, and say why."""
+        """Close the connection, and send the client the reason."""
         if not self.is_over:
             self.is_over = True
             payload = NUMBER.pack(self._last) + NUMBER.pack(code) + reason.encode()
@@ -181,7 +182,7 @@ class Connection:
     # --- frames
 
     def _take_frames(self, buffer: bytes) -> bytes:
-        """Take all complete frames; return the rest."""
+        """Process all complete frames; return the remaining bytes."""
         at, end = 0, len(buffer)
         while end - at >= HEAD_SIZE:
             start = at + HEAD_SIZE
@@ -309,7 +310,7 @@ class Connection:
     # --- internals
 
     def _answer(self, data: bytes) -> None:
-        """Answer a control frame; a client that sends many and reads none is cut off."""
+        """Acknowledge a control frame; disconnect a client that sends many without reading."""
         self.sender.put(data)
         if not self.sender.has_room:
             self._unread += 1

@@ -1,8 +1,8 @@
-"""Header blocks (HPACK): reading what clients send, and writing the few that a server answers with.
+"""HPACK header blocks: decodes request headers, and encodes the server's few response headers.
 
-Most requests repeat the headers of the one before, but for a deadline. So a block that came before
-is known, and any other is read as references to the table, which PyPI's `hpack` would take five
-times as long for; its codes of Huffman are used for the rest. What we write uses no table.
+Most requests repeat the previous request's headers, except for the deadline. Decoded blocks
+are therefore cached. Other blocks are decoded here, five times as fast as with PyPI's
+`hpack`, which is used only for Huffman codes. Encoded blocks do not use the table.
 
 Source: RFC 7541.
 """
@@ -26,14 +26,14 @@ HEADERS_SIZE_MAX: Final = 65_536
 _STATIC: Final[tuple[Header, ...]] = tuple(HeaderTable.STATIC_TABLE)
 _ENTRY_OVERHEAD: Final = 32
 
-# How many blocks are known at most, and the bytes of each.
+# The maximum number of cached blocks, and the maximum size of each in bytes.
 _KNOWN_MAX: Final = 32
 _KNOWN_SIZE_MAX: Final = 128
 _NUMBER_MAX: Final = 2**24
 
 
 class HeadersMalformed(Exception):
-    """A header block can't be read: the connection has to end, as its table is lost."""
+    """A header block is malformed; the connection must close, as its HPACK table is now invalid."""
 
 
 class HeaderReader:
@@ -44,15 +44,15 @@ class HeaderReader:
         self._dynamic: list[Header] = []
         self._size = 0
         self._size_max = TABLE_SIZE
-        # Blocks that mean the same as long as the table does not change.
+        # Decoded blocks, which stay valid as long as the table does not change.
         self._known: dict[bytes, list[Header]] = {}
         self._is_changed = False
 
     def read(self, block: bytes) -> list[Header]:
-        """Return the headers of a block; the list may be returned again, and must not be changed.
+        """Return the headers of a block; the list may be cached, and must not be modified.
 
         Raises:
-            HeadersMalformed: It is not a block, or too large.
+            HeadersMalformed: The block is malformed or too large.
         """
         if (known := self._known.get(block)) is not None:
             return known

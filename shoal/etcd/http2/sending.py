@@ -1,6 +1,7 @@
-"""What a server sends on one HTTP/2 connection: as much as the client and the socket take.
+"""Outgoing data of one HTTP/2 connection, limited by flow control and the socket's buffer.
 
-The rest waits, and streams take turns, so that a long answer does not hold up the others.
+Data that cannot be sent yet is queued. Streams are served round-robin, so that a long
+response does not delay the others.
 
 Source: RFC 9113, section 5.2.
 """
@@ -34,17 +35,17 @@ _TOGETHER: Final = 8
 
 
 class Stream:
-    """One request and its answer.
+    """One request and its response.
 
     Attributes:
-        id: Its number in the connection.
-        call: What the owner of the connection keeps for it.
-        has_ended: Whether the client has sent all.
-        unconfirmed: Bytes that were received and not given back to the client's window.
-        window: Bytes that the client takes.
-        waiting: Parts of the answer without room yet, and perhaps the block of headers that ends
-            it.
-        drained: Called when nothing waits any more.
+        id: The stream ID.
+        call: The connection owner's state for this stream.
+        has_ended: Whether the client has finished sending.
+        unconfirmed: Bytes received but not yet returned to the client's flow-control
+            window.
+        window: Bytes that the client can still accept on this stream.
+        waiting: Queued parts of the response, possibly followed by the trailers.
+        drained: Called when the queue becomes empty.
     """
 
     __slots__ = ("call", "drained", "has_ended", "id", "unconfirmed", "waiting", "window")
@@ -60,15 +61,15 @@ class Stream:
 
 
 class Sender:
-    """Sends frames, and keeps what has no room yet.
+    """Sends frames, and queues the data that cannot be sent yet.
 
     Args:
         write: Sends bytes.
-        wake: Has `flush` called soon: there is something to send.
+        wake: Schedules a call of `flush`, because there is data to send.
 
     Attributes:
-        window: Bytes that the client takes on the connection.
-        has_room: Whether the socket takes more.
+        window: Bytes that the client can still accept on the connection.
+        has_room: Whether the socket accepts more data.
         streams: The requests in flight.
         has_responded: Set whenever a part of a response is sent; the owner resets the flag.
     """
@@ -86,7 +87,7 @@ class Sender:
         self._turns: dict[int, Stream] = {}
 
     def put(self, data: bytes) -> None:
-        """Send a frame that needs no window."""
+        """Send a frame that is not subject to flow control."""
         if not self._out:
             self._wake()
         self._out.append(data)
@@ -96,7 +97,7 @@ class Sender:
         self._table_update = b"\x20"
 
     def flush(self) -> None:
-        """Send what there is room for."""
+        """Send as much queued data as the windows and the socket allow."""
         if not self._turns:  # as nearly always
             if self._out:
                 out, self._out = self._out, []
@@ -116,13 +117,13 @@ class Sender:
     def send(
         self, stream: Stream, data: bytes, *, head: bytes = b"", trailer: bytes | None = None
     ) -> None:
-        """Send a part of an answer.
+        """Send a part of a response.
 
         Args:
-            stream: The stream; nothing is sent if it is over.
+            stream: The stream; nothing is sent if it is closed.
             data: Bytes of the body.
-            head: A block of headers to send before it.
-            trailer: A block of headers to end the stream with.
+            head: A header block to send before the data.
+            trailer: A header block that ends the stream.
         """
         if self.streams.get(stream.id) is not stream:
             return
@@ -146,7 +147,7 @@ class Sender:
             self._finish(stream, trailer)
 
     def take_turns(self, stream: Stream) -> None:
-        """Have a stream go on if it has something to send, and a window for it."""
+        """Schedule a stream for sending, if it has queued data and an open window."""
         if stream.waiting and stream.window > 0:
             if not self._turns:
                 self._wake()
@@ -168,7 +169,7 @@ class Sender:
         return bool(self._turns) and self.has_room and self.window > 0
 
     def _send_part(self, stream: Stream) -> None:
-        """Send the next frame of what a stream has waiting."""
+        """Send the next frame of a stream's queued data."""
         data, trailer = stream.waiting[0]
         size = max(0, min(len(data), PAYLOAD_MAX, stream.window, self.window))
         if size:
@@ -190,7 +191,7 @@ class Sender:
                 stream.drained()
 
     def _finish(self, stream: Stream, trailer: bytes) -> None:
-        """End a stream from our side; if the client still sends, it is asked to stop."""
+        """End a stream from the server side; tell the client to stop if it is still sending."""
         self.put(self._headers(END_STREAM, stream.id, trailer))
         if not stream.has_ended:
             self.put(number_frame(RST_STREAM, stream.id, Error.NO_ERROR))

@@ -1,4 +1,4 @@
-"""The messages of the server's methods. `shoal.etcd_api` defines them, for the client as well."""
+"""The protobuf messages of the server's methods, defined in `shoal.etcd_api`."""
 
 from shoal.etcd_api import pb, translation
 

@@ -1,4 +1,4 @@
-"""Which messages a method takes and returns."""
+"""The request and response message classes of each method."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Final
 from shoal.etcd.messages import pb
 from shoal.etcd_api.classes import MessageClass
 
-# Methods whose messages have other names than they.
+# Methods whose messages are not named after the method.
 _NAMES: Final = {
     "Compact": ("CompactionRequest", "CompactionResponse"),
     "Observe": ("LeaderRequest", "LeaderResponse"),

@@ -1,4 +1,4 @@
-"""What all services need: the state, behind the log or in our own copy, and headers of answers."""
+"""What all services share: access to the state (through the log or locally), and headers."""
 
 from __future__ import annotations
 
@@ -45,25 +45,25 @@ _HEADER_TAG: Final = b"\x0a"
 
 
 class EtcdNode(KeyedNode):
-    """The node of an etcd."""
+    """The node of an etcd server."""
 
     replica = EtcdReplica
     copy: EtcdReplica
 
 
 class Backend:
-    """The state of the cluster, as one server answers from it.
+    """One server's access to the cluster state.
 
     Args:
-        node: The server's node, which runs.
+        node: The server's running node.
         settings: The server's settings.
 
     Attributes:
-        node: The same.
-        tokens: Makes and reads the tokens of users.
-        quota: Bytes that the state may have; below 0 for any number.
-        member_id: The number of this server, by which clients know it.
-        cluster_id: The number of the cluster.
+        node: The server's running node.
+        tokens: Issues and verifies authentication tokens.
+        quota: The maximum size of the state in bytes; negative for no limit.
+        member_id: This server's etcd member ID.
+        cluster_id: The cluster ID.
     """
 
     def __init__(self, node: EtcdNode, settings: Settings) -> None:
@@ -75,27 +75,27 @@ class Backend:
             lambda: self.users, settings.auth_token_ttl, renews=settings.token_renews
         )
         self._by_certificate = settings.client_cert_auth
-        # The first part of all headers, and the number of this server that stands in it.
+        # The common prefix of all response headers, and the member ID that it contains.
         self._identity = 0, b""
         self.member_id = self.number(node.raft.id)
 
     @property
     def cluster_id(self) -> int:
-        """The number of the cluster."""
+        """The cluster ID."""
         return int(self.node.machine.cluster or "0", 16)
 
     def number(self, raft_id: str) -> int:
-        """Return the number of a server: what it was added with, or one made of its id."""
+        """Return a server's member ID: assigned when it was added, or derived from its Raft ID."""
         return self.copy.state.numbers.get(raft_id) or number_of(raft_id)
 
     @property
     def copy(self) -> EtcdReplica:
-        """Our own copy of the state."""
+        """The local replica of the state."""
         return self.node.copy
 
     @property
     def etcd(self) -> Etcd:
-        """The façade over our own copy, for reads and watches."""
+        """The etcd compatibility layer over the local replica, for reads and watches."""
         return self.node.copy.state.etcd
 
     @property
@@ -105,11 +105,11 @@ class Backend:
 
     @property
     def users(self) -> Users:
-        """The users, as our own copy has them."""
+        """The users, according to the local replica."""
         return self.copy.state.users
 
     def header(self, revision: int | None = None) -> Any:
-        """Return the header of an answer, by default at the present revision of our copy."""
+        """Return a response header, by default with the local replica's current revision."""
         return pb.ResponseHeader(
             cluster_id=self.cluster_id,
             member_id=self.member_id,
@@ -118,17 +118,17 @@ class Backend:
         )
 
     def user(self, caller: Caller) -> str:
-        """Return the name of the user that calls; "" for none, and while users don't count.
+        """Return the calling user's name; "" if there is none or authentication is disabled.
 
         Raises:
-            EtcdError: It shows a token that is not valid.
+            EtcdError: The caller's token is invalid.
         """
         if not self.node.copy.state.users.is_enabled:
             return ""
         return user_of(caller, self.tokens, by_certificate=self._by_certificate)
 
     def changing(self, name: str) -> Respond:
-        """Return a method that has all servers run its requests."""
+        """Return a method whose requests are replicated through the log."""
         return lambda message, caller: self.change(name, message, caller)
 
     def administering(self, name: str) -> Respond:
@@ -144,11 +144,11 @@ class Backend:
         return respond
 
     def reading(self, name: str) -> Respond:
-        """Return a method that changes nothing."""
+        """Return a read-only method."""
         return lambda message, caller: self.read(name, message, caller)
 
     def for_root(self, respond: Respond) -> Respond:
-        """Return a method that only `root` may call, where users count."""
+        """Return a method that only `root` may call while authentication is enabled."""
 
         async def checked(message: bytes, caller: Caller) -> bytes:
             self.users.check_root(self.user(caller))
@@ -157,16 +157,16 @@ class Backend:
         return checked
 
     def change(self, method: str, message: bytes, caller: Caller) -> Awaitable[bytes]:
-        """Have all servers run a request; return the answer."""
+        """Replicate a request through the log; return the response."""
         request = encode_request(method, self.user(caller), message)
         if method in _GROWING and 0 < self.quota < self.size + len(message):
             return self._change_beyond(request)
         return self.node.begin_change(request, self._answer)
 
     async def _change_beyond(self, request: bytes) -> bytes:
-        """Have a request run that needs more space than there is, and so is refused.
+        """Raise the NOSPACE alarm on all servers, then run a request that exceeds the quota.
 
-        Before that all servers are told to refuse writes.
+        The alarm makes the servers reject the request.
         """
         await self._raise_nospace()
         return await self.node.begin_change(request, self._answer)
@@ -189,14 +189,14 @@ class Backend:
     def read(
         self, method: str, message: bytes, caller: Caller, *, is_local: bool = False
     ) -> Awaitable[bytes]:
-        """Answer a request that changes nothing.
+        """Serve a read-only request.
 
         Args:
             method: The method's name.
             message: The client's message.
             caller: The client.
-            is_local: Whether our own copy will do as it is; else the answer has everything that
-                was acknowledged before.
+            is_local: Whether a serializable read of the local replica suffices; otherwise
+                the response reflects every write acknowledged before the call.
         """
         request = encode_request(method, self.user(caller), message)
         if is_local:
@@ -225,31 +225,31 @@ class Backend:
                 self._acknowledged = 0
 
     async def do(self, method: str, caller: Caller, **fields: Any) -> Any:
-        """Make a request for a client that changes something; return the answer."""
+        """Run a write request on behalf of a client; return the response."""
         request, response = classes_of(f"/{method}")
         return response.FromString(await self.change(method, encoded(request(**fields)), caller))
 
     async def ask(self, method: str, request: Any, caller: Caller) -> Any:
-        """Make a request for a client that reads; return the answer."""
+        """Run a read request on behalf of a client; return the response."""
         _, response = classes_of(f"/{method}")
         return response.FromString(await self.read(method, encoded(request), caller))
 
     async def until_ready(self) -> None:
-        """Wait, as long as it takes, until the cluster answers and our copy is up to date."""
+        """Wait, without a timeout, until the cluster responds and this replica is up to date."""
         while True:
             with suppress(NoAnswer):
                 await self.node.catch_up()
                 return
 
     async def catch_up(self) -> None:
-        """Wait until our copy has everything that was acknowledged before."""
+        """Wait until the local replica has every write acknowledged before this call."""
         try:
             await self.node.catch_up()
         except ShoalError as error:
             raise EtcdError(Code.UNAVAILABLE, "etcdserver: request timed out") from error
 
     def _answer(self, outcome: Outcome) -> bytes:
-        """Return the client's message: our header, then the answer."""
+        """Return the message for the client: this server's header, then the response."""
         if isinstance(outcome, StoreRefused):
             raise EtcdError(Code.INVALID_ARGUMENT, f"etcdserver: {outcome}") from outcome
         if isinstance(outcome, ShoalError):
@@ -266,10 +266,10 @@ class Backend:
 
 
 def parsed(kind: MessageClass, message: bytes) -> Any:
-    """Return a client's message.
+    """Parse a client's message.
 
     Raises:
-        EtcdError: It is not of that kind.
+        EtcdError: The bytes are not a message of the given class.
     """
     try:
         return kind.FromString(message)
@@ -278,11 +278,11 @@ def parsed(kind: MessageClass, message: bytes) -> Any:
 
 
 def encoded(message: Any) -> bytes:
-    """Return the bytes of an answer."""
+    """Return the bytes of a response."""
     data: bytes = message.SerializeToString()
     return data
 
 
 def number_of(text: str) -> int:
-    """Return the number by which etcd's clients know a server, from its id in Raft."""
+    """Derive a server's etcd member ID from its Raft ID."""
     return int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), "big")

@@ -1,4 +1,4 @@
-"""The service Cluster: the servers, and where clients reach them."""
+"""The Cluster service: membership, and the servers' client URLs."""
 
 from __future__ import annotations
 
@@ -46,12 +46,12 @@ class Server:
     """A server of the cluster.
 
     Attributes:
-        id: The number by which clients know it.
-        raft_id: Its id in Raft; "" if it has not come yet.
-        name: Its name; "" if it is not known.
-        client_urls: Where it serves clients.
-        peer_urls: Where other servers reach it.
-        is_learner: Whether it gets no vote before an operator promotes it.
+        id: The etcd member ID.
+        raft_id: The Raft ID; "" if the server has not joined yet.
+        name: The name; "" if it is not known.
+        client_urls: The URLs at which the server serves clients.
+        peer_urls: The URLs at which other servers reach it.
+        is_learner: Whether the server is a non-voter until an operator promotes it.
         level: See `LEVEL`.
     """
 
@@ -93,10 +93,10 @@ def is_upgraded(backend: Backend) -> bool:
 
 
 def servers(backend: Backend) -> list[Server]:
-    """Return the servers of the cluster, in the order of their names.
+    """Return the servers of the cluster, sorted by name.
 
-    Those that an operator has added and that have not come yet are among them, without a name;
-    those that were removed are not.
+    Servers that an operator has added but that have not joined yet are included, without a
+    name. Removed servers are not included.
     """
     configuration, state = backend.node.raft.configuration, backend.copy.state
     gossiped = _gossiped(backend)
@@ -150,7 +150,7 @@ class Cluster:
         return self._answer(pb.MemberListResponse, revision=0)
 
     async def enter(self, urls: Sequence[str]) -> None:
-        """Take the number that an operator announced our server with, by its URLs for others."""
+        """Claim the member ID that `member_add` reserved for this server's peer URLs."""
         backend = self._backend
         state, raft_id = backend.copy.state, backend.node.raft.id
         request = encoded(pb.EnterRequest(raftID=raft_id, peerURLs=urls))
@@ -169,9 +169,9 @@ class Cluster:
             LOGGER.warning(text, backend.node.name, ",".join(urls))
 
     async def member_add(self, message: bytes, caller: Caller) -> bytes:
-        """Announce a server: it is added when it comes, and gets a vote when it has caught up.
+        """Reserve a member ID; the server becomes a voter once it has joined and caught up.
 
-        A learner gets none before it is promoted.
+        A learner does not become a voter until it is promoted.
         """
         request = parsed(pb.MemberAddRequest, message)
         urls = list(request.peerURLs)
@@ -187,7 +187,7 @@ class Cluster:
         return self._answer(pb.MemberAddResponse, member=pb.Member(**added))
 
     async def member_remove(self, message: bytes, caller: Caller) -> bytes:
-        """Remove a server: one that runs leaves and stops, a dead one loses its vote."""
+        """Remove a server: a running one leaves and stops, a dead one ceases to be a voter."""
         node = self._backend.node
         server = await self._find(parsed(pb.MemberRemoveRequest, message).ID)
         if tuple(node.raft.configuration.voters) == (server.raft_id,):
@@ -201,7 +201,7 @@ class Cluster:
         return self._answer(pb.MemberRemoveResponse)
 
     async def reconcile(self) -> None:
-        """Record attributes, and take the votes of dead removed servers, until cancelled."""
+        """Record attributes, and demote dead servers that were removed, until cancelled."""
         while True:
             await asyncio.sleep(REMOVAL)
             await self._publish()
@@ -212,7 +212,7 @@ class Cluster:
                         self._backend.node.force_leave(known.name)
 
     async def member_update(self, message: bytes, caller: Caller) -> bytes:
-        """Note where others reach a server, until it comes with other flags."""
+        """Record a server's peer URLs; they apply until it restarts with different flags."""
         request = parsed(pb.MemberUpdateRequest, message)
         _check(request.peerURLs)
         await self._find(request.ID)
@@ -221,7 +221,7 @@ class Cluster:
         return self._answer(pb.MemberUpdateResponse)
 
     async def member_promote(self, message: bytes, caller: Caller) -> bytes:
-        """Give a learner a vote; return once it has it."""
+        """Promote a learner; return once it is a voter."""
         raft = self._backend.node.raft
         server = await self._find(parsed(pb.MemberPromoteRequest, message).ID)
         if server.is_learner and not self._is_in_sync(server.raft_id):
@@ -238,7 +238,7 @@ class Cluster:
     # --- internals
 
     async def _publish(self, *, only_own: bool = False) -> None:
-        """Record this server's attributes in the log, and those that the state lacks."""
+        """Record in the log this server's attributes, and any others that the state lacks."""
         backend, gossiped = self._backend, _gossiped(self._backend)
         for server in servers(backend):
             stored, own = backend.copy.state.attributes.get(server.id), gossiped.get(server.raft_id)
@@ -256,7 +256,7 @@ class Cluster:
                     await backend.change("Publish", encoded(request), Caller({}, is_server=True))
 
     def _is_in_sync(self, raft_id: str) -> bool:
-        """Return whether a learner may have caught up; only the leader knows more."""
+        """Return whether a learner may have caught up; only the leader knows its progress."""
         status = self._backend.node.raft.status()
         if raft_id not in status.configuration.learners:
             return False

@@ -1,4 +1,4 @@
-"""Automatic compaction: the leader has the past forgotten that nobody asked to keep.
+"""Automatic compaction: the leader discards history beyond the configured retention.
 
 Source: etcd server/etcdserver/api/v3compactor.
 """
@@ -23,7 +23,7 @@ INTERVAL_MAX, PARTS = 3600.0, 10
 
 
 async def compact_always(backend: Backend, retention: Retention) -> None:
-    """Compact again and again, until cancelled."""
+    """Compact periodically, until cancelled."""
     if retention.seconds:
         pause = min(retention.seconds, INTERVAL_MAX) / PARTS
     elif retention.revisions:

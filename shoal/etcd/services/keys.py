@@ -1,4 +1,4 @@
-"""The services KV and Lease: reads, writes, transactions, compaction and leases."""
+"""The KV and Lease services: reads, writes, transactions, compaction and leases."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ RENEWALS_MAX: Final = 4096
 
 
 class Keys:
-    """Both services of one server.
+    """The KV and Lease services of one server.
 
     Args:
         backend: The state.
@@ -97,11 +97,11 @@ class Keys:
         if size > self._limits[1]:
             raise refused("request is too large", Code.INVALID_ARGUMENT)
         is_large = operations > OPERATIONS_MAX or size > REQUEST_SIZE_MAX
-        # A server of an earlier release would refuse the entry that the others apply.
+        # A server of an earlier release would reject the entry that the others apply.
         return LARGE + name if is_large and is_upgraded(self._backend) else name
 
     async def _time_to_live(self, message: bytes, caller: Caller) -> bytes:
-        """Describe a lease. That a lease does not exist is reported even without a user."""
+        """Describe a lease. A missing lease is reported even to an unauthenticated caller."""
         backend = self._backend
         if backend.users.is_enabled and not backend.user(caller):
             await backend.catch_up()

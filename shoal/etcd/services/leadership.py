@@ -1,7 +1,8 @@
-"""Calls that a server refuses so that the client goes to another server.
+"""Calls that a server rejects so that the client fails over to another server.
 
-A client that sends the metadata `hasleader` is refused while there is no leader, instead of waiting
-or watching a stale copy. A learner serves only its status, snapshots and serializable reads.
+While there is no leader, a call with the metadata `hasleader` is rejected, so that the
+client does not wait or watch a stale replica. A learner serves only its status, snapshots
+and serializable reads.
 
 Source: etcd server/etcdserver/api/v3rpc/interceptor.go.
 """
@@ -26,7 +27,7 @@ _FOR_LEARNERS: Final = ("/Status", "/Snapshot")
 
 
 class LeaderGuard:
-    """Refuses calls without a leader or at a learner, and ends streams that require a leader.
+    """Rejects calls without a leader or at a learner, and ends streams that require a leader.
 
     Args:
         backend: The state.
@@ -83,7 +84,7 @@ class LeaderGuard:
                 self._streams.pop().reschedule(0)
 
     def _requires_leader(self, caller: Caller) -> bool:
-        """Return whether a call requires a leader; refuse the call if there is none."""
+        """Return whether a call requires a leader; reject the call if there is none."""
         if caller.metadata.get(b"hasleader") != b"true":
             return False
         if not self._backend.node.raft.leader:

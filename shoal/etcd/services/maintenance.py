@@ -1,4 +1,4 @@
-"""The service Maintenance: the state of the server that is asked."""
+"""The Maintenance service: status and maintenance of the server that receives the call."""
 
 from __future__ import annotations
 
@@ -73,11 +73,11 @@ class Maintenance:
         return encoded(response)
 
     async def health(self, message: bytes, caller: Caller) -> bytes:  # noqa: ARG002
-        """Tell gRPC's health protocol whether requests are answered: 1 is "serving", 2 is not."""
+        """Report to gRPC's health protocol whether requests are served: 1 is serving, 2 is not."""
         return b"\x08\x01" if self._backend.node.raft.leader else b"\x08\x02"
 
     async def defragment(self, message: bytes, caller: Caller) -> bytes:  # noqa: ARG002
-        """Write the state anew, without what was forgotten."""
+        """Rewrite the stored state without the compacted history."""
         copy = self._backend.copy
         copy.is_snapshot_wanted = True
         while copy.is_snapshot_wanted:  # it is begun after the next entry
@@ -105,7 +105,7 @@ class Maintenance:
         return encoded(response)
 
     async def move_leader(self, message: bytes, caller: Caller) -> bytes:  # noqa: ARG002
-        """Have another server lead."""
+        """Transfer leadership to another server."""
         target = parsed(pb.MoveLeaderRequest, message).targetID
         node = self._backend.node
         if not node.leads:
@@ -117,7 +117,7 @@ class Maintenance:
         return encoded(pb.MoveLeaderResponse(header=self._backend.header()))
 
     async def snapshot(self, call: Exchange) -> None:
-        """Send the state as the database of a real etcd, and its checksum."""
+        """Stream the state in the format of etcd's database file, followed by its checksum."""
         self._backend.users.check_root(self._backend.user(call.caller))
         async for _ in call.messages():
             with TemporaryFile() as file:

@@ -1,8 +1,9 @@
-"""The services Lock and Election: one holder at a time, in the order in which they asked.
+"""The Lock and Election services: one holder at a time, in the order of requests.
 
-Who asks writes a key below the name, which lives as long as its lease. The oldest of these keys
-holds the lock, or leads; each of the others waits for the one before it. So clients that do the
-same by themselves, as `etcdctl lock` does, take part.
+Each contender writes a key under the name, attached to its lease. The owner of the oldest
+key holds the lock or is the leader; every other contender waits for the key before its own.
+Clients that implement the same recipe themselves, such as `etcdctl lock`, therefore
+interoperate.
 
 Source: etcd client/v3/concurrency, server/etcdserver/api/{v3lock,v3election}.
 """
@@ -27,11 +28,11 @@ _CREATED: Final = {"sort_target": "CREATE"}
 
 
 class Recipes:
-    """Both services of one server.
+    """The Lock and Election services of one server.
 
     Args:
         backend: The state.
-        watching: Its watches.
+        watching: The server's watches.
     """
 
     def __init__(self, backend: Backend, watching: Watching) -> None:
@@ -39,7 +40,7 @@ class Recipes:
         self._watching = watching
 
     def methods(self) -> Iterable[Method]:
-        """Return the methods of both."""
+        """Return the methods of both services."""
         yield Method("/v3lockpb.Lock/Lock", self.lock)
         yield Method("/v3lockpb.Lock/Unlock", self.unlock)
         yield Method("/v3electionpb.Election/Campaign", self.campaign)
@@ -60,7 +61,7 @@ class Recipes:
         return encoded(pb.UnlockResponse(header=self._backend.header()))
 
     async def campaign(self, message: bytes, caller: Caller) -> bytes:
-        """Return once the client leads."""
+        """Return once the client is the leader of an election."""
         request = parsed(pb.CampaignRequest, message)
         own = await self._stand_in_line(request.name, request.lease, request.value, caller)
         leader = pb.LeaderKey(
@@ -69,7 +70,7 @@ class Recipes:
         return encoded(pb.CampaignResponse(header=self._backend.header(), leader=leader))
 
     async def proclaim(self, message: bytes, caller: Caller) -> bytes:
-        """Change what a leader says of itself."""
+        """Update the leader's value without a new election."""
         request = parsed(pb.ProclaimRequest, message)
         leader = _leader_in(request)
         put = pb.PutRequest(key=leader.key, value=request.value, lease=leader.lease)
@@ -117,7 +118,7 @@ class Recipes:
                     await call.send(encoded(pb.LeaderResponse(header=header, kv=kv)))
 
     async def resign(self, message: bytes, caller: Caller) -> bytes:
-        """Stop leading."""
+        """Give up the leadership of an election."""
         leader = _leader_in(parsed(pb.ResignRequest, message))
         delete = pb.DeleteRangeRequest(key=leader.key)
         await self._if_created(leader.key, leader.rev, caller, request_delete_range=delete)
@@ -171,7 +172,7 @@ class Recipes:
         return found.kvs[0] if found.kvs else None
 
     async def _if_created(self, key: bytes, revision: int, caller: Caller, **operation: Any) -> Any:
-        """Run an operation if a key was created at a revision; 0 if it must not be there."""
+        """Run an operation if a key has the given create revision; 0 means that it is absent."""
         compare = pb.Compare(key=key, target="CREATE", create_revision=revision)
         return await self._backend.do(
             "Txn", caller, compare=[compare], success=[pb.RequestOp(**operation)]
@@ -179,7 +180,7 @@ class Recipes:
 
 
 def _below(name: bytes) -> tuple[bytes, bytes]:
-    """Return the first key below a name, and the first beyond."""
+    """Return the start and the exclusive end of the key range under a name."""
     return name + b"/", name + b"0"
 
 

@@ -1,4 +1,4 @@
-"""gRPC's reflection: tools such as `grpcurl` ask which services there are, and what they take.
+"""gRPC server reflection, with which tools such as `grpcurl` discover services and messages.
 
 Source: gRPC's doc/server-reflection.md.
 """
@@ -32,7 +32,7 @@ class Reflection:
 
     def __init__(self, methods: Iterable[Method]) -> None:
         self._files: dict[str, FileDescriptorProto] = {}
-        # The file of each symbol; services stand first, in their order.
+        # The file of each symbol; services come first, in order.
         self._symbols: dict[str, str] = {}
         self._services: dict[str, Any] = {}
         for method in (*methods, *self.methods()):
@@ -48,7 +48,7 @@ class Reflection:
             yield Method(path, stream=self.inform)
 
     async def inform(self, call: Exchange) -> None:
-        """Answer questions."""
+        """Serve a stream of reflection requests."""
         async for message in call.messages():
             request = parsed(pb.ServerReflectionRequest, message)
             answer = pb.ServerReflectionResponse(
@@ -78,7 +78,7 @@ class Reflection:
         return self._symbols.get(symbol, "")
 
     def _with_others(self, name: str) -> list[str]:
-        """Return a file's name, and those that it needs."""
+        """Return a file's name, and the names of its dependencies."""
         names = [name]
         for each in names:
             names += [other for other in self._files[each].dependency if other not in names]
@@ -111,7 +111,7 @@ class Reflection:
         return self._files[name]
 
     def _include(self, described: Any) -> None:
-        """Add a file and those that it needs."""
+        """Add a file and its dependencies."""
         if described.name not in self._files:
             self._files[described.name] = FileDescriptorProto.FromString(described.serialized_pb)
             for other in described.dependencies:

@@ -1,7 +1,8 @@
-"""Who a caller is: by a token that a password bought, or by a certificate.
+"""Authenticates callers, by a token issued for a password or by a client certificate.
 
-A token is signed with the hash of its user's password, which only servers know. So each server
-accepts those of all others, and none outlives the password or the user.
+A token is signed with its user's password hash, which only servers know. Every server
+therefore accepts the other servers' tokens, and a token becomes invalid when the password
+changes or the user is deleted.
 
 Source: etcd server/auth/simple_token.go.
 """
@@ -25,12 +26,12 @@ _TOKENS_MAX: Final = 10_000
 
 
 class Tokens:
-    """Makes tokens and reads them.
+    """Issues and verifies tokens.
 
     Args:
-        users: Returns the users, as they are now.
-        life: Seconds after which a token that is not used ends.
-        clock: Returns the time in seconds, about the same on all servers.
+        users: Returns the current users.
+        life: Seconds after which an unused token expires.
+        clock: Returns the time in seconds, which must be about the same on all servers.
         renews: Whether each use restarts a token's lifetime.
     """
 
@@ -55,10 +56,10 @@ class Tokens:
         return f"{text}.{self._sign(name, text)}"
 
     def user(self, token: str) -> str:
-        """Return whose token it is.
+        """Return the name of a token's user.
 
         Raises:
-            EtcdError: It is nobody's, or too old.
+            EtcdError: The token is invalid or has expired.
         """
         text, _, signature = token.rpartition(".")
         written, _, made = text.rpartition(".")
@@ -88,10 +89,10 @@ class Tokens:
 
 
 def user_of(caller: Caller, tokens: Tokens, *, by_certificate: bool) -> str:
-    """Return the name of the user who calls; "" for nobody.
+    """Return the name of the calling user; "" for an anonymous caller.
 
     Raises:
-        EtcdError: It shows a token that is not valid.
+        EtcdError: The caller's token is invalid.
     """
     if caller.is_server:
         return ROOT

@@ -1,6 +1,6 @@
-"""The service Auth: users, roles and passwords.
+"""The Auth service: users, roles and passwords.
 
-Passwords are hashed by the server that gets them; the others never see them.
+The server that receives a password hashes it; the other servers see only the hash.
 
 Source: etcd server/etcdserver/api/v3rpc/auth.go, server/auth/store.go.
 """
@@ -30,7 +30,7 @@ class Auth:
 
     Args:
         backend: The state.
-        cost: How much work a password's hash is, as bcrypt counts it.
+        cost: The bcrypt cost factor for password hashes.
     """
 
     def __init__(self, backend: Backend, cost: int) -> None:
@@ -54,7 +54,8 @@ class Auth:
             raise refused("authentication is not enabled")
         user = users.users.get(request.name)
         known = b"" if user is None else user.password
-        # An unknown name takes as long as a wrong password, so that nobody finds out names.
+        # An unknown name takes as long as a wrong password, so timing does not reveal
+        # names.
         self._nobody = self._nobody or await self._hash("")
         given = request.password.encode()[:_PASSWORD_BYTES]
         is_right = await asyncio.to_thread(bcrypt.checkpw, given, known or self._nobody)

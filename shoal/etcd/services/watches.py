@@ -1,4 +1,4 @@
-"""The service Watch: each call is a stream of watches on our own copy of the state."""
+"""The Watch service: each call is a stream of watches on the local replica."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Watching:
         return len(self._wakeups)
 
     async def pass_time(self, interval: float) -> None:
-        """Let idle watches report their progress, until cancelled."""
+        """Send progress notifications to idle watches, until cancelled."""
         while True:
             await asyncio.sleep(interval)
             self._backend.etcd.pass_time(asyncio.get_running_loop().time())
@@ -77,7 +77,7 @@ class Watching:
         return [Method("/etcdserverpb.Watch/Watch", stream=self.watch)]
 
     async def watch(self, call: Exchange) -> None:
-        """Serve a stream of watches until the client cancels it: it may have sent all before."""
+        """Serve a watch stream until the client cancels it, even if it has finished sending."""
         stream, wakeup = self._backend.etcd.watch(), asyncio.Event()
         rights = _Rights(self._backend, call)
         self._wakeups[stream] = wakeup
@@ -109,7 +109,7 @@ class Watching:
         fragmented: set[int],
         rights: _Rights,
     ) -> None:
-        """Do what the client asks for."""
+        """Process the client's requests on a stream."""
         try:
             async for data in call.messages():
                 message: Any = parsed(pb.WatchRequest, data)
@@ -135,7 +135,7 @@ class Watching:
             wakeup.set()
 
     def _messages(self, response: WatchResponse, may_cut: bool) -> Iterator[Any]:
-        """Yield a response, in several parts if it is large and the client takes them."""
+        """Yield a response, in fragments if it is large and the client accepts fragments."""
         message = pb.WatchResponse(
             header=self._backend.header(response.revision),
             watch_id=response.watch_id,
@@ -164,7 +164,7 @@ class Watching:
 
 
 class _Rights:
-    """What the user of one stream may watch; they may change while it does."""
+    """The permissions of one stream's user, which may change while the stream is open."""
 
     def __init__(self, backend: Backend, call: Exchange) -> None:
         self._backend = backend
@@ -173,7 +173,7 @@ class _Rights:
         self._seen = backend.users.revision
 
     def refusal(self, request: Any) -> str:
-        """Return why the user may not have a watch; "" if it may."""
+        """Return why the user may not create a watch; "" if the watch is permitted."""
         try:
             self._backend.users.check_keys(self._user, READ, request.key, request.range_end)
         except EtcdError as error:
@@ -182,7 +182,7 @@ class _Rights:
         return ""
 
     def lost(self, stream: WatchStream) -> list[int]:
-        """Return the watches that the user may not have any more."""
+        """Return the watches for which the user no longer has permission."""
         users = self._backend.users
         if users.revision == self._seen:
             return []

@@ -1,5 +1,5 @@
-"""Snapshots as `etcdctl` saves and restores them: files of bbolt, the database in a real etcd.
+"""Snapshots in the format that `etcdctl` saves and restores: etcd's bbolt database file.
 
-`bolt_pages`, `bolt_writer` and `bolt_reader` know the file; `saving` and `loading` what etcd keeps
-in it. `restoring` has a new cluster begin with one.
+`bolt_pages`, `bolt_writer` and `bolt_reader` implement the file format. `saving` and
+`loading` implement etcd's schema. `restoring` starts a new cluster from a snapshot.
 """

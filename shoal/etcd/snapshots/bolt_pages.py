@@ -1,11 +1,11 @@
-"""The pages of a bbolt file, of which both the writer and the reader speak.
+"""The page layout of a bbolt file, shared by the writer and the reader.
 
     page       id (8 bytes), flags (2), count (2), further pages that belong to it (4), elements
     meta       magic (4), version (4), page size (4), flags (4), root of the buckets (8), its
                sequence (8), page of the free list (8), number of pages (8), transaction (8), and a
                checksum (FNV-1a) of all that
     leaf       for each element flags (4), distance of the key from here (4), size of the key (4)
-               and of the value (4); behind them the keys and values
+               and of the value (4); then the keys and values
     branch     for each child distance of its first key (4), size of that key (4), its page (8)
 
 All numbers are little-endian. A bucket is an element of a leaf whose value is the page of its root
@@ -38,7 +38,7 @@ VERSION: Final = 2
 
 
 def checksum(data: bytes) -> int:
-    """Return the FNV-1a of some bytes."""
+    """Return the FNV-1a hash of some bytes."""
     found = 0xCBF29CE484222325
     for byte in data:
         found = (found ^ byte) * 0x100000001B3 & 0xFFFFFFFFFFFFFFFF

@@ -1,4 +1,4 @@
-"""Reads a bbolt file, whoever wrote it: what it says of its own pages is checked."""
+"""Reads a bbolt file; the file is untrusted, so its page references are validated."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _DEPTH_MAX: Final = 64
 
 
 class NotBolt(ValueError):
-    """The file is damaged, or not one of bbolt's."""
+    """The file is damaged, or is not a bbolt file."""
 
 
 class BoltReader:
@@ -51,7 +51,7 @@ class BoltReader:
         _, self._page_size, self._root = max(found)
 
     def _meta(self, at: int) -> tuple[int, int, int] | None:
-        """Return the transaction, the size of pages and the root, if they are there."""
+        """Return the transaction ID, page size and root of a meta page, if it is valid."""
         page = self._data[at : at + PAGE.size + META_FIELDS.size + CHECKSUM.size]
         if len(page) < PAGE.size + META_FIELDS.size + CHECKSUM.size:
             return None
@@ -66,10 +66,10 @@ class BoltReader:
         return (transaction, page_size, root) if is_valid else None
 
     def bucket(self, name: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the keys and values of a bucket in order; none if it is not there.
+        """Yield the keys and values of a bucket in order; nothing if the bucket does not exist.
 
         Raises:
-            NotBolt: Its pages are damaged.
+            NotBolt: The bucket's pages are damaged.
         """
         try:
             for key, value, flags in self._rows(self._root * self._page_size, 0):
@@ -103,7 +103,7 @@ class BoltReader:
 
 
 def _inline(page: bytes, page_size: int) -> BoltReader:
-    """Return a reader of the page that a small bucket consists of."""
+    """Return a reader for the inline page of a small bucket."""
     reader = BoltReader.__new__(BoltReader)
     reader._data, reader._page_size, reader._root = page, page_size, 0  # noqa: SLF001
     return reader

@@ -1,4 +1,4 @@
-"""Writes a bbolt file at once, from keys in their order."""
+"""Writes a bbolt file in a single pass, from sorted keys."""
 
 from __future__ import annotations
 
@@ -47,14 +47,14 @@ class BoltWriter:
         return BucketWriter(self, name)
 
     def bucket(self, name: bytes, rows: Iterable[tuple[bytes, bytes]]) -> None:
-        """Write a whole bucket, in any order."""
+        """Write a whole bucket, from items in any order."""
         writer = self.begin(name)
         for key, value in sorted(rows):
             writer.add(key, value)
         writer.finish()
 
     def finish(self) -> None:
-        """Write what leads to the buckets."""
+        """Write the root bucket and the metadata."""
         tree = BucketWriter(self, b"", flags=BUCKET)
         for name, page in sorted(self._buckets.items()):
             tree.add(name, BUCKET_ROOT.pack(page, 0))
@@ -78,7 +78,7 @@ class BoltWriter:
         return page
 
     def named(self, name: bytes, page: int) -> None:
-        """Note where a bucket begins."""
+        """Record the root page of a bucket."""
         self._buckets[name] = page
 
     def _write_at(self, page: int, flags: int, count: int, content: bytes) -> None:
@@ -99,7 +99,7 @@ class BucketWriter:
         self._pages: list[tuple[bytes, int]] = []
 
     def add(self, key: bytes, value: bytes) -> None:
-        """Add a key, which comes after all before."""
+        """Add a key, which must sort after all previous keys."""
         size = LEAF_ELEMENT.size + len(key) + len(value)
         if self._rows and (self._size + size > PAGE_SIZE or len(self._rows) == _ELEMENTS_MAX):
             self._write_leaf()
@@ -107,7 +107,7 @@ class BucketWriter:
         self._size += size
 
     def finish(self) -> None:
-        """Write the rest."""
+        """Write the remaining pages of the bucket."""
         self._writer.named(self._name, self.write_root())
 
     def write_root(self) -> int:

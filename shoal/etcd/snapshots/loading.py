@@ -1,4 +1,4 @@
-"""Reads the database of a real etcd, 3.4 or later, as our state: with all revisions that it has.
+"""Converts a database of etcd 3.4 or later into a server's state, with all its revisions.
 
 Source: etcd server/storage/mvcc/{kvstore,revision}.go, server/storage/schema.
 """
@@ -38,7 +38,7 @@ def read_database(data: bytes) -> State:
     """Return the state in a snapshot that `etcdctl snapshot save` made, or in a copy of the file.
 
     Raises:
-        NotASnapshot: It is damaged, or something else.
+        NotASnapshot: The data is damaged, or is not an etcd snapshot.
     """
     if len(data) % _BLOCK == sha256().digest_size:
         data, found = data[:-32], data[-32:]
@@ -55,7 +55,7 @@ def read_database(data: bytes) -> State:
 
 
 def _store(reader: BoltReader) -> Store:
-    """Return the keys and leases, brought about by all changes that the database has."""
+    """Return the keys and leases that result from all changes in the database."""
     leases = [pb.Lease.FromString(value) for _, value in reader.bucket(b"lease")]
     sessions = sorted(
         (session_of(each.ID), each.TTL * 1000, "delete", 0, (), "", (), 0, each.TTL * 1000)

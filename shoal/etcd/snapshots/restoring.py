@@ -1,7 +1,7 @@
-"""`shoal etcd restore`: has a new cluster begin with the state of another.
+"""`shoal etcd restore`: starts a new cluster from a snapshot of another.
 
-The state waits in a file of the data directory. The first leader has it applied by all servers, and
-none serves clients before.
+The state is staged in a file in the data directory. The first leader replicates it to all
+servers, and no server serves clients until then.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ PAUSE: Final = 0.05
 
 
 def refuse_foreign(directory: Path) -> None:
-    """Refuse to begin empty on the directory of a real etcd.
+    """Refuse to start with an empty state in a data directory of upstream etcd.
 
     Raises:
-        CannotStart: It is one.
+        CannotStart: The directory contains upstream etcd's data.
     """
     if (directory / "member").exists():
         raise CannotStart(
@@ -119,7 +119,7 @@ def _is_new(backend: Backend) -> bool:
 
 
 async def _import(backend: Backend, exported: bytes) -> None:
-    """Have all servers take the state; another leader begins again."""
+    """Replicate the state to all servers; after a leader change, the new leader starts again."""
     try:
         for part in parts(exported):
             await backend.change("Import", encoded(part), Caller({}, is_server=True))

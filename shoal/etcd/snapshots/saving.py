@@ -1,7 +1,7 @@
-"""Writes our state as the database of a real etcd.
+"""Writes the state in the format of etcd's database file.
 
-The keys stand by their revisions: 8 bytes, `_`, and 8 bytes that number the changes of one
-revision; a deletion ends with `t`.
+Rows are keyed by revision: 8 bytes, `_`, and 8 bytes that number the changes within one
+revision. The key of a deletion ends with `t`.
 
 Source: etcd server/storage/mvcc/{kvstore,revision}.go, server/storage/schema.
 """
@@ -27,7 +27,7 @@ _SEQUENCE, _OWNER = 7, 3
 
 
 def write_database(state: State, file: BinaryIO) -> Iterator[None]:
-    """Write a state as it is now; it may change between the steps.
+    """Write the current state; later changes between the steps are not included.
 
     Args:
         state: The state.
@@ -69,7 +69,7 @@ def write_database(state: State, file: BinaryIO) -> Iterator[None]:
 
 
 def _rows(view: View) -> Iterator[list[_Row]]:
-    """Yield all that the past still has: each entry at the revision that made it."""
+    """Yield every entry of the retained history, at the revision that created it."""
     first = view.header["floor_sequence"]
     assert isinstance(first, int)
     sequence = first

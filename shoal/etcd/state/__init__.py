@@ -1,1 +1,1 @@
-"""What all servers of a cluster have in common: keys and leases, users and roles, alarms."""
+"""The replicated state: keys and leases, users and roles, alarms."""

@@ -1,4 +1,4 @@
-"""The beginning of a cluster with the state of another: its parts stand in the log.
+"""Initialises a cluster with another cluster's state, which is sent in parts through the log.
 
 state      length of the first part (8 bytes), what `State.export` returns, the store's snapshot
 """

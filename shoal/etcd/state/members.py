@@ -1,6 +1,6 @@
-"""What operators say of the servers, and alarms: both stand in the log.
+"""Membership changes by operators, and alarms; both are replicated through the log.
 
-Which servers there are, and what they announce, gossip and Raft know.
+Gossip and Raft track which servers exist and what they announce.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ _VALIDATE, _ENABLE, _CANCEL = range(3)
 
 
 def announced(state: State, raft_id: str, urls: Iterable[str]) -> int | None:
-    """Return the number that a server with these URLs was given before it came, if it lacks that.
+    """Return the member ID reserved for these peer URLs, if the server has not claimed it.
 
-    A learner gets its number again after it has lost its disk.
+    A learner gets the same member ID again after it has lost its disk.
     """
     for number in sorted(state.awaited | state.learners):
         if set(urls) & set(state.peer_urls[number]) and state.numbers.get(raft_id) != number:
@@ -36,7 +36,7 @@ def announced(state: State, raft_id: str, urls: Iterable[str]) -> int | None:
 
 
 def _await(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Note a server that an operator adds."""
+    """Record a server that an operator has added."""
     if message.isLearner and len(state.learners) >= message.learnersMax:
         raise refused("too many learner members in cluster")
     state.peer_urls[message.ID] = tuple(message.peerURLs)
@@ -47,7 +47,7 @@ def _await(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _enter(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Give a server that has come the number that it was announced with."""
+    """Assign the reserved member ID to a server that has joined."""
     number = announced(state, message.raftID, message.peerURLs)
     if number is not None:
         state.awaited.discard(number)
@@ -76,7 +76,7 @@ def _update(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _promote(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Let a learner have a vote: it gets it once it has caught up."""
+    """Allow a learner to become a voter once it has caught up."""
     if message.ID not in state.learners:
         raise refused("can only promote a learner member")
     state.learners.discard(message.ID)
@@ -84,7 +84,7 @@ def _promote(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _hold(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Take back a promotion that came too early."""
+    """Revert a promotion that was requested too early."""
     if message.ID in state.peer_urls:
         state.learners.add(message.ID)
     return state.etcd.revision, None
@@ -100,7 +100,7 @@ def _remove(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _alarm(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Switch alarms on or off; the answer has those that were switched."""
+    """Activate or deactivate alarms; the response lists the affected alarms."""
     wanted = message.memberID, message.alarm
     found = [
         (member, kind)
@@ -117,7 +117,7 @@ def _alarm(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _downgrade(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Note a version to go back to, as etcd does; the servers stay what they are."""
+    """Record a downgrade target version, as etcd does; the servers' behaviour is unchanged."""
     if message.action == _CANCEL:
         if not state.downgrade:
             raise refused("no inflight downgrade job")

@@ -1,4 +1,4 @@
-"""The requests for keys and leases: each runs on a server's own copy of the state.
+"""The key and lease operations, each of which runs on a server's local replica.
 
 See `Operation` of `state.py` for what a function gets and returns.
 """
@@ -38,7 +38,7 @@ def _range(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _need_space(state: State) -> None:
-    """Refuse to grow while an alarm says that there is no space."""
+    """Reject a write that needs space while the NOSPACE alarm is active."""
     if state.alarms and any(kind == NOSPACE for _, kind in state.alarms):
         raise EtcdError(Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded")
 
@@ -75,7 +75,7 @@ def _puts(operation: Any) -> bool:
 
 
 def _read_txn(state: State, message: Any, now: int) -> Outcome:
-    """Run a transaction of reads, on one server only."""
+    """Run a read-only transaction, on one server only."""
     if not only_reads(translation.txn_request(message)):
         raise EtcdError(Code.INTERNAL, "a transaction that writes needs the log")
     return _txn(state, message, now)

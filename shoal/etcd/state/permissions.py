@@ -21,12 +21,12 @@ Interval: TypeAlias = tuple[bytes, bytes | None]
 
 @frozen
 class Permission:
-    """What a role may do with a key, or with all from it to before `range_end`.
+    """A role's permission on one key, or on the range from `key` up to `range_end`.
 
     Attributes:
         kind: `READ`, `WRITE` or `READ_AND_WRITE`.
         key: The first key.
-        range_end: The first key beyond; empty for one key, one NUL for no end.
+        range_end: The exclusive end; empty for a single key, one NUL for no upper bound.
     """
 
     kind: int
@@ -34,7 +34,7 @@ class Permission:
     range_end: bytes
 
     def allows(self, kind: int) -> bool:
-        """Return whether it is a permission to read, or to write."""
+        """Return whether this permission includes the given kind of access."""
         return self.kind in (kind, READ_AND_WRITE)
 
 

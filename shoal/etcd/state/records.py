@@ -1,7 +1,7 @@
-"""Keys and values as etcd's messages have them: bytes that are kept for those who read them again.
+"""Encodes keys and values for etcd's messages, and caches the bytes for repeated reads.
 
-An API server reads the same pages of a large list over and over, and each of its writes reads the
-key before.
+A Kubernetes API server reads the same pages of a large list repeatedly, and reads each key
+before writing it.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from shoal.etcd.messages import pb
 #: Bytes that are kept at most.
 SIZE_MAX: Final = 16 << 20
 
-# What a kept record takes besides its bytes.
+# The memory overhead of a cached record, in bytes.
 _OVERHEAD: Final = 200
 
 # The field `kvs`.
@@ -70,23 +70,23 @@ def encode_records(records: Iterable[Record], *, keys_only: bool) -> bytes:
 
 
 class Records:
-    """The encoded records of one store, as many as `SIZE_MAX` allows.
+    """A cache of one store's encoded records, limited by `SIZE_MAX`.
 
-    Each is a field of `RangeResponse`.
+    Each record is encoded as a field of `RangeResponse`.
     """
 
     def __init__(self) -> None:
-        # By key: the revision of its state, of which it has one in each.
+        # By key. The revision identifies the cached version, as a key has one per revision.
         self._kept: dict[str, tuple[int, bytes]] = {}
         self._size = 0
 
     def clear(self) -> None:
-        """Forget all: there is another store."""
+        """Clear the cache, because the store was replaced."""
         self._kept.clear()
         self._size = 0
 
     def encode(self, records: Iterable[Record]) -> bytes:
-        """Return records."""
+        """Return the encoded records."""
         kept, parts = self._kept, []
         for record in records:
             found = kept.get(record[KEY])
@@ -99,7 +99,7 @@ class Records:
         return b"".join(parts)
 
     def encode_entry(self, entry: Entry) -> bytes:
-        """Return one that was read by itself."""
+        """Return the encoding of a single entry."""
         found = self._kept.get(entry[KEY])
         if found is not None and found[0] == entry[MOD_REVISION]:
             return found[1]

@@ -1,4 +1,4 @@
-"""One server's copy of the state: it runs etcd's requests where they stand in the log.
+"""One server's replica of the state, which runs etcd's requests in log order.
 
 snapshot   length of the first part (8 bytes), what `State.export` returns, the base's snapshot
 """
@@ -30,10 +30,10 @@ _LENGTH: Final = 8
 
 
 class EtcdReplica(FrontendReplica):
-    """The keys, leases and users, as one server has them.
+    """One server's replica of the keys, leases and users.
 
     Attributes:
-        state: All of it; for reads and watches only.
+        state: The whole state; for reads and watches only.
     """
 
     __slots__ = ("state",)
@@ -46,9 +46,10 @@ class EtcdReplica(FrontendReplica):
         self.store = self.state.etcd.store
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:
-        """Return whether a server may get a vote: not a learner before it is promoted.
+        """Return whether a server may become a voter; a learner may not until it is promoted.
 
-        While there are learners, a server whose number isn't known yet may be one of them.
+        While there are learners, a server whose member ID is not known yet may be one of
+        them.
         """
         number = self.state.numbers.get(server)
         if number is None:
@@ -56,14 +57,14 @@ class EtcdReplica(FrontendReplica):
         return number not in self.state.learners
 
     def run(self, request: bytes, now: int) -> bytes:
-        """Run a request; return the answer."""
+        """Run a request; return the response."""
         answer = self._answer(CHANGES, request, now)
         self.store = self.state.etcd.store  # which a restored snapshot replaces
         self.state.usage.update()
         return answer
 
     def read(self, request: bytes) -> bytes:
-        """Answer a request that changes nothing."""
+        """Serve a read-only request."""
         return self._answer(READS, request, self.store.clock)
 
     def _answer(self, operations: Operations, request: bytes, now: int) -> bytes:
@@ -83,12 +84,12 @@ class EtcdReplica(FrontendReplica):
             return encode_error(EtcdError(Code.INTERNAL, words))
 
     def snapshot_pieces(self) -> Iterator[bytes]:
-        """Return the present state in pieces; entries may be applied meanwhile."""
+        """Return the current state in pieces; entries may be applied meanwhile."""
         head = self.state.export()
         return chain((len(head).to_bytes(_LENGTH, "big") + head,), super().snapshot_pieces())
 
     def restore(self, data: bytes) -> None:
-        """Replace the state by one that `snapshot` returned; watches go on."""
+        """Replace the state with one that `snapshot` returned; watches continue."""
         behind = _LENGTH + int.from_bytes(data[:_LENGTH], "big")
         super().restore(data[behind:])
         try:

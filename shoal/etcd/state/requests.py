@@ -1,10 +1,11 @@
-"""Requests and answers as servers hand them to each other, and as they stand in the log.
+"""The encoding of requests and responses between servers and in the log.
 
     request    name of the method, NUL, user, NUL, the message as the client sent it
     answer     0, revision (8 bytes), the message without its header; or the code of an error and
                its text
 
-The header of an answer says which server answers, so that only that one can write it.
+A response header identifies the server that responds to the client, so only that server can
+write it.
 """
 
 from __future__ import annotations
@@ -30,14 +31,14 @@ def decode_request(data: bytes) -> tuple[str, str, bytes]:
     """Return the method, the user and the message of a request.
 
     Raises:
-        ValueError: It is not a request.
+        ValueError: The bytes are not a request.
     """
     method, user, message = data.split(b"\0", 2)
     return method.decode(), user.decode(), message
 
 
 def encode_answer(revision: int, message: Any) -> bytes:
-    """Return an answer; without a message it has only the header."""
+    """Encode a response; without a message, it has only the header."""
     if message is None:
         body = b""
     else:
@@ -46,7 +47,7 @@ def encode_answer(revision: int, message: Any) -> bytes:
 
 
 def encode_error(error: EtcdError) -> bytes:
-    """Return a refusal."""
+    """Encode an error response."""
     return bytes((error.code,)) + error.message.encode()
 
 
@@ -54,7 +55,7 @@ def decode_answer(data: bytes) -> tuple[int, bytes]:
     """Return the revision, and the message without its header.
 
     Raises:
-        EtcdError: The answer is a refusal.
+        EtcdError: The response is an error.
     """
     if data[0]:
         raise EtcdError(Code(data[0]), data[1:].decode())

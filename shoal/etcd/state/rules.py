@@ -1,4 +1,4 @@
-"""Who may make which request, where users count.
+"""The authorisation rule of each request, applied while authentication is enabled.
 
 Source: etcd server/etcdserver/apply/apply_auth.go.
 """
@@ -12,16 +12,16 @@ from shoal.etcd.state.state import State
 
 
 def anybody(state: State, user: str, message: Any) -> None:
-    """Let everybody do it."""
+    """Allow any caller."""
 
 
 def known(state: State, user: str, message: Any) -> None:  # noqa: ARG001
-    """Let every user do it."""
+    """Allow any authenticated user."""
     state.users.check_known(user)
 
 
 def root(state: State, user: str, message: Any) -> None:  # noqa: ARG001
-    """Let those in the role `root` do it."""
+    """Require the `root` role."""
     state.users.check_root(user)
 
 
@@ -31,12 +31,12 @@ def alarm(state: State, user: str, message: Any) -> None:
 
 
 def range_(state: State, user: str, message: Any) -> None:
-    """Let those read who may."""
+    """Require read permission on the range."""
     state.users.check_keys(user, READ, message.key, message.range_end)
 
 
 def put(state: State, user: str, message: Any) -> None:
-    """Let those write who may; with a lease, also its other keys, as it will delete them all."""
+    """Require write permission on the key, and on all other keys attached to the given lease."""
     state.users.check_keys(user, WRITE, message.key)
     if message.prev_kv:
         state.users.check_keys(user, READ, message.key)
@@ -45,7 +45,7 @@ def put(state: State, user: str, message: Any) -> None:
 
 
 def delete_range(state: State, user: str, message: Any) -> None:
-    """Let those delete who may write."""
+    """Require write permission on the range to delete."""
     state.users.check_keys(user, WRITE, message.key, message.range_end)
     if message.prev_kv:
         state.users.check_keys(user, READ, message.key, message.range_end)
@@ -59,7 +59,7 @@ _OPERATIONS = {
 
 
 def txn(state: State, user: str, message: Any) -> None:
-    """Let those run a transaction who may do all that it might."""
+    """Require permission for every operation that the transaction might run."""
     known(state, user, message)
     for compare in message.compare:
         state.users.check_keys(user, READ, compare.key, compare.range_end)
@@ -72,13 +72,13 @@ def txn(state: State, user: str, message: Any) -> None:
 
 
 def lease_revoke(state: State, user: str, message: Any) -> None:
-    """Let those end a lease who may write all its keys."""
+    """Require write permission on all keys of the lease."""
     known(state, user, message)
     _lease(state, user, message.ID, WRITE)
 
 
 def lease_time_to_live(state: State, user: str, message: Any) -> None:
-    """Let those list a lease's keys who may read them."""
+    """Require read permission on a lease's keys in order to list them."""
     known(state, user, message)
     if message.keys:
         _lease(state, user, message.ID, READ)

@@ -1,8 +1,8 @@
-"""The requests that most clients make, without the steps that only others need.
+"""Fast paths for the most common requests.
 
-A key is read or written, or written if it has not changed since it was read: so do Kubernetes,
-Patroni and locks. The answers and the state are those that `operations` has for any request; what
-is not as simple is left to it.
+These are a read or write of one key, and a write on condition that a key is unchanged, as
+Kubernetes, Patroni and locks use. The responses and the resulting state are identical to
+those of `operations`, which handles all other requests.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _HEADER, _RANGE, _PUT, _RESPONSES = b"\x0a", b"\x0a", b"\x12", b"\x1a"
 
 
 def read(state: State, message: Any) -> bytes | None:
-    """Return the answer to a read of one key as it is now; None for other reads."""
+    """Return the response to a read of one key at the current revision; None for other reads."""
     if not message.key or (
         message.range_end
         or message.revision
@@ -54,7 +54,7 @@ def read(state: State, message: Any) -> bytes | None:
 
 
 def put(state: State, message: Any, now: int) -> bool:
-    """Write a key if nothing else is asked for; return whether it was done."""
+    """Write a key if the request has no other options; return whether it was written."""
     if message.lease or not _is_plain(message) or message.ByteSize() > SIZE_MAX:
         return False
     _write(state, message, now)
@@ -62,7 +62,7 @@ def put(state: State, message: Any, now: int) -> bool:
 
 
 def txn(state: State, message: Any, now: int) -> Outcome | None:
-    """Write a key if a key has not changed, or else read one; None for other transactions."""
+    """Run a compare-and-swap that reads a key on failure; None for other transactions."""
     if len(message.compare) != 1 or len(message.success) != 1 or len(message.failure) > 1:
         return None
     written = message.success[0].request_put
@@ -97,7 +97,7 @@ def _write(state: State, message: Any, now: int) -> None:
 
 
 def _compared(state: State, compare: Any) -> bool | None:
-    """Return whether a comparison of one key's numbers holds; None for others."""
+    """Return whether a numeric comparison on one key holds; None for other comparisons."""
     target, result = compare.target, compare.result
     if not compare.key or compare.range_end or not 0 <= target < 3 or not 0 <= result < 4:
         return None
@@ -110,6 +110,6 @@ def _compared(state: State, compare: Any) -> bool | None:
 
 
 def _response(kind: bytes, revision: int, body: bytes) -> bytes:
-    """Return the answer to the one operation that was done; its header has only the revision."""
+    """Return the response to the executed operation; its header has only the revision."""
     header = field(_HEADER, b"\x18" + varint(revision))
     return field(_RESPONSES, field(kind, header + body))

@@ -1,4 +1,4 @@
-"""Everything that all servers have in common."""
+"""The state that is replicated to all servers."""
 
 from __future__ import annotations
 
@@ -40,19 +40,21 @@ class State:
     Attributes:
         etcd: The keys and leases.
         users: The users and roles.
-        peer_urls: Where servers are reached by others, by their numbers, as operators said it.
-        attributes: What the servers last announced, by their numbers.
-        awaited: The numbers of servers that were added and have not come yet.
-        numbers: Those that servers had before they came, by their ids in Raft.
-        learners: The numbers of servers that get no vote before an operator says so.
-        removed: The numbers of servers that must not come back.
-        alarms: The alarms that are on: the server's number and the kind.
-        downgrade: The version that operators want to go back to; "" for none.
-        incoming: The first parts of a snapshot that is being restored.
+        peer_urls: The peer URLs that operators have set, by member ID.
+        attributes: What the servers last announced, by member ID.
+        awaited: The member IDs of servers that were added and have not joined yet.
+        numbers: The member IDs that were reserved for servers before they joined, by Raft
+            ID.
+        learners: The member IDs of servers that are non-voters until an operator promotes
+            them.
+        removed: The member IDs of servers that must not rejoin.
+        alarms: The active alarms, each as a member ID and an alarm type.
+        downgrade: The downgrade target version; "" for none.
+        incoming: The parts received so far of a snapshot that is being restored.
         records: A cache of recently read keys, encoded for clients.
         usage: The size of the database.
-        checksum: The last revision for which a leader published a checksum, and that checksum.
-            Snapshots do not contain it.
+        checksum: The last revision for which a leader published a checksum, and that
+            checksum. Snapshots do not contain it.
     """
 
     def __init__(self) -> None:
@@ -72,7 +74,7 @@ class State:
         self.checksum: tuple[int, int] | None = None
 
     def export(self) -> bytes:
-        """Return what does not stand in the store, the same on all servers."""
+        """Return the state outside the key-value store, identically on all servers."""
         parts = {
             "users": self.users.export(),
             "peer_urls": sorted(self.peer_urls.items()),
@@ -88,7 +90,7 @@ class State:
         return bytes(msgpack.packb(parts))
 
     def restore(self, exported: bytes, store: Store) -> None:
-        """Replace everything; watches go on."""
+        """Replace the whole state; watches continue."""
         parts = msgpack.unpackb(exported)
         self.users = Users.restore(parts["users"])
         self.peer_urls = {id_: tuple(urls) for id_, urls in parts["peer_urls"]}
@@ -103,7 +105,7 @@ class State:
         self.restore_store(store)
 
     def restore_store(self, store: Store) -> None:
-        """Replace the keys and leases; watches go on."""
+        """Replace the keys and leases; watches continue."""
         self.records.clear()
         self.etcd.replace_store(store)
 

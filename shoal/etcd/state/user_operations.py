@@ -1,4 +1,4 @@
-"""The requests of the service Auth, each on a server's own copy of the state."""
+"""The Auth service's operations, each of which runs on a server's local replica."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from shoal.etcd.state.users import Users, refused
 
 
 def _change(change: Callable[[Users, Any], None]) -> Operation:
-    """Return an operation whose answer has only the header."""
+    """Return an operation whose response has only the header."""
 
     def operate(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
         change(state.users, message)
@@ -33,7 +33,7 @@ def _read(read: Callable[[Users, Any], Any]) -> Operation:
 
 
 def _password(message: Any) -> bytes:
-    """Return the hash of a password: the server that got the request has made it."""
+    """Return the password hash, which the server that received the request computed."""
     try:
         return base64.b64decode(message.hashedPassword, validate=True)
     except binascii.Error:

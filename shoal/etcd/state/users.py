@@ -1,6 +1,6 @@
-"""Users and roles: who may read and write which keys.
+"""Users and roles, and their permissions on keys.
 
-They count their own changes, and take no revision of the keys.
+Changes to them have a separate revision counter, and do not advance the store's revision.
 
 Source: etcd server/auth/store.go, api/v3rpc/rpctypes/error.go.
 """
@@ -25,7 +25,7 @@ ROOT: Final = "root"
 
 
 def refused(words: str, code: Code = Code.FAILED_PRECONDITION) -> EtcdError:
-    """Return an error with etcd's words."""
+    """Return an error with etcd's message."""
     return EtcdError(code, f"etcdserver: {words}")
 
 
@@ -34,8 +34,8 @@ class User:
     """A user.
 
     Attributes:
-        password: Its hash by bcrypt; empty for a user who shows a certificate.
-        roles: The names of its roles.
+        password: The bcrypt hash; empty for a user that authenticates with a certificate.
+        roles: The names of the user's roles.
     """
 
     password: bytes
@@ -46,10 +46,10 @@ class Users:
     """All users and roles.
 
     Attributes:
-        is_enabled: Whether they count.
-        revision: How often they were changed, and 1.
-        users: The users by their names.
-        roles: The permissions of each role, by keys and ends of their ranges.
+        is_enabled: Whether authentication is enabled.
+        revision: The auth revision: 1 plus the number of changes.
+        users: The users by name.
+        roles: The permissions of each role, by key and range end.
     """
 
     def __init__(self) -> None:
@@ -58,7 +58,7 @@ class Users:
         self.users: dict[str, User] = {}
         self.roles: dict[str, dict[tuple[bytes, bytes], Permission]] = {}
 
-    # --- rights
+    # --- permissions
 
     def is_root(self, name: str) -> bool:
         """Return whether a user may do everything."""
@@ -66,7 +66,7 @@ class Users:
         return user is not None and ROOT in user.roles
 
     def check_known(self, name: str) -> None:
-        """Refuse a request of nobody.
+        """Reject an anonymous request.
 
         Raises:
             EtcdError: No user was named.
@@ -75,20 +75,20 @@ class Users:
             raise refused("user name is empty", Code.INVALID_ARGUMENT)
 
     def check_root(self, name: str) -> None:
-        """Refuse a request that only `root` may make, and others in its role.
+        """Reject a request unless the user has the `root` role.
 
         Raises:
-            EtcdError: The user is not in that role.
+            EtcdError: The user does not have the `root` role.
         """
         self.check_known(name)
         if self.is_enabled and not self.is_root(name):
             raise refused("permission denied", Code.PERMISSION_DENIED)
 
     def check_keys(self, name: str, kind: int, key: bytes, range_end: bytes = b"") -> None:
-        """Refuse a request for keys that a user may not read, or not write.
+        """Reject a request for keys that the user lacks permission to read or write.
 
         Raises:
-            EtcdError: It may not.
+            EtcdError: The permission is missing.
         """
         if not self.is_enabled:
             return
@@ -104,7 +104,7 @@ class Users:
     # --- changes
 
     def enable(self) -> None:
-        """Have them count from now on."""
+        """Enable authentication."""
         if ROOT not in self.users:
             raise refused("root user does not exist")
         if not self.is_root(ROOT):
@@ -114,7 +114,7 @@ class Users:
             self.revision += 1
 
     def disable(self) -> None:
-        """Let everybody do everything."""
+        """Disable authentication."""
         if self.is_enabled:
             self.is_enabled = False
             self.revision += 1
@@ -142,7 +142,7 @@ class Users:
         self.revision += 1
 
     def change_password(self, name: str, password: bytes) -> None:
-        """Give a user another password."""
+        """Change a user's password."""
         self.user(name).password = password
         self.revision += 1
 
@@ -156,7 +156,7 @@ class Users:
             self.revision += 1
 
     def revoke_role(self, name: str, role: str) -> None:
-        """Take a role from a user."""
+        """Revoke a role from a user."""
         if role == ROOT:
             self._keep_root(name)
         user = self.user(name)
@@ -205,20 +205,20 @@ class Users:
         self.revision += 1
 
     def revoke(self, name: str, key: bytes, range_end: bytes) -> None:
-        """Take a permission from a role."""
+        """Revoke a permission from a role."""
         if self.role(name).pop((key, range_end), None) is None:
             raise refused("permission is not granted to the role")
         self.revision += 1
 
     def _keep_root(self, name: str) -> None:
-        """Refuse to lock everybody out."""
+        """Reject a change that would remove root access."""
         if self.is_enabled and name == ROOT:
             raise refused("invalid auth management", Code.INVALID_ARGUMENT)
 
     # --- snapshots
 
     def export(self) -> list[Any]:
-        """Return everything as lists, the same on all servers."""
+        """Return all users and roles as lists, identically on all servers."""
         users = [
             [name, user.password, sorted(user.roles)] for name, user in sorted(self.users.items())
         ]
@@ -230,7 +230,7 @@ class Users:
 
     @classmethod
     def restore(cls, exported: list[Any]) -> Users:
-        """Return what `export` was called on."""
+        """Rebuild the users and roles from the result of `export`."""
         made = cls()
         made.is_enabled, made.revision, users, roles = exported
         made.users = {name: User(password, set(names)) for name, password, names in users}

@@ -1,1 +1,1 @@
-"""The port that clients connect to: gRPC, the same as JSON, and pages for operators."""
+"""The client port: gRPC, the JSON gateway, and status pages for operators."""

@@ -18,5 +18,5 @@ def compact(value: Any) -> bytes:
 
 
 def json_response(value: Any, status: int = 200) -> web.Response:
-    """Return an answer in JSON."""
+    """Return a JSON response."""
     return web.Response(body=compact(value), status=status, content_type="application/json")

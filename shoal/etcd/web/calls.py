@@ -1,7 +1,7 @@
-"""gRPC over the server's end of an HTTP/2 connection: calls, their messages, and how they end.
+"""gRPC on the server side of an HTTP/2 connection: calls, their messages and their status.
 
-A method is a coroutine function that gets the call. Most take one message and return one; the
-others read and send as many as they like.
+A method is a coroutine function that receives the call. Unary methods take one message and
+return one; streaming methods read and send any number.
 
 Source: gRPC's PROTOCOL-HTTP2.md.
 """
@@ -35,12 +35,12 @@ _OK: Final = write_headers([(b"grpc-status", b"0")])
 
 @frozen
 class Caller:
-    """Who calls.
+    """The origin of a call.
 
     Attributes:
-        metadata: The headers of the call, by their names in lower case.
+        metadata: The headers of the call, by lower-case name.
         certificate_name: The common name in the client's certificate; "" without one.
-        is_server: Whether it is the server itself, which may do everything.
+        is_server: Whether the caller is the server itself, which has all permissions.
     """
 
     metadata: Mapping[bytes, bytes]
@@ -49,12 +49,12 @@ class Caller:
 
 
 class Exchange(Protocol):
-    """What a method with streams gets: the client's messages, and a way to answer."""
+    """The interface of a streaming call: reads the client's messages and sends responses."""
 
     caller: Caller
 
     def messages(self) -> AsyncIterator[bytes]:
-        """Return the client's messages until it has sent all."""
+        """Yield the client's messages until it has finished sending."""
 
     async def send(self, message: bytes) -> None:
         """Send a message."""
@@ -64,7 +64,7 @@ class Call:
     """One call of a client.
 
     Attributes:
-        caller: Who calls.
+        caller: The origin of the call.
     """
 
     __slots__ = (
@@ -108,7 +108,7 @@ class Call:
     # --- for methods
 
     async def messages(self) -> AsyncIterator[bytes]:
-        """Return the client's messages until it has sent all."""
+        """Yield the client's messages until it has finished sending."""
         self._arrived = self._arrived or asyncio.Event()
         while True:
             while self._messages:
@@ -120,7 +120,7 @@ class Call:
             await self._arrived.wait()
 
     async def send(self, message: bytes) -> None:
-        """Send a message; wait until the client has taken most of the earlier ones."""
+        """Send a message; wait until most of the earlier messages have been sent."""
         self._connection.sender.send(self._stream, _framed(message), head=self._head())
         if self._stream.waiting:
             self._with_room = event = asyncio.Event()
@@ -130,7 +130,7 @@ class Call:
     # --- for the connection
 
     def received(self, data: bytes) -> None:
-        """Take a part of the client's messages.
+        """Process a part of the client's messages.
 
         Raises:
             EtcdError: A message is too large, or compressed.
@@ -164,11 +164,11 @@ class Call:
 
     @property
     def is_complete(self) -> bool:
-        """Whether a method that takes one message can begin."""
+        """Whether a unary method has its whole request and can start."""
         return bool(self._messages)
 
     def run(self) -> None:
-        """Begin the method."""
+        """Start the method."""
         method = self.method
         try:
             if method.respond is not None:
@@ -189,7 +189,7 @@ class Call:
         self._fail(error)
 
     def _ended(self, task: asyncio.Future[Any] | PendingRequest[Any]) -> None:
-        """End the call as its method has ended."""
+        """End the call with the outcome of its method."""
         if task.cancelled():
             return
         error = task.exception()
@@ -247,9 +247,9 @@ class Method:
     """A method of a service; one of the two functions is given.
 
     Attributes:
-        path: Its path, such as `/etcdserverpb.KV/Range`.
-        respond: Returns the answer to a message.
-        stream: Reads and sends messages.
+        path: The method's path, such as `/etcdserverpb.KV/Range`.
+        respond: For a unary method, returns the response to a message.
+        stream: For a streaming method, reads and sends messages.
     """
 
     path: str
@@ -258,7 +258,7 @@ class Method:
 
 
 class Calls:
-    """The calls of one connection: what the connection tells of requests.
+    """The gRPC calls of one connection; the connection's `Owner`.
 
     Args:
         methods: All methods by their paths.
@@ -279,13 +279,13 @@ class Calls:
         self._telemetry = telemetry
         self._certificate_name = certificate_name
         self.connection: Connection | None = None  # set by whoever creates both
-        # The headers of the last call, which the next one often has as well: the same object.
+        # The last call's headers; the next call often has the same list object.
         self._last: Sequence[Header] = ()
         self._path = b""
         self._caller = Caller({}, certificate_name)
 
     def began(self, stream: Stream, headers: Sequence[Header]) -> None:
-        """Take the headers of a call."""
+        """Handle the headers of a call."""
         assert self.connection is not None
         if headers is not self._last:
             metadata = dict(headers)
@@ -309,7 +309,7 @@ class Calls:
             call.run()
 
     def received(self, stream: Stream, data: bytes) -> None:
-        """Take a part of a call's messages."""
+        """Handle a part of a call's messages."""
         call: Call = stream.call
         try:
             call.received(data)
@@ -322,7 +322,7 @@ class Calls:
             call.refuse(error)
 
     def was_reset(self, stream: Stream) -> None:
-        """End a call that the client gave up."""
+        """End a call that the client cancelled."""
         call: Call = stream.call
         if call.task is not None:
             call.task.cancel()

@@ -1,4 +1,4 @@
-"""The same methods as JSON over HTTP/1.1, as etcd's gateway has them.
+"""The JSON gateway: the gRPC methods as JSON over HTTP/1.1, as in etcd.
 
 Source: etcd api/etcdserverpb/rpc.proto (its `google.api.http` options), and grpc-gateway's
 runtime/errors.go.
@@ -93,7 +93,7 @@ _STATUS: Final = {
 
 
 class Gateway:
-    """Answers JSON.
+    """Serves JSON requests.
 
     Args:
         methods: The methods of gRPC by their paths.
@@ -110,7 +110,7 @@ class Gateway:
                 self._methods[path] = method
 
     async def answer(self, request: web.BaseRequest) -> web.StreamResponse | None:
-        """Answer a request; None if its path is not one of the gateway's."""
+        """Serve a request; return None if its path does not belong to the gateway."""
         version, _, path = request.path.removeprefix("/").partition("/")
         method = self._methods.get(path) if version in VERSIONS else None
         if method is None:

@@ -1,6 +1,6 @@
 """A server's metrics, by the names that etcd's dashboards and alerts use.
 
-Source: etcd's documentation "Metrics"; etcd contrib/mixin, for what dashboards ask.
+Source: etcd's documentation "Metrics"; etcd contrib/mixin, for the dashboards' queries.
 """
 
 from __future__ import annotations

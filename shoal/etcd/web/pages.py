@@ -25,7 +25,7 @@ _TRUE: Final = ("true", "1", "t", "T", "TRUE", "True")
 async def answer_page(
     backend: Backend, metrics: Callable[[], str], request: web.BaseRequest
 ) -> web.Response | None:
-    """Answer a request; None if its path is no page.
+    """Serve a request; return None if its path is not a status page.
 
     Args:
         backend: The state.
@@ -37,7 +37,7 @@ async def answer_page(
         return json_response({"etcdserver": VERSION, "etcdcluster": cluster})
     if request.path == "/health":
         is_local = request.query.get("serializable") in _TRUE
-        # Probes of Kubernetes pass over a full database: a restart would not help.
+        # Kubernetes probes ignore a full database, because a restart would not help.
         alarm = _alarm(backend, request.query.getall("exclude", []))
         trouble = alarm or await _trouble(backend, is_local=is_local)
         health = {"health": "false" if trouble else "true", "reason": trouble}
@@ -53,7 +53,7 @@ async def answer_page(
 
 
 def _alarm(backend: Backend, excluded: Sequence[str]) -> str:
-    """Return which alarm is on, if one is that isn't excluded; else ""."""
+    """Return an active alarm that is not excluded, or "" if there is none."""
     names = {ALARMS[kind].name for _, kind in backend.copy.state.alarms}
     return "".join(f"ALARM {name}" for name in sorted(names - {*excluded})[:1])
 

@@ -1,4 +1,4 @@
-"""One port for gRPC and HTTP/1.1: the first bytes of a connection say which it speaks."""
+"""One port for gRPC and HTTP/1.1: the first bytes of a connection select the protocol."""
 
 from __future__ import annotations
 
@@ -21,13 +21,14 @@ FAREWELL: Final = 0.2
 
 
 class Port:
-    """The connections of one listening port, or of several.
+    """The connections of one or more listening ports.
 
     Args:
-        methods: The methods of gRPC by their paths.
-        http: Has the connections that speak HTTP/1.1.
+        methods: The gRPC methods by path.
+        http: Serves the HTTP/1.1 connections.
         telemetry: Counts calls and bytes.
-        answer_soon: Has `write_frames` of a connection called at the end of this turn of the loop.
+        answer_soon: Schedules a connection's `write_frames` for the end of this loop
+            iteration.
         settings: The server's settings, for the limits of a connection.
     """
 
@@ -75,13 +76,13 @@ class PortConnection(asyncio.Protocol):
         self._keepalive = KeepaliveMonitor(port.settings.keepalive, self._ping, self.abort)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Take the socket."""
+        """Start serving the socket."""
         self._transport = cast("asyncio.Transport", transport)
         self._port.connections.add(self)
         self._keepalive.start()
 
     def data_received(self, data: bytes) -> None:
-        """Take received bytes."""
+        """Process received bytes."""
         connection = self._http2
         self._port.telemetry.received += len(data)
         self._keepalive.received()
@@ -114,29 +115,29 @@ class PortConnection(asyncio.Protocol):
                     stream.call.task.cancel()
 
     def pause_writing(self) -> None:
-        """Note that the socket takes no more."""
+        """Record that the socket's buffer is full."""
         if self._http2 is not None:
             self._http2.set_room(has_room=False)
 
     def resume_writing(self) -> None:
-        """Go on."""
+        """Resume sending."""
         if self._http2 is not None:
             self._http2.set_room(has_room=True)
 
     def end(self) -> None:
-        """Tell the client that the server stops, so that it goes to another."""
+        """Notify the client that the server is stopping, so that it fails over to another."""
         if self._http2 is not None:
             self._http2.end(Error.NO_ERROR, "the server stops")
             self._http2.sender.flush()
         self.close()
 
     def abort(self) -> None:
-        """Close the connection at once."""
+        """Close the connection immediately."""
         if self._transport is not None:
             self._transport.abort()
 
     def close(self) -> None:
-        """Close the connection once all is sent."""
+        """Close the connection once all data is sent."""
         if self._transport is not None:
             self._transport.close()
 
@@ -165,7 +166,7 @@ class PortConnection(asyncio.Protocol):
         self._transport.write(data)
 
     def _hand_over(self) -> None:
-        """Let the library for HTTP/1.1 have the connection."""
+        """Hand the connection over to the HTTP/1.1 server."""
         assert self._transport is not None
         self._port.connections.discard(self)
         self._keepalive.stop()  # aiohttp closes idle connections, and enables TCP keepalive
@@ -175,13 +176,13 @@ class PortConnection(asyncio.Protocol):
         protocol.data_received(self._first)
 
     def _wake(self) -> None:
-        """Send what all answers of this turn of the event loop have, at once."""
+        """Schedule a single write for all responses of this event-loop iteration."""
         if not self._is_receiving and not self._will_flush:
             self._will_flush = True
             self._port.answer_soon(self)
 
     def write_frames(self) -> None:
-        """Send all that there is to send."""
+        """Send all pending frames."""
         self._will_flush = False
         if self._http2 is not None:
             self._http2.sender.flush()

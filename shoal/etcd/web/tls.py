@@ -50,7 +50,8 @@ def _version(flag: str, name: str) -> ssl.TLSVersion:
 def _build(settings: Settings) -> ssl.SSLContext:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     _restrict(context, settings)
-    # Clients of gRPC offer only "h2". Who offers both, as `curl` does, wants JSON or a page.
+    # gRPC clients offer only "h2". A client that offers both, like `curl`, wants JSON or a
+    # page.
     context.set_alpn_protocols(["http/1.1", "h2"])
     flag, file = "cert-file", settings.cert_file
     try:

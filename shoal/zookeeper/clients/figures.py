@@ -1,4 +1,4 @@
-"""What monitoring asks for, by the original's names.
+"""Monitoring metrics, with ZooKeeper's names.
 
 Source: ZooKeeper ServerMetrics.java, ZooKeeperServer.java (dumpMonitorValues).
 """
@@ -22,7 +22,7 @@ VERSION: Final = "3.8.0-shoal, built on 02/25/2022 08:49 UTC"
 
 
 class Figures:
-    """The figures of one server, and what they are about."""
+    """The metrics of one server."""
 
     def __init__(self, sessions: Sessions, settings: Settings) -> None:
         self.sessions = sessions
@@ -31,7 +31,7 @@ class Figures:
 
     @property
     def mode(self) -> str:
-        """What the server is in the ensemble."""
+        """The server's role in the ensemble."""
         if not self.settings.members:
             return "standalone"
         if not self.settings.members[self.settings.number].votes:
@@ -40,22 +40,22 @@ class Figures:
 
     @property
     def uptime(self) -> int:
-        """Milliseconds since its start."""
+        """Milliseconds since the server started."""
         return int(1000 * (time.monotonic() - self._began))
 
     @property
     def nodes(self) -> int:
-        """How many nodes there are."""
+        """The number of znodes."""
         return self.sessions.copy.zookeeper.usage.of("/")[0]
 
     @property
     def ephemerals(self) -> dict[int, tuple[str, ...]]:
-        """The nodes that end with a session, by that, for those that have any."""
+        """The ephemeral nodes of each session that has any."""
         copy = self.sessions.copy
         return {each: own for each in copy.passwords if (own := ephemerals(copy.store, each))}
 
     def monitor(self) -> dict[str, str | float]:
-        """Return all figures."""
+        """Return all metrics."""
         sessions, copy = self.sessions, self.sessions.copy
         traffic = sessions.traffic
         least, average, most = traffic.latency
@@ -81,7 +81,7 @@ class Figures:
         }
 
     def _followers(self) -> dict[str, float]:
-        """Return what only the leader of an ensemble knows."""
+        """Return the follower metrics, which only the leader of an ensemble has."""
         if self.mode != "leader":
             return {}
         status = self.sessions.node.raft.status()
@@ -95,7 +95,7 @@ class Figures:
         }
 
     def metrics(self) -> str:
-        """Return the figures in the format that Prometheus reads."""
+        """Return the metrics in the Prometheus format."""
         return render(self._families())
 
     def _families(self) -> Iterator[Family]:
@@ -112,7 +112,7 @@ class Figures:
 
 
 def _files() -> dict[str, float]:
-    """Return how many files are open, where the system tells, and how many may be."""
+    """Return the number of open file descriptors, if available, and their limit."""
     found: dict[str, float] = {}
     with suppress(OSError):
         found["open_file_descriptor_count"] = sum(1 for _ in Path("/proc/self/fd").iterdir())

@@ -1,4 +1,4 @@
-"""The admin server: the answers to the four-letter commands as JSON, under `/commands/`.
+"""The admin server: the four-letter commands as JSON, under `/commands/`.
 
 Source: ZooKeeper JettyAdminServer.java, Commands.java.
 """
@@ -16,7 +16,7 @@ from shoal.zookeeper.clients.sessions import Client
 
 
 def command_page(figures: Figures, path: str) -> Page:
-    """Return the page at a path. All of them only read."""
+    """Return the page at a path. All pages are read-only."""
     root = figures.settings.command_url
     if path.rstrip("/") == root:
         links = (f'<a href="{escape(root)}/{name}">{name}</a>\n<br/>\n' for name in _PAGES)

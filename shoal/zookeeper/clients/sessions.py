@@ -379,5 +379,5 @@ class Sessions:
 
 
 def _wall() -> int:
-    """Return the time that nodes show, in milliseconds."""
+    """Return the wall-clock time for node stats, in milliseconds."""
     return time.time_ns() // 1_000_000

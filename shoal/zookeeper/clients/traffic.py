@@ -1,4 +1,4 @@
-"""What clients sent and got, and how long they waited: counted where packets pass."""
+"""Packet counts and latencies of clients."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from time import perf_counter, time
 
 
 class Traffic:
-    """The packets of one connection, or of several together.
+    """The traffic of one connection, or of several together.
 
     Attributes:
-        received: Requests.
-        sent: Answers and events.
-        answered: Answers.
-        waited: Seconds that all answers took together.
-        shortest, longest: Seconds that one answer took.
+        received: The number of requests.
+        sent: The number of responses and events.
+        answered: The number of responses.
+        waited: The total latency of all responses, in seconds.
+        shortest, longest: The minimum and maximum latency, in seconds.
         began: When the counting began, in seconds since the epoch.
         last_request: The header of the latest request: its xid and its type.
-        last_zxid, last_latency, last_answered_at: The zxid of the latest response, its latency, and
-            its time by `perf_counter`.
+        last_zxid, last_latency, last_answered_at: The zxid of the latest response, its
+            latency, and its time by `perf_counter`.
     """
 
     __slots__ = (
@@ -40,7 +40,7 @@ class Traffic:
 
     def __init__(self) -> None:
         self.reset()
-        # When each request came that has no answer yet: answers go out in the order of requests.
+        # The arrival time of each outstanding request; responses are sent in request order.
         self._waiting: deque[float] = deque()
 
     def reset(self) -> None:
@@ -53,12 +53,12 @@ class Traffic:
 
     @property
     def outstanding(self) -> int:
-        """Requests without an answer."""
+        """The number of requests without a response."""
         return len(self._waiting)
 
     @property
     def latency(self) -> tuple[int, float, int]:
-        """The least, the average and the most milliseconds until an answer."""
+        """The minimum, average and maximum latency, in milliseconds."""
         if not self.answered:
             return 0, 0.0, 0
         average = round(1000 * self.waited / self.answered, 4)
@@ -70,7 +70,7 @@ class Traffic:
         self._waiting.append(perf_counter())
 
     def answer(self, zxid: int) -> None:
-        """Count the answer to the oldest request without one."""
+        """Count the response to the oldest outstanding request."""
         self.last_answered_at = now = perf_counter()
         self.last_latency = waited = now - self._waiting.popleft()
         self.last_zxid = zxid
@@ -81,7 +81,7 @@ class Traffic:
         self.longest = max(self.longest, waited)
 
     def end(self) -> None:
-        """Forget the requests that get no answer any more."""
+        """Discard the outstanding requests, which will get no response."""
         self._waiting.clear()
 
 

@@ -24,7 +24,7 @@ _OPERATIONS: Final[dict[int, str]] = {
 
 
 def answer_word(figures: Figures, word: str) -> str:
-    """Return the answer to a command."""
+    """Return the response to a command."""
     allowed = figures.settings.words
     if word not in allowed and "*" not in allowed:
         return f"{word} is not executed because it is not in the whitelist.\n"

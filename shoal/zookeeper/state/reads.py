@@ -1,4 +1,4 @@
-"""Requests that change nothing: a server answers them from its own copy."""
+"""Read-only requests, which a server serves from its local replica."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ ANSWER_MAX: Final = 64 << 20
 
 @frozen
 class Asker:
-    """Who asks.
+    """The client that sent a read request.
 
     Attributes:
-        replica: The copy that answers.
+        replica: The replica that serves the request.
         session: The client's session.
-        identities: Whom the client has shown to be.
+        identities: The client's authenticated identities.
         notify: Sends the client an event.
     """
 
@@ -190,7 +190,7 @@ def _missed(node: Node | None, kind: int, seen: int) -> EventType | None:
 
 
 def _set_watches(asker: Asker, reader: Reader) -> bytes:
-    """Set the watches of a client that comes from another server; tell what it has missed."""
+    """Restore the watches of a reconnected client, and send the events that it missed."""
     seen = reader.long()
     watches = asker.replica.zookeeper.watches
     for kind, watch in enumerate((watches.watch_data, watches.watch_data, watches.watch_children)):

@@ -1,1 +1,1 @@
-"""The bytes of ZooKeeper's protocol: `jute` has its types, `requests` what clients ask."""
+"""ZooKeeper's wire protocol: `jute` encodes its types, and `requests` the client requests."""

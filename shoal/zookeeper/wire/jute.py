@@ -20,7 +20,7 @@ _STAT: Final = struct.Struct(">qqqqiiiqiiq")
 
 
 class JuteError(Exception):
-    """Bytes that are not what they should be."""
+    """The bytes are not valid Jute data."""
 
 
 class Reader:
@@ -39,11 +39,11 @@ class Reader:
         return int(value)
 
     def int(self) -> Any:
-        """Return a number of 32 bits."""
+        """Read a 32-bit integer."""
         return self._unpack(_INT)
 
     def long(self) -> Any:
-        """Return a number of 64 bits."""
+        """Read a 64-bit integer."""
         return self._unpack(_LONG)
 
     def bool(self) -> Any:
@@ -61,21 +61,21 @@ class Reader:
         return self.raw(size)
 
     def raw(self, size: builtins.int) -> bytes:
-        """Return a number of bytes."""
+        """Read the given number of bytes."""
         if size > len(self._data) - self._at:
             raise JuteError("too short")
         self._at += size
         return self._data[self._at - size : self._at]
 
     def text(self) -> str:
-        """Return a text."""
+        """Read a string."""
         try:
             return (self.buffer() or b"").decode()
         except UnicodeDecodeError as error:
             raise JuteError(str(error)) from None
 
     def vector(self, read: Callable[[], _T]) -> list[_T]:
-        """Return several values of a kind, of a byte at least."""
+        """Read a vector of values, each of which must take at least one byte."""
         count = self._unpack(_INT)
         if count > len(self._data) - self._at:
             raise JuteError("too short")
@@ -93,12 +93,12 @@ class Reader:
 
 
 def pack_int(value: int) -> bytes:
-    """Return a number of 32 bits; ZooKeeper's counters begin again beyond them."""
+    """Encode a 32-bit integer; larger values wrap around, as ZooKeeper's counters do."""
     return _INT.pack((value + 2**31) % 2**32 - 2**31)
 
 
 def pack_long(value: int) -> bytes:
-    """Return a number of 64 bits."""
+    """Encode a 64-bit integer."""
     return _LONG.pack(value)
 
 
@@ -112,18 +112,18 @@ def pack_buffer(value: bytes | None) -> bytes:
 
 
 def pack_text(value: str) -> bytes:
-    """Return a text."""
+    """Encode a string."""
     return pack_buffer(value.encode())
 
 
 def pack_vector(values: Iterable[bytes]) -> bytes:
-    """Return several values, each as bytes."""
+    """Encode a vector of already encoded values."""
     packed = list(values)
     return _INT.pack(len(packed)) + b"".join(packed)
 
 
 def pack_stat(stat: Stat) -> bytes:
-    """Return a node's stat."""
+    """Encode a node's stat."""
     return _STAT.pack(
         stat.czxid,
         stat.mzxid,

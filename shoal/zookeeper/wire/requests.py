@@ -1,4 +1,4 @@
-"""What clients ask: the numbers of requests, and those that change nodes.
+"""Client requests: their opcodes, and the encoding of write requests.
 
 Source: ZooKeeper zookeeper.jute, ZooDefs.java, MultiOperationRecord.java.
 """
@@ -84,7 +84,7 @@ NODE_READS: Final = frozenset(
 
 @frozen
 class Entry:
-    """Who may do what with a node: permissions as bits, a scheme, and who it is there."""
+    """An ACL entry: permission bits, a scheme, and an ID in that scheme."""
 
     permissions: int
     scheme: str
@@ -105,7 +105,7 @@ def read_acl(reader: Reader) -> Acl:
 
 @frozen
 class Change:
-    """A request that changes nodes, with the kind of its answer, and a new node's access list."""
+    """A write request, with the type of its response and the ACL of a new node."""
 
     op: int
     request: Request
@@ -113,11 +113,11 @@ class Change:
 
 
 def read_change(op: int, reader: Reader) -> Change:
-    """Return a request that changes one node, or checks it.
+    """Read a request that changes or checks one node.
 
     Raises:
-        ZookeeperError: There is no such request.
-        JuteError: It is too short.
+        ZookeeperError: The request type is unknown.
+        JuteError: The request is truncated.
     """
     if op in CREATES:
         path, data, acl = reader.text(), reader.buffer(), read_acl(reader)
@@ -138,7 +138,7 @@ def read_change(op: int, reader: Reader) -> Change:
 
 
 def read_parts(reader: Reader) -> Iterator[int]:
-    """Yield the kind of each request of several; the caller reads it before it goes on."""
+    """Yield the type of each request in a multi; the caller reads the request before resuming."""
     while True:
         op, is_last, _ = reader.int(), reader.bool(), reader.int()
         if is_last:
@@ -147,14 +147,14 @@ def read_parts(reader: Reader) -> Iterator[int]:
 
 
 def pack_result(op: int, result: Result) -> bytes:
-    """Return the answer to a request that changed a node."""
+    """Return the response to a request that changed a node."""
     if isinstance(result, CreateResult):
         return pack_text(result.path) + (b"" if op == Op.CREATE else pack_stat(result.stat))
     return pack_stat(result.stat) if isinstance(result, SetDataResult) else b""
 
 
 def pack_part(op: int, answer: bytes | ErrorResult) -> bytes:
-    """Return one answer of several, with its head."""
+    """Return one response of a multi, with its header."""
     if isinstance(answer, ErrorResult):
         code = pack_int(answer.code)
         return pack_int(-1) + b"\0" + code + code
