@@ -22,7 +22,7 @@ class ConsulError(Exception):
 
 
 def denied(why: str = "") -> ConsulError:
-    """Return the refusal for a request without the necessary right.
+    """Return the error for a request without the necessary permission.
 
     >>> denied("Missing service:write on web").text
     'Permission denied: Missing service:write on web'

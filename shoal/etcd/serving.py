@@ -230,10 +230,11 @@ def second_port(url: Url) -> int:
 
 
 def own_place(url: Url) -> str | None:
-    """Return a URL's IP address if peers can reach this server there; gossip cannot use names.
+    """Return a URL's resolved address if it is this host's and not loopback; otherwise None.
 
-    On a host with several networks, the address selects the network for the servers. A host
-    name may refer to a proxy in front of this server, which would not forward gossip.
+    Gossip needs an IP address. On a host with several networks, the address selects the
+    network for the servers. A host name may refer to a proxy in front of this server, which
+    would not forward gossip.
     """
     try:
         found = socket.getaddrinfo(*url.address, type=socket.SOCK_STREAM)[0][4]

@@ -293,7 +293,7 @@ def read_urls(flag: str, text: str, least: int = 1) -> tuple[Url, ...]:
     """Return the URLs of a flag, which commas separate.
 
     Raises:
-        ConfigurationError: One is malformed, or there are too few.
+        ConfigurationError: A URL is malformed, or there are too few.
 
     >>> read_urls("listen-client-urls", "https://10.0.0.5:2379")[0].address
     ('10.0.0.5', 2379)
@@ -321,7 +321,7 @@ def _url(flag: str, text: str) -> Url:
 
 
 def read_cluster(text: str) -> dict[str, tuple[Url, ...]]:
-    """Return the URLs of each founder by its name.
+    """Return the URLs of each initial member, by name.
 
     >>> list(read_cluster("a=http://10.0.0.1:2380,b=http://10.0.0.2:2380"))
     ['a', 'b']

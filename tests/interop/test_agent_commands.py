@@ -137,7 +137,7 @@ def test_members_are_filtered(one: Agent, flags: list[str], names: set[str]) -> 
     assert {member["name"] for member in found or ()} == names
 
 
-def test_an_expression_that_is_none_is_an_error(one: Agent) -> None:
+def test_an_invalid_expression_is_an_error(one: Agent) -> None:
     answer = one.cli("members", "-tag=role=(")
 
     assert answer.returncode == 1
@@ -145,7 +145,7 @@ def test_an_expression_that_is_none_is_an_error(one: Agent) -> None:
     assert set(one.members()) == {"one", "two"}
 
 
-def test_info_tells_what_operators_ask(one: Agent) -> None:
+def test_info_reports_operator_statistics(one: Agent) -> None:
     until(lambda: one.info("health_score") == "0")  # a busy machine has its moments
 
     words = output(one.cli("info"))
@@ -219,7 +219,7 @@ def test_an_interrupt_is_a_leave(start: Start) -> None:
     until(lambda: one.status("two") == "left")
 
 
-def test_a_termination_is_none(start: Start) -> None:
+def test_sigterm_is_not_a_graceful_leave(start: Start) -> None:
     one, two = pair(start)
 
     two.process.send_signal(signal.SIGTERM)
@@ -240,7 +240,7 @@ def test_force_leave_makes_a_failed_member_left_and_prune_forgets_it(start: Star
     until(lambda: one.status("two") == "unknown")
 
 
-def test_force_leave_of_nobody_is_no_error(one: Agent) -> None:
+def test_force_leave_of_an_unknown_member_is_not_an_error(one: Agent) -> None:
     assert output(one.cli("force-leave", "nobody")) == ""
 
 
@@ -310,7 +310,7 @@ def test_a_query_is_filtered(one: Agent, flags: list[str], acks: set[str]) -> No
     assert set(found["Acks"] or ()) == acks
 
 
-def test_a_query_with_an_expression_that_is_none_finds_nobody(one: Agent) -> None:
+def test_a_query_with_an_invalid_expression_matches_no_member(one: Agent) -> None:
     """Theirs asks all the same and waits for nobody; ours says so at once."""
     answer = one.cli("query", "-format=json", "-timeout=1s", "-tag=role=(", "load")
 
@@ -459,7 +459,7 @@ def test_a_monitor_of_an_unknown_level_is_refused(one: Agent) -> None:
     assert "Unknown log level: BOGUS" in answer.stdout
 
 
-def test_a_key_keeps_strangers_out(
+def test_a_gossip_key_keeps_unauthenticated_peers_out(
     start: Start, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = tmp_path / "auth.json"

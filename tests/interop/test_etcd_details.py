@@ -41,7 +41,7 @@ def written(rng: Random) -> RequestOp:
 
 
 @pytest.mark.parametrize("poll_each", [True, False])
-def test_a_live_watch_is_told_the_same_responses(
+def test_a_live_watch_receives_the_same_responses(
     etcd: servers.Etcd, seed: int, poll_each: bool
 ) -> None:
     """Headers, grouping and previous values included, however late ours is polled."""

@@ -240,7 +240,7 @@ watched = st.sampled_from(
     filters=st.sampled_from(((), ("NOPUT",), ("NODELETE",))),
     prev_kv=flag,
 )
-def test_every_watch_is_told_what_etcd_tells(
+def test_every_watch_receives_the_same_responses_as_from_etcd(
     etcd: servers.Etcd,
     log: list[RequestOp],
     compact: int,

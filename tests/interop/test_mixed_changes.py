@@ -13,7 +13,7 @@ pytestmark = pytest.mark.interop
 
 
 @pytest.mark.parametrize(("joiner", "host"), [("us-9", "them-1"), ("them-9", "us-1")])
-def test_a_join_with_replay_hears_of_what_was(empty: Pool, joiner: str, host: str) -> None:
+def test_a_join_with_replay_receives_past_events(empty: Pool, joiner: str, host: str) -> None:
     empty.fill()
     client = RpcClient(empty[host].rpc)
     for number in range(5):
@@ -29,7 +29,7 @@ def test_a_join_with_replay_hears_of_what_was(empty: Pool, joiner: str, host: st
 
 
 @pytest.mark.parametrize(("joiner", "host"), [("us-9", "them-1"), ("them-9", "us-1")])
-def test_a_join_without_replay_hears_of_what_comes(empty: Pool, joiner: str, host: str) -> None:
+def test_a_join_without_replay_receives_later_events(empty: Pool, joiner: str, host: str) -> None:
     empty.fill()
     client = RpcClient(empty[host].rpc)
     client.fire("before")
@@ -86,7 +86,9 @@ def test_a_crash_is_noticed_and_a_restart_heals_it(empty: Pool, victim: str) -> 
 
 @pytest.mark.parametrize("name", ["them-2", "us-2"])
 @pytest.mark.parametrize("twin", KINDS)
-def test_who_takes_a_name_that_is_taken_ends_by_the_vote(bare: Pool, name: str, twin: str) -> None:
+def test_a_member_with_a_duplicate_name_loses_the_conflict_vote_and_exits(
+    bare: Pool, name: str, twin: str
+) -> None:
     bare.fill()
     elsewhere = bare.directory / "elsewhere"
     elsewhere.mkdir()

@@ -51,7 +51,9 @@ def test_a_crashed_agent_recovers_from_its_snapshot(empty: Pool, first: str, the
 
 @pytest.mark.parametrize("first", KINDS)
 @pytest.mark.parametrize("then", KINDS)
-def test_who_left_does_not_come_back_by_itself(empty: Pool, first: str, then: str) -> None:
+def test_a_member_that_left_does_not_rejoin_automatically(
+    empty: Pool, first: str, then: str
+) -> None:
     one = empty.start("them-1")
     address, file = free_address(), empty.directory / "snapshot"
     flags = (f"-snapshot={file}",)

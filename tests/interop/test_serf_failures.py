@@ -80,7 +80,7 @@ def test_a_restarted_member_of_theirs_is_alive_again(
 
 
 @pytest.mark.parametrize("profile", ["local", "lan"])
-def test_a_death_leaves_the_living_healthy(
+def test_a_member_failure_leaves_the_other_members_healthy(
     profile: str, agent: StartAgent, member: StartMember
 ) -> None:
     """Helpers of theirs say too late that they got no answer either: that is not our illness.

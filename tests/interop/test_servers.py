@@ -18,14 +18,14 @@ def test_etcd_keeps_a_key_and_shows_its_revisions(etcd: Etcd) -> None:
     assert entry["mod_revision"] == put["header"]["revision"]
 
 
-def test_a_refusal_of_etcds_tells_its_code(etcd: Etcd) -> None:
+def test_an_etcd_error_reports_its_code(etcd: Etcd) -> None:
     with pytest.raises(EtcdError) as refused:
         etcd.call("kv/range", key=encoded(b"servers/a"), revision=1_000_000)
 
     assert refused.value.code == 11
 
 
-def test_etcds_watch_goes_on_answering(etcd: Etcd) -> None:
+def test_etcds_watch_keeps_responding(etcd: Etcd) -> None:
     put = etcd.call("kv/put", key=encoded(b"servers/w"), value=encoded(b"1"))
     start = put["header"]["revision"]
     request = {"key": encoded(b"servers/w"), "start_revision": start}

@@ -82,7 +82,7 @@ def machine() -> Places:
 
 
 def expand(text: str, places: Callable[[], Places] = machine) -> str:
-    """Return a text with its templates carried out.
+    """Return a string with its address templates expanded.
 
     Raises:
         ValueError: A template is malformed, unknown, or finds no address.

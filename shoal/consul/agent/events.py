@@ -152,7 +152,7 @@ def decode_event(event: UserEventReceived) -> dict[str, Any] | None:
 
 
 def index_of(events: list[dict[str, Any]]) -> int:
-    """Return a number for a list of events, which changes with the id of the last.
+    """Return the blocking-query index of a list of events, derived from the last event's ID.
 
     >>> index_of([]), index_of([{"ID": "00000000-0000-0002-0000-000000000001"}])
     (1, 3)

@@ -84,7 +84,7 @@ def read_file(path: Path, format_: str = "") -> dict[str, Any]:
 
 
 def read_json(text: str) -> dict[str, Any]:
-    """Return the content of a text in JSON; one without anything is empty.
+    """Parse a JSON configuration; a blank string is an empty configuration.
 
     Raises:
         ValueError: `text` is not an object in JSON.
@@ -99,7 +99,7 @@ def read_json(text: str) -> dict[str, Any]:
 
 
 def read_hcl(text: str) -> dict[str, Any]:
-    """Return the content of a text in HCL.
+    """Parse an HCL configuration.
 
     Raises:
         ValueError: `text` is not HCL.

@@ -150,7 +150,7 @@ class LocalState:
             The ids of `checks`.
 
         Raises:
-            ConsulError: It can't be saved; then nothing has changed.
+            ConsulError: The service cannot be saved; nothing has changed.
         """
         id_ = record["ID"]
         service = LocalService(record, token, is_from_file)

@@ -31,7 +31,7 @@ def with_port(address: str, port: int) -> str:
     """Return an address with a port; `port` if it has none.
 
     Raises:
-        ValueError: It has no host, or a wrong port.
+        ValueError: The address has no host, or an invalid port.
 
     >>> with_port("10.0.0.1", 8301), with_port("::1", 8301), with_port("db:1", 8301)
     ('10.0.0.1:8301', '[::1]:8301', 'db:1')
@@ -40,15 +40,15 @@ def with_port(address: str, port: int) -> str:
 
 
 def seed(address: str, host: str, port: int, default: int) -> str:
-    """Return the address of an agent to join; without a port, it gossips at the same one as we do.
+    """Return the address of an agent to join; the port defaults to this agent's gossip port.
 
-    It can't do so on our own host: there the default counts.
+    An agent on the same host cannot share that port, so `default` is used instead.
 
     Args:
         address: The agent, as it was given.
-        host: Where we gossip.
-        port: The port of that; 0 or less if it has none of its own.
-        default: The port of agents that are not told another.
+        host: This agent's gossip address.
+        port: This agent's gossip port; 0 or less if it has no fixed port.
+        default: The default gossip port.
 
     Raises:
         ValueError: `address` has no host, or a wrong port.
@@ -86,7 +86,7 @@ def gossip_host(settings: Settings) -> str:
 
 
 def read_port(text: str) -> int:
-    """Return the port in a member's tag, or 0 if it is not a port: tags may have any text.
+    """Return the port in a member's tag, or 0 if it is invalid: a tag may be any string.
 
     >>> read_port("8300"), read_port("-1"), read_port("70000"), read_port("")
     (8300, 0, 0, 0)
@@ -127,9 +127,9 @@ def keyring_file(settings: Settings, pool: str) -> Path | None:
 
 
 def consensus(settings: Settings) -> raft.Config:
-    """Return the configuration of Raft: `raft_multiplier` is the factor for its times.
+    """Return the configuration of Raft: `raft_multiplier` scales its timeouts.
 
-    The original's times at 5, its default, would let writes wait for 10 s if a leader falls silent.
+    Consul's timeouts at its default of 5 would stall writes for 10 s when a leader fails.
 
     >>> [consensus(Settings(raft_multiplier=number)).election_timeout for number in (1, 5, 10)]
     [1.0, 1.25, 2.5]

@@ -172,7 +172,7 @@ class StateClient:
         """Wait until the server's ACL settings are in effect.
 
         Raises:
-            ConsulError: They are not in effect within the hold timeout.
+            ConsulError: The settings are not in effect within the hold timeout.
         """
         try:
             async with asyncio.timeout(self._hold_timeout):

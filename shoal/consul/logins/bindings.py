@@ -45,7 +45,7 @@ class Identity:
 
 
 def fill(template: str, variables: Mapping[str, str]) -> str:
-    """Return a text with the values of its variables, in lower case.
+    """Return a string with its variables substituted, in lower case.
 
     Raises:
         ValueError: A variable is unknown.

@@ -27,10 +27,10 @@ _READERS: Final[dict[str, Callable[[Any], Any]]] = {
 
 
 def read_autopilot(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings by their names in answers.
+    """Return the settings under their names in the HTTP API.
 
     Raises:
-        ValueError: One is unknown, or has a wrong value.
+        ValueError: A setting is unknown, or has an invalid value.
 
     >>> read_autopilot({"max_trailing_logs": 9, "last_contact_threshold": "1s"})
     {'MaxTrailingLogs': 9, 'LastContactThreshold': 1000000000}

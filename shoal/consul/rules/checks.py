@@ -37,7 +37,7 @@ class Result:
 class Streak:
     """Decides when results change a check's state: after a number of equal ones in a row.
 
-    The very first result counts at once.
+    The first result takes effect immediately.
 
     Attributes:
         successes_needed: How many results in a row make the state better.
@@ -101,7 +101,7 @@ def seconds(definition: Mapping[str, Any], name: str, default: float) -> float:
 
 
 def output_max(definition: Mapping[str, Any], limit: int = 0) -> int:
-    """Return how many bytes of a check's output are kept: its own number, up to the agent's limit.
+    """Return how many bytes of a check's output are kept: its own limit, capped by the agent's.
 
     >>> output_max({}), output_max({}, 9), output_max({"OutputMaxSize": 5}, 9)
     (4096, 9, 5)

@@ -56,7 +56,7 @@ _NOTHING: Final = Target(Kind.NOTHING)
 
 
 def read_name(name: str, domains: Iterable[str], *, is_srv: bool) -> Target:
-    """Return the thing that a name asks for.
+    """Return the target that a name refers to.
 
     Args:
         name: The name, ending with a dot.

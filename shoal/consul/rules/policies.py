@@ -46,14 +46,14 @@ _BEFORE_VALUE: Final = re.compile(r"[^=]*=\s*(?:\[\s*)?")
 def read_rules(
     text: str, *, legacy: bool = False, capitals: bool = True, is_new: bool = False
 ) -> tuple[Rule, ...]:
-    """Return the rules in a text.
+    """Parse ACL rules.
 
     Args:
         text: HCL or JSON.
         legacy: Whether every label is a prefix, as before Consul 1.4.
-        capitals: Whether levels may have capitals, which servers of earlier releases refuse.
-        is_new: Whether to refuse what grants nothing, as `agent = "read"` without a block does.
-            Stored rules may have it.
+        capitals: Whether levels may have capitals, which servers of earlier releases reject.
+        is_new: Whether to reject rules that grant nothing, like `agent = "read"` without a block.
+            Stored policies may contain such rules.
 
     Raises:
         BadRules: `text` is neither HCL nor JSON, or a rule has an unknown level.
@@ -118,7 +118,7 @@ def _no_block(text: str, item: Item) -> str:
 
 
 def _reworded(text: str, error: RulesError) -> str:
-    """Return the message of an error; for a missing brace, that of HCL's parser."""
+    """Return the message of an error; for a missing brace, the HCL parser's message."""
     lines = text.split("\n")
     if text.count("{") > text.count("}"):
         place = f"{len(lines)}:{len(lines[-1]) + 2}"
@@ -147,7 +147,7 @@ def _labelled(form: str, resource: str, label: Item, is_prefix: bool, *, capital
 
 
 def translate(text: str) -> str:
-    r"""Return rules of Consul before 1.4 in today's language.
+    r"""Translate legacy rules (before Consul 1.4) into the current syntax.
 
     >>> translate('key "a" { policy = "read" }')
     'key_prefix "a" {\n  policy = "read"\n}'

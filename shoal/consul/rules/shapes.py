@@ -81,7 +81,7 @@ def _real(digits: str) -> float:
 
 
 def _whole(digits: str) -> float:
-    # Python refuses to read whole numbers of thousands of digits, and no field has room for them.
+    # Python rejects integers of thousands of digits, and no field can hold them.
     return int(digits) if len(digits) <= _DIGITS_MAX else _real(digits)
 
 
@@ -218,7 +218,7 @@ class Shape:
         name: The type's name in Consul's source, for errors.
         fields: The kind of each field, by name.
         aliases: Other names of fields, in lower case, and the fields that they mean.
-        is_open: Whether unknown fields are ignored instead of refused.
+        is_open: Whether unknown fields are ignored instead of rejected.
 
     >>> shape = Shape("Thing", {"ID": TEXT, "Port": number})
     >>> shape.read({"port": 5, "id": "a"})

@@ -19,7 +19,7 @@ def without_password(text: str) -> str:
 
 
 def check_uuid(text: str) -> str | None:
-    """Return the error for a text that is not a UUID, None for one that is.
+    """Return the error for a string that is not a UUID; None for a valid UUID.
 
     >>> check_uuid("nonsense")
     'index error: UUID must be 36 characters'

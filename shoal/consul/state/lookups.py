@@ -34,7 +34,7 @@ _TEXTS: Final[Mapping[str, Callable[[Record], Any]]] = {
 
 
 def text_of(table: str, record: Record) -> str:
-    """Return what a record is found by, in small letters.
+    """Return a record's index key, in lower case.
 
     >>> text_of("policies", {"Name": "Team-A"})
     'team-a'

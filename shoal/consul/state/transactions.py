@@ -45,7 +45,7 @@ _NEVER: Final = Check("\0never")
 
 
 def changes_something(step: Step) -> bool:
-    """Return whether an operation needs a place in the log.
+    """Return whether an operation must go through the log.
 
     >>> changes_something(["KV", {"Verb": "check-index"}]), changes_something(["Node", {}])
     (False, True)

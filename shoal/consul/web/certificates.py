@@ -76,7 +76,7 @@ def _openssl_name(name: str) -> str:
     """Return OpenSSL's name of a cipher suite.
 
     Raises:
-        ConfigurationError: It has none.
+        ConfigurationError: OpenSSL does not know the cipher suite.
 
     >>> _openssl_name("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256")
     'ECDHE-RSA-AES128-GCM-SHA256'

@@ -111,7 +111,7 @@ class Request:
         """Return the argument in the path.
 
         Raises:
-            ConsulError: It is empty.
+            ConsulError: The argument is empty.
         """
         return self.rest or refuse(400, complaint)
 
@@ -269,7 +269,7 @@ def unescape(text: str) -> str:
     """Decode the escapes of a URL, such as `%20`.
 
     Raises:
-        BadQuery: It can't be decoded.
+        BadQuery: An escape sequence is invalid.
     """
     if "%" not in text:
         return text

@@ -20,10 +20,10 @@ class Retention:
 
 
 def read_retention(mode: str, text: str) -> Retention:
-    """Return what two flags say; a plain number is hours in the mode `periodic`.
+    """Parse the two auto-compaction flags; in `periodic` mode, a plain number means hours.
 
     Raises:
-        ConfigurationError: One of them is wrong.
+        ConfigurationError: A flag is invalid.
 
     >>> read_retention("periodic", "5m"), read_retention("revision", "1000")
     (Retention(revisions=0, seconds=300.0), Retention(revisions=1000, seconds=0.0))

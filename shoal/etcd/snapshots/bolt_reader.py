@@ -40,7 +40,7 @@ class BoltReader:
         data: The file.
 
     Raises:
-        NotBolt: It has no valid metadata.
+        NotBolt: The file has no valid metadata.
     """
 
     def __init__(self, data: bytes) -> None:

@@ -27,7 +27,7 @@ _SEQUENCE, _OWNER = 7, 3
 
 
 def write_database(state: State, file: BinaryIO) -> Iterator[None]:
-    """Write the current state; later changes between the steps are not included.
+    """Write the current state in steps; the state may be modified between the steps.
 
     Args:
         state: The state.

@@ -50,7 +50,7 @@ def interval(key: bytes, range_end: bytes) -> Interval:
 
 
 def covers(permissions: Iterable[Permission], kind: int, wanted: Interval) -> bool:
-    """Return whether permissions allow all of a range, if need be several together.
+    """Return whether permissions cover a whole range, individually or combined.
 
     >>> halves = [Permission(READ, b"a", b"b"), Permission(READ, b"b", b"c")]
     >>> covers(halves, READ, (b"a", b"c")), covers(halves, READ, (b"a", b"d"))

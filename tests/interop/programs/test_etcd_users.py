@@ -63,7 +63,7 @@ def test_traefik_follows_the_routes_in_its_keys(
         until(lambda: not answers(page))
 
 
-def test_vault_keeps_its_secrets_and_leads_by_a_lock(
+def test_vault_stores_its_secrets_and_elects_a_leader_with_a_lock(
     etcd: shoal.etcd.RunningServer, tmp_path: Path
 ) -> None:
     storage = f""""etcd" {{

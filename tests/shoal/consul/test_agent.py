@@ -348,7 +348,7 @@ def test_a_registration_that_a_full_disk_refuses_changes_nothing(
     with_agent(configured(tmp_path), then)
 
 
-def test_the_catalog_is_put_right_when_others_changed_it(
+def test_the_catalog_is_repaired_after_external_changes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sync, "COMPARE", 0.05)
@@ -362,7 +362,7 @@ def test_the_catalog_is_put_right_when_others_changed_it(
     with_agent(configured(tmp_path, service={"name": "web"}), then)
 
 
-def test_a_new_text_without_a_new_state_waits(tmp_path: Path) -> None:
+def test_new_check_output_with_an_unchanged_status_is_deferred(tmp_path: Path) -> None:
     async def then(agent: ServingAgent) -> None:
         check = agent.local.checks["c"]
         agent.update_ttl(check, "passing", "first")
@@ -377,7 +377,7 @@ def test_a_new_text_without_a_new_state_waits(tmp_path: Path) -> None:
     with_agent(configured(tmp_path, check={"name": "c", "ttl": "1m"}), then)
 
 
-def test_work_that_failed_is_told_of_and_goes_on(
+def test_failed_work_is_reported_and_restarted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr("shoal.consul.agent.agent.PAUSE", 0.01)
@@ -399,7 +399,7 @@ def test_work_that_failed_is_told_of_and_goes_on(
 
 
 @pytest.mark.parametrize("ends", ["taken back", "deregistered"])
-def test_a_text_that_need_not_be_told_any_more_is_not_waited_for(tmp_path: Path, ends: str) -> None:
+def test_obsolete_deferred_check_output_is_not_waited_for(tmp_path: Path, ends: str) -> None:
     async def then(agent: ServingAgent) -> None:
         register(agent, Name="web", Check={"TTL": 60_000_000_000})
         await until(lambda: _is(services(agent), {"consul", "web"}))
@@ -466,7 +466,7 @@ async def _knows(agent: ServingAgent, node: str) -> bool:
     return node in await agent.node_metas()
 
 
-def test_what_an_agent_tells_of_its_configuration_has_no_secrets(tmp_path: Path) -> None:
+def test_an_agents_reported_configuration_has_no_secrets(tmp_path: Path) -> None:
     check = {"name": "c", "http": "http://me:SECRET@127.0.0.1:1/", "interval": "1h"}
     with_secret = check | {"header": {"Authorization": ["SECRET"]}}
     watch = {"type": "key", "key": "a", "args": ["true"], "token": "SECRET"}
@@ -505,9 +505,7 @@ def test_the_log_is_as_loud_as_before_when_its_last_follower_has_gone() -> None:
         LOGGER.setLevel(before)
 
 
-def test_what_nobody_can_use_any_more_is_cleared_away(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_obsolete_data_is_cleaned_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(leading, "REPEAT", 0.1)
     ids = [str(uuid4()) for _ in range(2)]
     empty: dict[str, Any] = dict.fromkeys(
@@ -595,7 +593,7 @@ def test_an_agent_starts_with_a_check_that_follows_another_node(tmp_path: Path) 
     with_agent(configured(tmp_path, check={"name": "a", "alias_node": "other"}), then)
 
 
-def test_the_servers_are_told_where_an_agent_is(
+def test_an_agent_reports_its_coordinate_to_the_servers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def is_known(agent: ServingAgent) -> None:
@@ -610,7 +608,7 @@ def test_the_servers_are_told_where_an_agent_is(
 
 
 @pytest.mark.slow
-def test_who_joins_is_in_the_catalog_at_once(
+def test_a_joining_agent_is_in_the_catalog_immediately(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def then(agent: ServingAgent) -> None:

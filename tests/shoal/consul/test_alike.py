@@ -310,7 +310,7 @@ REQUESTS: tuple[tuple[str, str, Any], ...] = (
 )
 
 
-def test_the_originals_command_saves_our_snapshots_and_brings_them_back(
+def test_the_hashicorp_consul_command_saves_and_restores_shoal_snapshots(
     twins: Twins, tmp_path: Path
 ) -> None:
     assert CONSUL is not None
@@ -320,7 +320,7 @@ def test_the_originals_command_saves_our_snapshots_and_brings_them_back(
         subprocess.run([CONSUL, "snapshot", verb, *options], check=True, capture_output=True)
 
 
-def test_tokens_of_little_right(twins: Twins) -> None:
+def test_tokens_with_limited_permissions(twins: Twins) -> None:
     rng = Random(3)
     twins.ask("DELETE", "/v1/kv/?recurse")
     for node in ("n1", "n2"):

@@ -86,7 +86,7 @@ def test_a_check_may_have_no_more_of_a_service_than_its_name(ask: Client) -> Non
     ask("PUT", "/v1/catalog/deregister", NODE)
 
 
-def test_the_kind_of_a_service_is_told(ask: Client) -> None:
+def test_the_kind_of_a_service_is_reported(ask: Client) -> None:
     gateway = {"ID": "gw", "Service": "gateway", "Kind": "mesh-gateway"}
     ask("PUT", "/v1/catalog/register", NODE | {"Service": gateway})
     ask("PUT", "/v1/agent/service/register", {"Name": "own", "Kind": "ingress-gateway"})
@@ -109,7 +109,7 @@ def test_a_node_that_there_is_not_has_no_page(ask: Client) -> None:
     assert ask("GET", "/v1/internal/ui/node/") == (400, "Missing node name")
 
 
-def test_a_key_is_not_released_by_what_is_no_session(ask: Client) -> None:
+def test_a_key_is_not_released_with_an_invalid_session(ask: Client) -> None:
     assert ask("PUT", "/v1/kv/a?release=nobody", "v") == (200, False)
 
 
@@ -133,7 +133,7 @@ def test_an_empty_list_of_checks_leaves_a_session_without(
     assert (session["NodeChecks"], "Checks" in session) == (checks, False)
 
 
-def test_a_clients_obsolete_address_is_no_mistake_when_it_deregisters(ask: Client) -> None:
+def test_deregistration_accepts_the_obsolete_address_field(ask: Client) -> None:
     ask("PUT", "/v1/catalog/register", NODE)
 
     assert ask("PUT", "/v1/catalog/deregister", {"Node": "n", "Address": ""}) == (200, True)
@@ -160,7 +160,7 @@ def test_weights_that_dns_cannot_have_are_one(
     assert tuple(found["ServiceWeights"].values()) == kept
 
 
-def test_a_check_in_the_catalog_tells_its_kind_and_what_was_said_of_its_service(
+def test_a_catalog_check_reports_its_kind_and_its_service_details(
     ask: Client,
 ) -> None:
     way = {"HTTP": "http://localhost/", "Interval": "5s"}
@@ -254,7 +254,9 @@ def test_a_query_that_is_replaced_by_its_like_has_another_index(ask: Client) -> 
     assert after["ModifyIndex"] > before["ModifyIndex"]
 
 
-def test_a_query_without_records_of_a_type_says_who_would_know(consul: Server, ask: Client) -> None:
+def test_an_empty_prepared_query_answer_includes_the_soa_record(
+    consul: Server, ask: Client
+) -> None:
     node = {"Node": "fine", "Address": "10.0.0.2"}
     ask("PUT", "/v1/catalog/register", node | {"Service": {"Service": "named"}})
     ask("POST", "/v1/query", {"Name": "q", "Service": {"Service": "named"}})
@@ -278,7 +280,9 @@ def test_coordinates_are_listed_by_name_whatever_is_near(ask: Client) -> None:
     assert names == ["far-1", "far-2", "far-3"]
 
 
-def test_who_waits_hears_that_an_older_state_was_restored(consul: Server, ask: Client) -> None:
+def test_a_blocking_query_returns_when_an_older_state_is_restored(
+    consul: Server, ask: Client
+) -> None:
     ask("PUT", "/v1/kv/restored", 1)
     with urlopen(f"{consul.url}/v1/snapshot") as answer:
         older = answer.read()
@@ -304,7 +308,7 @@ def test_one_namespace_is_not_taken_for_another(ask: Client, path: str, status: 
 
 
 @pytest.mark.parametrize("path", ["/v1/config", "/v1/acl/auth-method"])
-def test_who_configures_a_service_mesh_is_not_led_astray(ask: Client, path: str) -> None:
+def test_service_mesh_configuration_writes_are_rejected(ask: Client, path: str) -> None:
     assert ask("PUT", path, {"Kind": "service-defaults", "Name": "web"})[0] in {401, 404}
 
 
@@ -313,7 +317,7 @@ def test_a_wait_of_less_than_nothing_is_as_long_as_any() -> None:
     assert reading.wait == request.WAIT
 
 
-def test_the_health_of_a_service_is_told_in_a_word(consul: Server, ask: Client) -> None:
+def test_the_health_of_a_service_is_reported_as_one_word(consul: Server, ask: Client) -> None:
     ask("PUT", "/v1/agent/service/register", {"Name": "healthy"})
     path = "/v1/agent/health/service/name/healthy"
 

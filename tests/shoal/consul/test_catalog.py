@@ -63,7 +63,7 @@ def test_the_same_registration_again_changes_nothing() -> None:
     assert (after.value, after.index) == (before.value, before.index)
 
 
-def test_a_service_that_has_vanished_wakes_who_waits_for_it() -> None:
+def test_removing_a_service_wakes_its_blocking_queries() -> None:
     state = State()
     register(state, "n1", **web())
     state.write(catalog.deregister, "n1", "web", "")
@@ -118,7 +118,7 @@ def test_a_node_takes_all_that_it_has_along() -> None:
     assert "Session" not in state.read(keys.get, "lock").value
 
 
-def test_a_machine_that_was_replaced_comes_back_under_another_name() -> None:
+def test_a_replaced_host_rejoins_under_another_name() -> None:
     state = State()
     old, new = (f"{digit}1111111-2222-3333-4444-555555555555" for digit in "ab")
     register(state, "n1", ID=old)
@@ -151,7 +151,7 @@ def test_a_session_ends_when_one_of_its_checks_fails() -> None:
     assert put(state, "free", acquire=None) is True
 
 
-def test_a_session_that_there_is_no_room_for_is_none() -> None:
+def test_an_oversized_session_is_not_created() -> None:
     state = State()
     register(state, "n1", **web())
     large = [{"ID": "alive", "Namespace": "x" * 600_000}]

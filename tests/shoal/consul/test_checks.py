@@ -238,7 +238,7 @@ def test_no_answer_is_critical_and_says_why(answer: bytes, told: str) -> None:
     run(test())
 
 
-def test_who_takes_too_long_to_answer_is_critical() -> None:
+def test_a_check_that_times_out_is_critical() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = "http://{}:{}/".format(*silent.getsockname())
         result = asyncio.run(http.run({"HTTP": url, "Timeout": SECOND // 20}))
@@ -304,7 +304,7 @@ def test_a_service_is_asked_by_grpc_how_it_is(
     assert result == Result(status, output.format(asked))
 
 
-def test_nobody_waits_for_an_answer_by_grpc_once_its_check_has_ended() -> None:
+def test_a_stopped_grpc_check_does_not_wait_for_its_response() -> None:
     async def test() -> None:
         asking = asyncio.create_task(grpc.run({"GRPC": place, "Timeout": 20 * SECOND}))
         await asyncio.sleep(0.1)  # it is being asked by then, or about to be
@@ -378,7 +378,7 @@ def test_a_program_in_a_container_is_run_by_dockers_interface(tmp_path: Path) ->
 # --- connections
 
 
-def test_whoever_takes_a_connection_is_fine() -> None:
+def test_a_tcp_check_passes_if_the_connection_is_accepted() -> None:
     async def test() -> None:
         async with serving(lambda *_: b"") as place:
             assert await tcp.run({"TCP": place}) == Result(
@@ -394,7 +394,7 @@ def test_whoever_takes_a_connection_is_fine() -> None:
 
 
 @pytest.mark.parametrize("is_resumed", [False, True])
-def test_a_check_with_a_ttl_is_critical_when_nobody_tells_in_time(is_resumed: bool) -> None:
+def test_a_ttl_check_becomes_critical_without_a_timely_update(is_resumed: bool) -> None:
     """What was said before the check began anew is not what was said last."""
 
     async def test() -> None:
@@ -449,7 +449,7 @@ async def _forever(_: float) -> None:
     await asyncio.Event().wait()
 
 
-def test_a_check_goes_on_when_the_disk_is_full_for_a_while(
+def test_a_check_keeps_running_while_the_disk_is_full(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test() -> None:

@@ -96,7 +96,7 @@ def test_all_keys_are_deleted_if_none_is_named() -> None:
         assert run(["kv", "get", place, "a"]) == 1
 
 
-def test_a_value_that_is_no_text_comes_back_as_it_was(shell: Shell, tmp_path: Path) -> None:
+def test_a_binary_value_is_returned_unchanged(shell: Shell, tmp_path: Path) -> None:
     value = bytes(range(256))
     file = tmp_path / "value"
     file.write_bytes(value)
@@ -178,7 +178,7 @@ def test_members_and_the_catalog_are_tables(shell: Shell) -> None:
     assert shell("catalog", "nodes", "-service=none")[2].startswith("No nodes match")
 
 
-def test_a_snapshot_is_saved_told_about_and_restored(shell: Shell, tmp_path: Path) -> None:
+def test_a_snapshot_is_saved_inspected_and_restored(shell: Shell, tmp_path: Path) -> None:
     file = str(tmp_path / "all.snap")
     shell("kv", "put", "kept", "yes")
     assert shell("snapshot", "save", file)[1].startswith("Saved and verified snapshot to index ")
@@ -201,7 +201,7 @@ def test_a_lock_is_held_while_a_command_runs_and_gone_afterwards(
     assert shell("kv", "get", "-keys", "locks")[1] == ""
 
 
-def test_a_command_ends_with_its_lock_when_that_is_told_to_end(shell: Shell) -> None:
+def test_stopping_the_lock_process_stops_its_command(shell: Shell) -> None:
     program = [sys.executable, "-m", "shoal", "consul", "lock", "locks/d", "echo in; exec sleep 60"]
     with subprocess.Popen(program, stdout=subprocess.PIPE, text=True) as holder:
         assert holder.stdout is not None
@@ -213,7 +213,7 @@ def test_a_command_ends_with_its_lock_when_that_is_told_to_end(shell: Shell) -> 
     assert shell("kv", "get", "-keys", "locks/d")[1] == ""
 
 
-def test_a_command_ends_even_if_we_are_told_to_end_while_it_starts(
+def test_a_signal_during_startup_still_stops_the_command(
     shell: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     start, started = subprocess.Popen, list[subprocess.Popen[bytes]]()
@@ -255,7 +255,7 @@ def test_a_lock_is_kept_while_its_agent_is_away_for_a_moment(
 
 
 @pytest.mark.parametrize(("options", "code"), [((), 0), (("-child-exit-code",), 2)])
-def test_a_failed_command_under_a_lock_is_told_of(
+def test_a_failed_command_under_a_lock_is_reported(
     shell: Shell, options: tuple[str, ...], code: int
 ) -> None:
     ended = shell("lock", *options, "locks/b", "exit 3")
@@ -264,7 +264,7 @@ def test_a_failed_command_under_a_lock_is_told_of(
 
 
 @pytest.mark.slow
-def test_a_lock_with_two_places_lets_two_in_and_a_third_wait(shell: Shell) -> None:
+def test_a_semaphore_with_two_slots_admits_two_and_blocks_a_third(shell: Shell) -> None:
     program = [sys.executable, "-m", "shoal", "consul", "lock", "-pass-stdin", "-n=2", "locks/c"]
     holders = [
         subprocess.Popen(
@@ -305,7 +305,7 @@ def test_a_watch_without_a_command_prints_what_there_is(shell: Shell) -> None:
     assert shell("watch", "-type=odd") == (1, "", "Unsupported watch type: odd\n")
 
 
-def test_figures_have_the_names_that_they_have_in_the_original(shell: Shell) -> None:
+def test_metrics_have_the_upstream_names(shell: Shell) -> None:
     recorded = (
         (RECORDS / "cli.txt").read_text().partition("$ consul info\n")[2].partition("[exit")[0]
     )
@@ -395,7 +395,7 @@ def test_a_command_that_is_stopped_ends_as_supervisors_expect(
 
 
 @pytest.mark.slow
-def test_every_command_tells_how_it_is_used(shell: Shell) -> None:
+def test_every_command_prints_its_usage(shell: Shell) -> None:
     listed = re.findall(r"^ {4}([\w-]+)", shell("-help")[1], re.MULTILINE)
     assert len(listed) > 20
     for name in listed:

@@ -100,7 +100,7 @@ def test_a_single_server_may_say_so_twice(tmp_path: Path) -> None:
     assert read(tmp_path, ("a.hcl", text)).bootstrap_expect == 1
 
 
-def test_a_seed_whose_variable_was_not_set_is_none(tmp_path: Path) -> None:
+def test_an_empty_join_address_from_an_unset_variable_is_ignored(tmp_path: Path) -> None:
     assert read(tmp_path, ("a.json", '{"retry_join": ["", "b"]}')).retry_join == ("b",)
 
 
@@ -133,7 +133,7 @@ def test_a_file_is_read_whatever_program_saved_it(
     assert settings.services[0]["Name"] == "Zürich"
 
 
-def test_a_file_that_is_no_text_is_refused_with_the_line(tmp_path: Path) -> None:
+def test_a_non_text_file_is_rejected_with_the_line_number(tmp_path: Path) -> None:
     file = tmp_path / "a.json"
     file.write_bytes('{\n"node_name": "Zürich"}'.encode("cp1252"))
 
@@ -189,9 +189,7 @@ def test_options_win_over_files_and_later_files_over_earlier_ones(tmp_path: Path
         ),
     ],
 )
-def test_a_mistake_is_told_in_the_words_of_consul(
-    tmp_path: Path, text: str, complaint: str
-) -> None:
+def test_errors_use_consuls_messages(tmp_path: Path, text: str, complaint: str) -> None:
     with pytest.raises(ConfigurationError) as refusal:
         read(tmp_path, ("a.json", text))
     assert complaint in str(refusal.value)
@@ -296,7 +294,7 @@ def test_limits_beyond_what_servers_exchange_are_named(tmp_path: Path) -> None:
     assert settings.without_effect == ("limits.txn_max_req_len beyond 32,000,000 bytes",)
 
 
-def test_an_address_may_be_named_by_what_the_machine_has(tmp_path: Path) -> None:
+def test_an_address_template_selects_from_the_hosts_addresses(tmp_path: Path) -> None:
     loopback = r"GetAllInterfaces | include \"network\" \"127.0.0.0/8\""
     text = f"""
         bind_addr = "{{{{ {loopback} | attr \\"address\\" }}}}"
@@ -311,7 +309,7 @@ def test_an_address_may_be_named_by_what_the_machine_has(tmp_path: Path) -> None
     assert settings.without_effect == ("retry_join by provider=aws",)
 
 
-def test_the_first_settings_of_autopilot_are_those_of_the_files(tmp_path: Path) -> None:
+def test_initial_autopilot_settings_come_from_the_configuration_files(tmp_path: Path) -> None:
     text = '{"autopilot": {"max_trailing_logs": 9, "last_contact_threshold": "1s"}}'
 
     with server(autopilot=read(tmp_path, ("a.json", text)).autopilot) as started:

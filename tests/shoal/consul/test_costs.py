@@ -134,7 +134,7 @@ def described_session(id_: str, node: str) -> Record:
 
 
 @pytest.mark.parametrize("job", [write_policies, remove_services, write_queries, list_sessions])
-def test_who_looks_for_one_record_after_the_other_reads_each_a_few_times_at_most(
+def test_successive_lookups_read_each_record_only_a_few_times(
     job: Callable[[State, int], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     read = 0

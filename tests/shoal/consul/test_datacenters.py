@@ -137,7 +137,7 @@ def test_an_answer_of_any_size_gets_through(pair: tuple[Server, Server], client:
     assert len(found) == 12
 
 
-def test_a_client_waits_for_news_from_another_datacenter(
+def test_a_blocking_query_waits_for_changes_in_another_datacenter(
     pair: tuple[Server, Server], client: Server
 ) -> None:
     _, west = pair
@@ -151,7 +151,7 @@ def test_a_client_waits_for_news_from_another_datacenter(
 
 
 @pytest.mark.slow
-def test_an_event_of_a_client_is_heard_in_another_datacenter(
+def test_a_clients_event_is_received_in_another_datacenter(
     pair: tuple[Server, Server], client: Server
 ) -> None:
     _, west = pair

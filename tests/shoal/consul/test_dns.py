@@ -128,7 +128,7 @@ def test_an_instance_with_a_warning_gets_less_of_the_load() -> None:
     assert not is_healthy(worse, only_passing=True)
 
 
-def test_an_address_that_is_a_name_leads_to_what_is_known_of_it() -> None:
+def test_a_host_name_address_is_resolved_with_the_known_records() -> None:
     known = {"db.example.com.": [Record("db.example.com.", "A", 900, ("10.5.5.5",))]}
     external = instance("n", "10.0.0.1", Address="db.example.com")
 
@@ -137,7 +137,7 @@ def test_an_address_that_is_a_name_leads_to_what_is_known_of_it() -> None:
     assert [(each.type, each.ttl) for each in answer.records] == [("CNAME", 7), ("A", 7)]
 
 
-def test_of_host_names_an_answer_has_one_and_only_where_there_is_no_address() -> None:
+def test_an_answer_has_one_cname_and_only_if_there_is_no_address() -> None:
     names = [instance("n", f"{name}.example.com") for name in ("a", "b")]
     mixed = [*names, instance("n", "10.0.0.1"), instance("n", "10.0.0.2")]
 
@@ -255,11 +255,11 @@ TOO_LONG = dns.message.make_query("a.consul.", "A", options=[PADDING]).to_wire(m
 
 
 @pytest.mark.parametrize("data", [b"", b"\0" * 12, b"garbage" * 9, b"\xff" * 512, TOO_LONG])
-def test_garbage_is_no_question(data: bytes) -> None:
+def test_garbage_is_not_parsed_as_a_query(data: bytes) -> None:
     assert read_question(data) is None
 
 
-def test_an_answer_is_no_question() -> None:
+def test_a_dns_response_is_not_treated_as_a_query() -> None:
     answer = dns.message.make_response(dns.message.make_query("a.consul.", dns.rdatatype.A))
 
     assert read_question(answer.to_wire()) is None
@@ -278,7 +278,7 @@ ASKED = dns.message.make_query("a.consul.", dns.rdatatype.A, id=9).to_wire()
         (ASKED[:11], None),
     ],
 )
-def test_what_is_no_question_is_refused_as_the_original_does(
+def test_a_message_that_is_not_a_query_is_rejected_as_in_consul(
     data: bytes, answer: str | None
 ) -> None:
     assert read_question(data) is None
@@ -302,7 +302,7 @@ def test_a_name_of_any_bytes_comes_back_as_it_was_sent(label: bytes) -> None:
 # --- connections
 
 
-def test_who_asks_by_tcp_has_a_place_among_silent_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_tcp_query_is_served_despite_silent_connections(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dns_server, "_CONNECTIONS_MAX", 2)
     with server() as consul, ExitStack() as stack:
         place = consul.agent.dns_address

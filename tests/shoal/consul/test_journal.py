@@ -24,7 +24,7 @@ def test_a_name_forges_no_line_and_no_colour() -> None:
     assert line.endswith(f" sync: {ESCAPED} has")
 
 
-def test_nor_does_the_text_of_an_error() -> None:
+def test_an_error_message_cannot_forge_log_lines() -> None:
     with pytest.raises(ValueError, match="forged") as caught:
         raise ValueError(FORGED)
     record = logging.makeLogRecord({"name": "shoal", "msg": "failed", "exc_info": caught._excinfo})

@@ -66,7 +66,7 @@ def test_a_key_is_changed_in_all_pools_from_any_agent(start: Start) -> None:
     assert "\t* dc2 (LAN) error: 1/1 nodes reported failure\n\t* west1: Removing" in refusal
 
 
-def test_only_who_has_the_right_changes_keys(start: Start) -> None:
+def test_changing_keys_requires_permission(start: Start) -> None:
     rights: dict[str, Any] = {"acl_enabled": True, "acl_default_policy": "deny"}
     secret = "11111111-2222-3333-4444-555555555555"
     consul = start(**rights, acl_tokens={"master": secret, "agent": secret})

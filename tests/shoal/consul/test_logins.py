@@ -167,7 +167,7 @@ SERVICE = ('"nomad_service" in value', "service", "${value.nomad_service}")
 ROLE = ('"nomad_service" not in value', "role", "nomad-${value.deep}-tasks")
 
 
-def test_a_login_brings_the_rights_of_the_rules_that_match_until_the_logout(consul: Server) -> None:
+def test_a_login_grants_the_permissions_of_matching_rules_until_logout(consul: Server) -> None:
     ask(consul, "PUT", "/acl/role", {"Name": "nomad-default-tasks"})
     add(consul, "nomad", CONFIG, SERVICE, ROLE, MaxTokenTTL="5m")
 
@@ -209,7 +209,7 @@ def test_a_client_passes_a_login_on_to_a_server(consul: Server) -> None:
     assert refusal(consul, "GET", "/acl/token/self", None, made["SecretID"])[0] == 403
 
 
-def test_who_is_not_known_or_matches_no_rule_gets_nothing(consul: Server) -> None:
+def test_a_login_fails_for_an_unknown_identity_or_without_a_matching_rule(consul: Server) -> None:
     add(consul, "strict", CONFIG, ('value.nomad_service == "db"', "service", "db"))
 
     for name, bearer in (("strict", token()), ("strict", "a.b.c"), ("none", token())):
@@ -256,7 +256,7 @@ def test_wrong_methods_and_rules_are_refused_as_by_consul(
     assert text.startswith(complaint)
 
 
-def test_nobody_without_the_right_has_the_agent_ask_an_issuer(consul: Server) -> None:
+def test_contacting_an_issuer_requires_permission(consul: Server) -> None:
     with issuer({}) as (url, asked):
         method = {"Name": "x", "Type": "jwt", "Config": {"JWKSURL": f"{url}/keys"}}
         assert refusal(consul, "PUT", "/acl/auth-method", method, "")[0] == 403

@@ -58,7 +58,7 @@ def policy(name: str) -> Record:
     return {"ID": f"{name:0>36}", "Name": name, "Description": "", "Datacenters": None, "Rules": ""}
 
 
-def test_a_policy_is_found_by_its_present_name_only() -> None:
+def test_a_policy_is_found_only_by_its_current_name() -> None:
     state = State()
     state.write(policies.put_policy, policy("old"), True)
     assert state.read(policies.policy, "", "old").value is not None

@@ -64,7 +64,7 @@ def test_every_route_has_a_row() -> None:
 
 
 @pytest.mark.slow
-def test_each_right_is_good_for_what_the_table_says(ours: Answers) -> None:
+def test_each_permission_grants_what_the_table_specifies(ours: Answers) -> None:
     found = {row: told(answers) for row, answers in ours.items()}
     found["PUT /v1/agent/leave"] = found["PUT /v1/agent/leave"].replace("nobody", "agent:write")
 
@@ -109,7 +109,7 @@ _MORE: Final = {
 
 @pytest.mark.interop
 @without_consul
-def test_nobody_gets_more_than_from_the_original(ours: Answers, tmp_path: Path) -> None:
+def test_no_token_gets_more_access_than_upstream_grants(ours: Answers, tmp_path: Path) -> None:
     options = ("-server", "-bootstrap", f"-encrypt={KEY}", f"-hcl={_SETTINGS}")
     them = Original(tmp_path, *options)
     try:

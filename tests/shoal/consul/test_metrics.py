@@ -77,7 +77,7 @@ def test_every_metric_of_a_call_is_of_one_that_exists() -> None:
     assert {*telemetry._CALLS.values()} - {*telemetry.TIMES} == set()
 
 
-def test_the_same_figures_are_there_in_consuls_own_format(server: testing.Server) -> None:
+def test_the_same_metrics_are_available_in_consuls_json_format(server: testing.Server) -> None:
     ask(server, "/v1/kv/d", b"v")
 
     told = json.loads(ask(server, "/v1/agent/metrics"))

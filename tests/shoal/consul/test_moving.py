@@ -41,7 +41,7 @@ def restore(
 
 
 @pytest.mark.slow
-def test_a_snapshot_brings_keys_rights_queries_and_nodes(restore: Callable[[Server], str]) -> None:
+def test_a_snapshot_imports_keys_acls_queries_and_nodes(restore: Callable[[Server], str]) -> None:
     guarded = {"acl_enabled": True, "acl_default_policy": "deny", "acl_tokens": {"master": MASTER}}
     with server(**guarded) as consul:
         first = restore(consul)
@@ -80,7 +80,7 @@ def saved(folder: Path, name: str, content: object) -> None:
     (folder / name).write_text(json.dumps(content))
 
 
-def test_an_agent_goes_on_with_what_was_registered_at_the_original(tmp_path: Path) -> None:
+def test_an_agent_imports_registrations_from_hashicorp_consul(tmp_path: Path) -> None:
     service = {"ID": "web1", "Service": "web", "Tags": ["a"], "Port": 80, "Meta": None, "Proxy": {}}
     saved(tmp_path / "services", "e694", {"Token": "t", "Service": service, "Source": "remote"})
     for id_, kind in (("ttl", {"TTL": 10**12}), ("disk", {"ScriptArgs": ["true"], "Interval": 1})):

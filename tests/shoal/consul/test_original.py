@@ -88,7 +88,7 @@ def lan(consul: Server) -> tuple[str, int]:
 
 
 @without_consul
-def test_an_agent_of_the_original_is_a_healthy_member_of_our_pool(
+def test_a_hashicorp_consul_agent_is_a_healthy_member_of_a_shoal_pool(
     ours: Server, original: Start
 ) -> None:
     them = original("-retry-interval=1s", "-retry-join={}:{}".format(*lan(ours)))
@@ -106,7 +106,7 @@ def test_an_agent_of_the_original_is_a_healthy_member_of_our_pool(
 
 
 @without_consul
-def test_keys_of_gossip_are_changed_at_agents_of_the_original_as_well(original: Start) -> None:
+def test_gossip_key_changes_reach_hashicorp_consul_agents(original: Start) -> None:
     old, new = (base64.b64encode(bytes([number] * 32)).decode() for number in (1, 2))
     with server(node_name="us", encrypt=old) as ours:
         them = original(f"-encrypt={old}", "-retry-join={}:{}".format(*lan(ours)))
@@ -152,7 +152,7 @@ def member(pool: Original) -> shoal.Member:
 
 
 @without_consul
-def test_a_member_of_ours_is_a_node_in_a_pool_of_the_original(pool: Original) -> None:
+def test_a_shoal_member_is_a_node_in_a_hashicorp_consul_pool(pool: Original) -> None:
     async def live() -> None:
         async with member(pool) as us:
             await asyncio.to_thread(until, lambda: health(pool.url, "us") == ["passing"])

@@ -148,7 +148,9 @@ def test_the_page_is_usable_by_keyboard(chromium: Browser) -> None:
 
 
 @pytest.mark.slow
-def test_who_shows_no_token_is_told_why_there_is_little(chromium: Browser, consul: Server) -> None:
+def test_the_page_explains_missing_data_when_there_is_no_token(
+    chromium: Browser, consul: Server
+) -> None:
     with server(ui=True, acl_enabled=True, acl_default_policy="deny") as guarded:
         chromium.open(f"{guarded.url}/ui/")
         told = chromium.ask("""new Promise((done) => {

@@ -81,7 +81,7 @@ def test_the_client_of_that_name_can_still_be_imported() -> None:
 
 
 @pytest.mark.slow
-def test_an_agent_goes_on_when_its_full_disk_has_room_again(tmp_path: Path) -> None:
+def test_an_agent_recovers_when_its_full_disk_has_space_again(tmp_path: Path) -> None:
     """A limit for the sizes of its files stands for the disk."""
     ports = {name: free_port() for name in ("http", "dns", "server", "serf-lan", "serf-wan")}
     options = [f"-{name}-port={port}" for name, port in ports.items()]

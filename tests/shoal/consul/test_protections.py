@@ -120,7 +120,7 @@ def test_tls_has_the_least_version_and_the_suites_that_are_set(files: dict[str, 
             speak(consul, other)
 
 
-def test_clients_of_https_need_a_certificate_of_a_known_authority(files: dict[str, Any]) -> None:
+def test_https_clients_need_a_certificate_from_a_trusted_ca(files: dict[str, Any]) -> None:
     known = ssl.create_default_context(cafile=files["cert_file"])
     known.load_cert_chain(files["cert_file"], files["key_file"])
     folder = files["cert_file"].parent / "authorities"

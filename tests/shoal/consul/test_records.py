@@ -182,7 +182,9 @@ def db(state: State) -> State:
     ],
     ids=str,
 )
-def test_a_node_is_renamed_by_who_may_write_both(db: State, rules: str, wanted: Any) -> None:
+def test_renaming_a_node_requires_write_permission_on_both_names(
+    db: State, rules: str, wanted: Any
+) -> None:
     allow(db, rules)
 
     with pytest.raises(ConsulError, match="Permission denied"):
@@ -194,7 +196,7 @@ def test_a_node_is_renamed_by_who_may_write_both(db: State, rules: str, wanted: 
     assert db.read(catalog.node, "Db1").value[0]["Address"] == "10.0.0.1"
 
 
-def test_who_may_write_both_names_renames(db: State) -> None:
+def test_write_permission_on_both_names_allows_a_rename(db: State) -> None:
     allow(db, 'node_prefix "" { policy = "write" }')
 
     assert db.write(catalog.register, node("new", ID=ID), "dc1") is True
@@ -212,14 +214,16 @@ def test_who_may_write_both_names_renames(db: State) -> None:
     ],
     ids=str,
 )
-def test_a_record_is_moved_by_who_may_write_both(db: State, rules: str, wanted: Any) -> None:
+def test_moving_a_record_requires_write_permission_on_both_sides(
+    db: State, rules: str, wanted: Any
+) -> None:
     allow(db, rules)
 
     with pytest.raises(ConsulError, match="Permission denied"):
         db.write(catalog.register, node("Db1", SkipNodeUpdate=True) | wanted, "dc1")
 
 
-def test_a_service_is_registered_by_the_right_to_it_alone(db: State) -> None:
+def test_registering_a_service_requires_only_service_permission(db: State) -> None:
     """As Nomad and Vault do: their tokens may not write the node."""
     allow(db, 'service "db" { policy = "write" }')
     check = {"CheckID": "ping", "ServiceID": "db", "Status": "passing"}
@@ -249,7 +253,7 @@ def test_a_name_in_other_letters_is_the_same_record(db: State) -> None:
 # --- what holds for all functions
 
 
-def test_a_function_that_asks_for_no_right_gets_no_answer(
+def test_a_state_function_without_a_permission_check_returns_no_result(
     db: State, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def reads(state: Reader) -> Found:
@@ -315,7 +319,7 @@ def test_only_a_server_says_that_an_operator_allows_another_first_token(state: S
     assert state.write(tokens.bootstrap, next(_IDS), next(_IDS), 2)["Policies"]
 
 
-def test_who_executes_a_query_from_elsewhere_does_not_learn_its_token(db: State) -> None:
+def test_a_remote_agent_executing_a_query_does_not_receive_its_token(db: State) -> None:
     service: dict[str, Any] = dict.fromkeys(("Tags", "NodeMeta", "ServiceMeta"))
     service |= {
         "Service": "db",
@@ -337,7 +341,7 @@ def test_who_executes_a_query_from_elsewhere_does_not_learn_its_token(db: State)
     assert (found["Name"], found["Token"], len(instances)) == ("q", "", 1)
 
 
-def test_an_expired_token_has_no_rights_wherever_they_are_looked_up(state: State) -> None:
+def test_an_expired_token_has_no_permissions_in_any_lookup(state: State) -> None:
     fields = {"AccessorID": next(_IDS), "SecretID": next(_IDS)}
     state.write(tokens.create, fields | {"Policies": [], "Roles": []}, 60 * SECOND)
 

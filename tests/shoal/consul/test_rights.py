@@ -78,7 +78,7 @@ def web(ask: Ask) -> str:
 
 
 @pytest.mark.slow
-def test_no_member_takes_the_place_of_a_living_one_by_its_id(consul: Server, ask: Ask) -> None:
+def test_a_member_cannot_replace_a_live_member_by_claiming_its_id(consul: Server, ask: Ask) -> None:
     (own,) = (each for each in ask("GET", "/v1/agent/members")[1] if each["Name"] == "test")
     place, id_ = f"{own['Addr']}:{own['Port']}", own["Tags"]["id"]
     tags = {"dc": "dc1", "role": "node"}
@@ -105,7 +105,7 @@ def test_no_member_takes_the_place_of_a_living_one_by_its_id(consul: Server, ask
     ],
     ids=str,
 )
-def test_nobody_registers_in_the_place_of_others(ask: Ask, web: str, what: Any) -> None:
+def test_a_registration_cannot_replace_the_records_of_others(ask: Ask, web: str, what: Any) -> None:
     body = {"Node": "n", "Address": "10.0.0.1"} | what
 
     assert ask("PUT", "/v1/catalog/register", body, web) == (403, "Permission denied")
@@ -179,7 +179,7 @@ def test_an_agents_master_token_holds_at_the_agent_and_nowhere_else(ask: Ask) ->
     assert ask("GET", "/v1/agent/self", token="master0") == (403, "ACL not found")
 
 
-def test_an_endpoint_that_asks_for_no_right_gives_no_answer(
+def test_an_endpoint_without_a_permission_check_withholds_its_response(
     consul: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def careless(agent: Agent, request: Asked) -> Response:
@@ -191,14 +191,14 @@ def test_an_endpoint_that_asks_for_no_right_gives_no_answer(
     assert asker(consul)("GET", "/v1/careless") == (403, "Permission denied")
 
 
-def test_who_may_read_about_tokens_learns_no_secrets(ask: Ask) -> None:
+def test_acl_read_permission_does_not_reveal_token_secrets(ask: Ask) -> None:
     _, reader = token(ask, 'acl = "read"')
 
     assert ask("GET", "/v1/acl/list", token=reader) == (403, "Permission denied")
     assert MASTER not in str(ask("GET", "/v1/acl/tokens", token=reader))
 
 
-def test_who_may_not_copy_tokens_does_not_learn_which_there_are(ask: Ask) -> None:
+def test_listing_replicated_tokens_requires_replication_permission(ask: Ask) -> None:
     _, nobody = token(ask, "")
 
     told = [ask("PUT", f"/v1/acl/clone/{secret}", token=nobody) for secret in (MASTER, "absent")]
@@ -206,7 +206,7 @@ def test_who_may_not_copy_tokens_does_not_learn_which_there_are(ask: Ask) -> Non
     assert told == [(403, "Permission denied")] * 2
 
 
-def test_nobody_deletes_the_token_by_which_he_asks(ask: Ask) -> None:
+def test_a_request_cannot_delete_its_own_token(ask: Ask) -> None:
     accessor, secret = token(ask, 'acl = "write"')
     path = f"/v1/acl/token/{accessor}"
 
@@ -225,7 +225,7 @@ def test_a_query_finds_what_its_own_token_may_see(ask: Ask, web: str) -> None:
     assert ask("GET", "/v1/query/by-the-askers/execute", token=web)[1]["Nodes"] == []
 
 
-def test_a_query_without_a_name_belongs_to_who_knows_its_id(ask: Ask) -> None:
+def test_an_unnamed_query_is_accessible_to_any_client_with_its_id(ask: Ask) -> None:
     session = ask("PUT", "/v1/session/create", {})[1]["ID"]
     _, nobody = token(ask, "")
     query = {"Session": session, "Service": {"Service": "web"}}
@@ -263,13 +263,13 @@ def test_no_token_comes_from_a_login(ask: Ask) -> None:
     assert ask("GET", "/v1/acl/tokens?authmethod=ldap") == (200, [])
 
 
-def test_only_keys_can_be_listed_by_right(ask: Ask) -> None:
+def test_list_permission_applies_only_to_keys(ask: Ask) -> None:
     told = ask("PUT", "/v1/acl/policy", {"Name": "lists", "Rules": 'operator = "list"'})
     assert told == (500, 'Invalid operator policy: "list"')
 
 
 @pytest.mark.parametrize("path", ["/v1/event/list", "/v1/kv/blocked", "/v1/agent/service/web"])
-def test_who_waits_while_his_token_is_deleted_is_told_nothing(
+def test_a_blocking_query_reveals_nothing_after_its_token_is_deleted(
     consul: Server, ask: Ask, web: str, path: str
 ) -> None:
     del web  # so that there is a service
@@ -314,7 +314,9 @@ def test_nor_does_he_read_on_in_the_log(consul: Server, ask: Ask) -> None:
     reading.close()
 
 
-def test_nor_at_an_agent_that_has_known_his_rights_for_a_while(consul: Server, ask: Ask) -> None:
+def test_cached_permissions_at_a_client_agent_do_not_outlast_a_wait(
+    consul: Server, ask: Ask
+) -> None:
     port = ask("GET", "/v1/agent/members")[1][0]["Port"]
     accessor, secret = token(ask, 'event_prefix "" { policy = "read" }')
     with server(
@@ -339,7 +341,7 @@ def test_nor_at_an_agent_that_has_known_his_rights_for_a_while(consul: Server, a
         waiting.close()
 
 
-def test_who_waits_while_his_token_expires_is_told_nothing(
+def test_a_blocking_query_reveals_nothing_after_its_token_expires(
     consul: Server, ask: Ask, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ask("PUT", "/v1/kv/expiring", 1)
@@ -361,7 +363,7 @@ def test_who_waits_while_his_token_expires_is_told_nothing(
     waiting.close()
 
 
-def test_a_right_to_lists_leaves_out_what_may_not_be_read() -> None:
+def test_list_permission_omits_unreadable_keys() -> None:
     with server(
         acl_enabled=True,
         acl_default_policy="deny",
@@ -380,7 +382,7 @@ def test_a_right_to_lists_leaves_out_what_may_not_be_read() -> None:
         assert ask("GET", "/v1/kv/a/?keys", token=reads) == (403, "Permission denied")
 
 
-def test_an_agent_without_a_token_registers_by_those_of_its_services() -> None:
+def test_an_agent_without_a_token_registers_with_its_services_tokens() -> None:
     with server(
         acl_enabled=True, acl_default_policy="deny", acl_tokens={"master": MASTER}
     ) as consul:
@@ -396,7 +398,7 @@ def test_an_agent_without_a_token_registers_by_those_of_its_services() -> None:
         assert instances() == 0
 
 
-def test_an_agents_own_token_needs_no_right_to_its_services() -> None:
+def test_an_agents_own_token_needs_no_permission_for_its_services() -> None:
     with server(
         acl_enabled=True, acl_default_policy="deny", acl_tokens={"master": MASTER}
     ) as consul:

@@ -43,7 +43,7 @@ def test_rules_that_would_grant_nothing_are_refused(ask: Ask, rules: str) -> Non
         assert told == (500, f"ACL rule compilation failed: {fault}")
 
 
-def test_the_right_to_intentions_has_a_level(ask: Ask) -> None:
+def test_the_intentions_permission_has_a_level(ask: Ask) -> None:
     rules = 'service "a" { policy = "read" intentions = "fish" }'
     status, told = ask("PUT", "/v1/acl/policy", {"Name": "empty", "Rules": rules})
 

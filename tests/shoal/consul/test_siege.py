@@ -133,7 +133,9 @@ def test_slow_clients_disturb_nobody(consul: Solo) -> None:
         assert memory(consul) - before < 100  # an answer for each, not a hundred
 
 
-def test_ten_thousand_who_say_nothing_disturb_nobody(consul: Solo, many_files: int) -> None:
+def test_ten_thousand_silent_connections_do_not_disturb_other_clients(
+    consul: Solo, many_files: int
+) -> None:
     """Some send nothing, others half a request; who asks is answered all the time."""
     before, place = memory(consul), ("127.0.0.1", consul.ports["http"])
     began = time.monotonic()
@@ -152,7 +154,7 @@ def test_ten_thousand_who_say_nothing_disturb_nobody(consul: Solo, many_files: i
         assert taken < PATIENCE
 
 
-def test_who_lists_all_keys_holds_up_no_probe(consul: Solo) -> None:
+def test_listing_all_keys_does_not_delay_probes(consul: Solo) -> None:
     for first in range(0, 60_000, 64):
         puts = [{"Verb": "set", "Key": f"all/{first + more}"} for more in range(64)]
         body = json.dumps([{"KV": put | {"Value": "dg=="}} for put in puts]).encode()
@@ -183,7 +185,7 @@ def test_who_lists_all_keys_holds_up_no_probe(consul: Solo) -> None:
 
 
 @pytest.mark.usefixtures("many_files")
-def test_where_few_files_are_allowed_nobody_takes_them_all() -> None:
+def test_clients_cannot_exhaust_a_low_file_descriptor_limit() -> None:
     greeting = encode_hello(Hello("client", "guest"))
     with Solo() as agent:
         resource.prlimit(agent.process.pid, resource.RLIMIT_NOFILE, (512, 512))

@@ -99,7 +99,9 @@ def ask() -> Iterator[Ask]:
     [(VAULT, _VAULT), (NOMAD, _NOMAD), (PATRONI, _PATRONI)],
     ids=["vault", "nomad", "patroni"],
 )
-def test_the_documented_rights_are_enough(ask: Ask, rules: str, requests: Requests) -> None:
+def test_the_documented_permissions_are_sufficient(
+    ask: Ask, rules: str, requests: Requests
+) -> None:
     _, secret = token(ask, rules)
     session = ""
     if rules in _SESSIONS:

@@ -17,7 +17,7 @@ def put(state: State, key: str, value: bytes = b"v", **options: Any) -> Any:
     return state.write(keys.put, key, value, *given.values())
 
 
-def test_a_keys_index_is_its_own_and_an_absent_keys_that_of_the_newest_write() -> None:
+def test_a_key_has_its_own_index_and_a_missing_key_has_the_latest_index() -> None:
     state = State()
     put(state, "a")
     put(state, "b")

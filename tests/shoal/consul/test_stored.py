@@ -21,7 +21,7 @@ def stored(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_a_server_goes_on_with_its_directory(stored: Path) -> None:
+def test_a_server_resumes_from_its_data_directory(stored: Path) -> None:
     before = json.loads((stored / "answers.json").read_text())
 
     with testing.server(data_dir=stored / "data", **SETTINGS) as consul:

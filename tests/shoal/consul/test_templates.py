@@ -129,7 +129,7 @@ def test_templates_are_read_again_when_a_supervisor_asks(consul: Server, tmp_pat
     assert running.returncode == 0
 
 
-def test_a_service_may_have_any_name_and_a_file_is_never_without_its_rights(
+def test_any_service_name_works_and_the_target_file_keeps_its_mode(
     consul: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     register(consul, "my web/1", "m1", 8003)

@@ -24,7 +24,7 @@ def test_it_starts_within_a_third_of_a_second() -> None:
                 assert answer.read().strip() != b'""'
 
 
-def test_nothing_listens_once_it_is_over() -> None:
+def test_nothing_listens_after_shutdown() -> None:
     with server() as consul:
         url = f"{consul.url}/v1/status/leader"
         urlopen(url).close()

@@ -179,7 +179,7 @@ def is_ended(client: socket.socket) -> bool:
     return True
 
 
-def test_who_owes_a_request_has_a_time_for_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_incomplete_request_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connections, "HEAD_TIME", 0.1)
     with server() as consul:
         for sent in (b"", b"GET /v1/kv/a HT", b"GET / HTTP/1.1\r\nHost: a\r\nX: "):
@@ -193,7 +193,7 @@ def test_who_owes_a_request_has_a_time_for_it(monkeypatch: pytest.MonkeyPatch) -
             assert is_ended(second)
 
 
-def test_the_silent_give_way_to_those_who_ask(
+def test_silent_connections_are_evicted_for_active_ones(
     consul: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(connections, "SILENT_MAX", 10)
@@ -209,7 +209,7 @@ def test_the_silent_give_way_to_those_who_ask(
 
 
 @pytest.mark.slow
-def test_when_files_run_out_those_who_rest_give_way(
+def test_idle_connections_are_evicted_when_file_descriptors_run_out(
     consul: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(connections, "connections_max", lambda: 10)
@@ -231,7 +231,7 @@ def test_a_body_has_a_time_as_well(consul: Server, monkeypatch: pytest.MonkeyPat
         assert slow.recv(100).startswith(b"HTTP/1.1 408")
 
 
-def test_the_oldest_body_gives_way_to_the_others(
+def test_the_oldest_incomplete_body_is_evicted(
     consul: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bodies, "SIZE_MAX", 1000)
@@ -243,7 +243,7 @@ def test_the_oldest_body_gives_way_to_the_others(
         assert second.recv(100).startswith(b"HTTP/1.1 200")
 
 
-def test_a_snapshot_is_taken_from_who_may_restore_it() -> None:
+def test_a_snapshot_upload_without_permission_is_rejected_before_its_body() -> None:
     with server(acl_enabled=True, acl_default_policy="deny") as consul:
         head = b"PUT /v1/snapshot HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000000\r\n\r\n"
         with opened(consul, head) as client:
@@ -266,7 +266,7 @@ def test_a_client_may_have_so_many_connections_only() -> None:
                     assert time.monotonic() < deadline
 
 
-def test_https_is_served_with_certificates_from_files_to_who_shakes_hands(
+def test_https_is_served_with_certificate_files_after_a_handshake(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cert, key = tmp_path / "cert.pem", tmp_path / "key.pem"

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.real_time
 
 
 @pytest.mark.slow
-def test_systemd_is_told_when_it_serves_and_sees_a_clean_end(tmp_path: Path) -> None:
+def test_systemd_is_notified_of_readiness_and_sees_a_clean_exit(tmp_path: Path) -> None:
     port = free_port()
     urls = {
         "ETCD_LISTEN_CLIENT_URLS": f"http://127.0.0.1:{port}",

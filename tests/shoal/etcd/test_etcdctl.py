@@ -92,7 +92,7 @@ def test_a_server_is_replaced_by_another(cluster: Cluster) -> None:
     assert sorted(names) == [f"n{number}" for number in range(4) if number != dead]
 
 
-def test_a_learner_gets_its_vote_by_promotion(cluster: Cluster) -> None:
+def test_a_learner_becomes_a_voter_by_promotion(cluster: Cluster) -> None:
     cluster.add()
     number = len(cluster.peers) - 1
     peers = f"--peer-urls=http://127.0.0.1:{cluster.peers[number]}"

@@ -91,7 +91,7 @@ def test_a_script_finds_what_it_looks_for_in_the_text(etcd: shoal.etcd.RunningSe
         assert connection.getresponse().status == 400
 
 
-def test_probes_are_told_that_the_server_is_healthy(etcd: shoal.etcd.RunningServer) -> None:
+def test_probes_report_a_healthy_server(etcd: shoal.etcd.RunningServer) -> None:
     assert get(etcd, "/health") == (200, '{"health":"true","reason":""}')
     assert get(etcd, "/health?serializable=true")[0] == 200
     assert get(etcd, "/readyz") == get(etcd, "/livez") == (200, "ok\n")

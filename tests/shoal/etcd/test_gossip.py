@@ -67,7 +67,7 @@ async def keys_of_three(tmp_path: Path) -> set[tuple[bytes, ...]]:
 
 
 @pytest.mark.slow
-def test_the_key_is_not_told_to_a_certificate_of_another_authority(tmp_path: Path) -> None:
+def test_the_key_is_not_sent_to_a_certificate_of_another_ca(tmp_path: Path) -> None:
     asyncio.run(ask_with_wrong_certificate(tmp_path))
 
     assert (tmp_path / "n1" / "gossip.key").exists()

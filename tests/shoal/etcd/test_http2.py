@@ -137,7 +137,7 @@ def test_no_frame_of_a_client_raises(kind: int, flags: int, stream: int, payload
         b"\xff" * 9,
     ],
 )
-def test_a_client_that_breaks_the_protocol_is_told_why_and_cut_off(wrong: bytes) -> None:
+def test_a_protocol_violation_is_reported_and_the_client_disconnected(wrong: bytes) -> None:
     echo = Echo()
 
     echo.server.receive(wrong)

@@ -53,7 +53,7 @@ def test_a_lock_ends_with_its_lease(client: Client) -> None:
     assert waiting.get(timeout=10).key
 
 
-def test_who_waits_no_longer_leaves_the_line(client: Client) -> None:
+def test_a_cancelled_waiter_leaves_the_lock_queue(client: Client) -> None:
     first = client("Lock/Lock", name=b"left")
     call = client.channel.unary_unary("/v3lockpb.Lock/Lock")
     with pytest.raises(grpc.RpcError):

@@ -54,7 +54,7 @@ def test_a_server_of_three_meets_the_two_others() -> None:
     assert (found.peers, found.founders) == (["h1:1", "h3:3"], 3)
 
 
-def test_a_server_that_joins_founds_nothing() -> None:
+def test_a_joining_server_does_not_bootstrap() -> None:
     assert settings("--initial-cluster-state existing").founders == 0
 
 

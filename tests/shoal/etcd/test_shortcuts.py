@@ -127,7 +127,7 @@ def run(requests: list[tuple[str, Any]]) -> tuple[list[Any], bytes]:
 
 @pytest.mark.slow
 @given(st.lists(REQUESTS, min_size=1, max_size=12))
-def test_who_takes_a_shortcut_gets_the_same_answers_and_leaves_the_same_state(
+def test_fast_paths_give_the_same_responses_and_state(
     requests: list[tuple[str, Any]],
 ) -> None:
     shorter = run(requests)

@@ -40,7 +40,7 @@ def test_beyond_the_quota_only_what_makes_room_is_allowed() -> None:
         client("KV/Put", key=b"b", value=b"." * 90_000)
 
 
-def test_the_past_is_forgotten_when_its_time_is_over() -> None:
+def test_history_is_compacted_after_its_retention_time() -> None:
     with shoal.etcd.server(auto_compaction_retention="200ms") as etcd:
         client = Client(etcd)
         first = client("KV/Put", key=b"a", value=b"1").header.revision

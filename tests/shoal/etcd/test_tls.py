@@ -119,7 +119,7 @@ def test_the_common_name_in_a_certificate_is_the_user(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("offered", "chosen"), [(["h2", "http/1.1"], "http/1.1"), (["h2"], "h2"), ([], None)]
 )
-def test_who_knows_both_versions_of_http_gets_the_one_that_has_pages(
+def test_a_client_offering_both_http_versions_gets_http_1(
     tmp_path: Path, offered: list[str], chosen: str | None
 ) -> None:
     """`curl` offers both, and clients of gRPC only the second."""
@@ -135,7 +135,7 @@ def test_who_knows_both_versions_of_http_gets_the_one_that_has_pages(
         assert connection.selected_alpn_protocol() == chosen
 
 
-def test_a_file_that_is_no_certificate_is_named(tmp_path: Path) -> None:
+def test_an_invalid_certificate_file_is_named_in_the_error(tmp_path: Path) -> None:
     wrong = Authority(tmp_path).write("wrong.crt", b"none")
     urls = "https://127.0.0.1:0"
     flags = {"listen_client_urls": urls, "advertise_client_urls": urls}
@@ -146,7 +146,7 @@ def test_a_file_that_is_no_certificate_is_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.interop
-def test_servers_prove_who_they_are_to_each_other(tmp_path: Path) -> None:
+def test_servers_authenticate_each_other(tmp_path: Path) -> None:
     required(shutil.which("etcdctl"), "etcdctl", "etcd-client")
     authority = Authority(tmp_path)
     files = authority.issue("peer")

@@ -68,7 +68,7 @@ def test_a_user_reads_and_writes_only_what_its_roles_allow(
     assert refusal(ann, "Auth/UserList") is denied
 
 
-def test_nobody_without_a_name_or_with_a_forged_token_gets_in(
+def test_anonymous_callers_and_forged_tokens_are_rejected(
     etcd: shoal.etcd.RunningServer,
 ) -> None:
     assert refusal(Client(etcd), "KV/Range", key=b"ann/a") is grpc.StatusCode.INVALID_ARGUMENT
@@ -134,7 +134,7 @@ def test_users_and_leases_outlive_a_snapshot() -> None:
     assert copy.snapshot() == replica.snapshot()
 
 
-def test_other_nodes_can_not_go_past_the_rights_by_the_stores_own_commands() -> None:
+def test_other_nodes_cannot_bypass_acls_with_store_commands() -> None:
     replica = EtcdReplica()
     get, put = (encode_command(command) for command in (Get("a"), Put("a", b"")))
     request = encode_request("Range", "", b"")

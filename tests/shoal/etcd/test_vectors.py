@@ -28,7 +28,7 @@ VECTORS = sorted((Path(__file__).parent / "vectors").glob("*.json"))
 
 @pytest.mark.slow
 @pytest.mark.parametrize("path", VECTORS, ids=lambda path: path.stem)
-def test_our_answers_are_those_of_a_real_etcd(path: Path) -> None:
+def test_responses_match_a_real_etcd(path: Path) -> None:
     vectors = json.loads(path.read_text())
     replica, watches = EtcdReplica(), Watches(vectors["watches"])
 

@@ -130,7 +130,7 @@ def main(argv=sys.argv[1:]):
 
 
 @pytest.mark.slow
-def test_a_default_of_the_command_line_is_that_of_the_process(
+def test_a_command_line_default_becomes_the_process_default(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "script_with_default.py").write_text(SCRIPT)

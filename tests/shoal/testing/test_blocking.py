@@ -413,7 +413,7 @@ def test_an_async_program_may_end_at_once() -> None:
     assert [what for *_, what in run(program).story] == ["starts", "has ended"]
 
 
-def test_an_error_is_heard_though_a_thread_goes_on() -> None:
+def test_an_error_is_reported_while_another_thread_keeps_running() -> None:
     def program() -> None:
         threading.Thread(target=time.sleep, args=[1000.0]).start()
         raise ValueError("no")

@@ -150,7 +150,7 @@ def test_threads_and_tasks_of_a_process_do_not_hold_the_same(
         )
 
 
-def test_a_thread_may_hand_over_while_its_process_stands_still() -> None:
+def test_a_thread_may_hand_over_while_its_process_is_paused() -> None:
     async def old() -> None:
         print("begins 1")
         await asyncio.sleep(2.0)  # the lock is lost here, and noticed at once
@@ -174,7 +174,7 @@ def test_a_thread_may_hand_over_while_its_process_stands_still() -> None:
 
 
 @pytest.mark.parametrize("begins", [r"\w+ leads", r"(\w+) leads"])
-def test_a_pattern_that_finds_who_holds_is_refused(begins: str) -> None:
+def test_a_pattern_that_matches_the_holders_name_is_rejected(begins: str) -> None:
     with pytest.raises(ValueError, match="matches the name of the holder"):
         told([(1.0, "n1", "prints n1 leads"), (3.0, "n2", "prints n2 leads")]).check_one_holder(
             begins, "ends"

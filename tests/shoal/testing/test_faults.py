@@ -59,7 +59,7 @@ def test_a_failure_tells_how_to_repeat_it(monkeypatch: pytest.MonkeyPatch, tmp_p
     assert "n1 prints " in page.read_text()
 
 
-def test_a_failure_tells_what_each_process_did_then() -> None:
+def test_a_failure_reports_what_each_process_was_doing() -> None:
     """A job is done again by a process that stood still while another had the lock."""
 
     async def test(cluster: Cluster) -> None:
@@ -85,7 +85,7 @@ def test_a_failure_tells_what_each_process_did_then() -> None:
     ]
 
 
-def test_a_failure_of_a_plain_assert_tells_of_what_it_names() -> None:
+def test_a_failed_plain_assert_reports_the_values_it_names() -> None:
     """The order is lost early; errors that the programs write go on until the end."""
 
     async def program() -> None:
@@ -126,7 +126,7 @@ def test_a_program_that_fails_is_shown_at_its_end() -> None:
 
 
 @pytest.mark.slow
-def test_a_long_test_is_not_tried_for_ever_with_fewer_faults(
+def test_shrinking_the_faults_of_a_long_test_is_bounded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     runs: list[int] = []
@@ -287,7 +287,7 @@ def test_an_error_at_the_end_does_not_keep_the_simulation() -> None:
     play(test, 1, NAMES)
 
 
-def test_programs_that_stand_still_are_ended_too() -> None:
+def test_paused_programs_are_stopped_too() -> None:
     ended = []
 
     async def test(cluster: Cluster) -> None:

@@ -42,7 +42,7 @@ def printed(seed: int) -> list[str]:
 
 
 @pytest.mark.slow
-def test_each_process_has_its_own_hash_of_a_text() -> None:
+def test_each_process_has_its_own_string_hashes() -> None:
     one, same, other = map(printed, (1, 1, 2))
 
     assert one == same

@@ -144,7 +144,7 @@ def test_a_partitioned_node_gets_outcome_unknown_despite_a_long_timeout() -> Non
 
 
 @pytest.mark.slow
-def test_a_clock_is_right_again_before_the_end() -> None:
+def test_a_clock_is_corrected_before_the_end() -> None:
     async def test(cluster: Cluster) -> None:
         await cluster.run(write, virtual_minutes=1)
 
@@ -184,7 +184,7 @@ def test_a_pause_is_longer_than_a_lock_lasts() -> None:
 
 
 @pytest.mark.parametrize(("kind", "ended"), [("pause", AT + LASTS), ("sleep", 12.0 + LASTS)])
-def test_work_goes_on_after_a_sleep_where_it_was(kind: str, ended: float) -> None:
+def test_work_resumes_where_it_was_after_a_sleep(kind: str, ended: float) -> None:
     async def work() -> None:
         await asyncio.sleep(12.0)
         print("done")

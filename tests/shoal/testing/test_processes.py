@@ -38,7 +38,7 @@ def test_a_failure_elsewhere_is_repeated_here() -> None:
         check_all(fail, range(10), look=fail)
 
 
-def test_a_failure_elsewhere_is_told_before_all_others_are_tried() -> None:
+def test_a_worker_failure_is_reported_before_all_other_seeds_are_tried() -> None:
     tried: list[int] = []
 
     def check(seed: int) -> None:
@@ -51,7 +51,7 @@ def test_a_failure_elsewhere_is_told_before_all_others_are_tried() -> None:
     assert len(tried) < 1000
 
 
-def test_a_failure_that_cannot_be_repeated_is_told() -> None:
+def test_an_unreproducible_failure_is_reported() -> None:
     with pytest.raises(AssertionError, match="seed 7 fails or passes"):
         check_all(lambda _: None, range(10), look=fail)
 

@@ -19,7 +19,7 @@ MORE = 200
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
-def test_a_right_program_passes_and_its_mistake_is_found(case: Case) -> None:
+def test_a_correct_program_passes_and_its_planted_bug_is_found(case: Case) -> None:
     assert first_failure(case, case.program, range(case.seed, case.seed + 1)) == (None, "")
 
     seed, how = first_failure(case, case.wrong(), range(case.seed, case.seed + MORE))

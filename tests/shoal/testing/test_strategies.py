@@ -46,7 +46,7 @@ def each_once(scenario: Scenario) -> None:
 
 @settings(max_examples=5)
 @given(scenarios(calls(take_well, st.integers(0, 3))))
-def test_a_right_program_passes_all_scenarios(scenario: Scenario) -> None:
+def test_a_correct_program_passes_all_scenarios(scenario: Scenario) -> None:
     each_once(scenario)
 
 

@@ -201,7 +201,7 @@ def test_a_library_with_a_clock_as_a_default_has_virtual_time(
     assert library.Cache(1.0).timer is time.monotonic
 
 
-def test_whatever_writes_to_the_output_is_heard(caplog: pytest.LogCaptureFixture) -> None:
+def test_every_way_of_writing_output_is_captured(caplog: pytest.LogCaptureFixture) -> None:
     def program(name: str) -> None:
         logging.basicConfig(stream=sys.stdout, level=logging.INFO, format="%(message)s")
         logging.getLogger("shop").info("logs")

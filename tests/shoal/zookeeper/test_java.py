@@ -52,7 +52,7 @@ def java(*words: str, text: str = "") -> tuple[str, str]:
     return done.stdout, done.stderr
 
 
-def test_quotas_are_those_of_the_original_s_command_line(server: RunningServer) -> None:
+def test_quotas_match_zookeepers_command_line(server: RunningServer) -> None:
     def cli(*commands: str) -> tuple[str, str]:
         main = "org.apache.zookeeper.ZooKeeperMain"
         return java(main, "-server", str(server), text="\n".join([*commands, "quit\n"]))

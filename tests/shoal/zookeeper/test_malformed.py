@@ -77,7 +77,7 @@ def test_random_bytes_end_only_their_connection(
     assert len(caplog.messages) < 10
 
 
-def test_who_does_not_read_answers_is_not_asked_for_more(server: RunningServer) -> None:
+def test_requests_are_paused_while_a_client_does_not_read_responses(server: RunningServer) -> None:
     client = KazooClient(str(server))
     client.start(20)
     client.create("/large", bytes(900_000))

@@ -32,7 +32,7 @@ DIFFERENT = {
 RACING = {"TestConnectionDrop::test_connection_dropped"}
 
 
-def test_a_new_server_goes_on_with_the_nodes_of_a_real_zookeeper(
+def test_a_new_server_continues_with_the_nodes_of_a_real_zookeeper(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     owner = [make_digest_acl("u", "p", all=True)]

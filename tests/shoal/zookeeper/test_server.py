@@ -135,7 +135,7 @@ def test_a_transaction_is_done_as_a_whole_or_not_at_all(connect: Clients) -> Non
     assert client.exists("/never") is None
 
 
-def test_nobody_does_what_an_access_list_does_not_allow(connect: Clients) -> None:
+def test_acls_deny_what_they_do_not_allow(connect: Clients) -> None:
     owner, stranger = connect(auth_data=[("digest", "owner:secret")]), connect()
     only_owner = [make_digest_acl("owner", "secret", all=True)]
     owner.create("/private", b"x", acl=only_owner)
@@ -210,7 +210,7 @@ def test_four_letters_are_answered(connect: Clients) -> None:
         assert client.command(word)
 
 
-def test_nobody_exceeds_a_hard_quota(connect: Clients) -> None:
+def test_a_hard_quota_cannot_be_exceeded(connect: Clients) -> None:
     client = connect()
     client.create("/limited", b"123")
     limits = b"count=1,bytes=-1=;byteHardLimit=5;countHardLimit=2"
@@ -278,7 +278,7 @@ def figures(client: Any) -> dict[str, str]:
     return dict(line.split("\t") for line in client.command(b"mntr").splitlines())
 
 
-def test_prometheus_finds_the_figures_by_their_names(connect: Clients) -> None:
+def test_prometheus_finds_the_metrics_by_name(connect: Clients) -> None:
     connect()
     lines = page(METRICS, "/metrics").splitlines()
     found = dict(line.rsplit(" ", 1) for line in lines if not line.startswith("#"))

@@ -40,7 +40,7 @@ LASTING = 10**9
 
 @pytest.mark.slow
 @pytest.mark.parametrize("path", VECTORS, ids=lambda path: path.stem)
-def test_our_answers_and_events_are_those_of_a_real_zookeeper(path: Path) -> None:
+def test_responses_and_events_match_a_real_zookeeper(path: Path) -> None:
     items = json.loads(path.read_text())["items"]
     replay = Replay(items)
     wanted: dict[int, list[Any]] = {}
