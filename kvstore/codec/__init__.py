@@ -1,9 +1,9 @@
-"""Commands and results as bytes.
+"""Encoding and decoding of commands and results.
 
 - codec: messages and their versions;
 - command_forms, result_forms: the numbers and fields of each kind;
-- value_forms: the values in them;
-- records: how the records in them are written;
-- wire: what a form is;
-- packing: msgpack, bounded.
+- the values inside commands and results;
+- the encoding of records;
+- `Form`, the field layout of one class;
+- msgpack with resource limits.
 """

@@ -1,18 +1,18 @@
-"""Commands and results as bytes: the entries of a log, and the answers to clients.
+"""Encodes commands as log entries, and results as responses to clients.
 
-Owns the frame of format version 1; the fields are command_forms.py's and result_forms.py's. A
-message is one msgpack array: the version, the number of the kind, for commands the time and the
-actor, then the fields. Equal commands have equal bytes. Types are checked here, on both ways;
-whether a value is allowed is decided by the store, which answers with a refusal.
+This module defines the envelope of format version 1; command_forms.py and result_forms.py define
+the fields. A message is one msgpack array: the version, the number of the kind, for commands the
+time and the actor, and then the fields. Equal commands have equal bytes. Both encoding and decoding
+check types. The store checks values, and returns a refusal for an invalid one.
 
-Bytes from elsewhere raise `DecodeError` and no other error, and cost memory in proportion to their
-size. An entry of a log is agreed on even if this build cannot read it: `read_command` then returns
-`Unknown` instead of raising, and the store refuses that, as all replicas do. An error names types
-and numbers of the format, never a value that came in the bytes: formatting a value could fail, and
-differs between versions of Python.
+Invalid bytes raise `DecodeError` and no other exception, and decoding uses memory in proportion to
+the input size. A log entry is committed even if this release cannot decode it, so `read_command`
+returns `Unknown` instead of raising, and every replica refuses that command. An error message names
+types and numbers of the format, but never quotes a decoded value, because formatting a value could
+fail and differs between versions of Python.
 
-Numbers and orders are never reused or changed: a field is appended with a default, a command gets
-a new number. A reader refuses fields and kinds that it does not know.
+Kind numbers and field orders are never reused or changed: a new field is appended with a default,
+and a new command gets a new number. A reader refuses fields and kinds that it does not know.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ MESSAGE_SIZE_MAX: Final = 1 << 26
 #: A decoded command, its time, and the id of the actor: the arguments of `Store.apply`.
 Proposal: TypeAlias = "tuple[Command, int | None, str | None]"
 
-#: Why an entry of a log is refused. It is the same text for all reasons: replicas have to agree on
-#: the answer, and their versions of msgpack may name different reasons.
+#:The reason given for every unreadable log entry. Replicas must return the same result, and
+#:different versions of msgpack may report different causes.
 UNREADABLE: Final = "this release cannot read it"
 
 
@@ -45,13 +45,13 @@ def encode_command(command: Command, *, now: int | None = None, actor: str | Non
     """Return a command as bytes, with its time and its actor.
 
     Args:
-        command: Any but `Unknown`.
+        command: Any command except `Unknown`.
         now: Milliseconds; see `Store.apply`.
         actor: The accessor of a token.
 
     Raises:
-        TypeError: It is not a command, or a field is of a wrong type.
-        ValueError: `now` is out of range, a number beyond 64 bits, a text has surrogates, or
+        TypeError: `command` is not a command, or a field has the wrong type.
+        ValueError: `now` is out of range, a number exceeds 64 bits, a string has surrogates, or
             nesting is too deep.
 
     >>> from kvstore.commands import Get
@@ -71,16 +71,16 @@ def encode_command(command: Command, *, now: int | None = None, actor: str | Non
     except OverflowError as error:
         raise ValueError(str(error)) from None
     except (AttributeError, TypeError):
-        check_types(command)  # says what the field must be, in the words of `Store.apply`
+        check_types(command)  # raises the same descriptive error as `Store.apply`
         raise  # pragma: no cover (nothing is known that it lets through)
 
 
 def decode_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal:
-    """Return the command that bytes stand for, its time and its actor.
+    """Decode a command; return it with its time and its actor.
 
     Args:
         data: What `encode_command` returned.
-        size_max: Bytes that it may have at most.
+        size_max: Maximum size of `data`, in bytes.
 
     Raises:
         DecodeError: `too-large`, `malformed`, `truncated`, `unsupported`, `bad-field` or
@@ -105,8 +105,9 @@ def decode_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal
 def read_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal:
     """Return the command that an entry of a log holds, or `Unknown`, which the store refuses.
 
-    An entry whose fields cannot be read keeps its time and its actor if those can: the clocks
-    of replicas of different versions must not part. `decode_command` raises what is wrong with it.
+    If an entry's fields cannot be decoded, its time and actor are still returned when possible, so
+    that the clocks of replicas on different versions do not diverge. To find out what is wrong with
+    the entry, call `decode_command`.
     """
     try:
         return decode_command(data, size_max=size_max)
@@ -125,8 +126,8 @@ def encode_result(result: Result) -> bytes:
     """Return a result, or a refusal, as bytes.
 
     Raises:
-        TypeError: It is not a result, or a field is of a wrong type.
-        ValueError: A number is beyond 64 bits, a text has surrogates, or nesting is too deep.
+        TypeError: `result` is not a result, or a field has the wrong type.
+        ValueError: A number exceeds 64 bits, a string has surrogates, or nesting is too deep.
     """
     found = RESULTS.get(type(result))
     if found is None:
@@ -139,11 +140,11 @@ def encode_result(result: Result) -> bytes:
 
 
 def decode_result(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Result:
-    """Return the result that bytes stand for.
+    """Decode a result.
 
     Args:
         data: What `encode_result` returned.
-        size_max: Bytes that it may have at most.
+        size_max: Maximum size of `data`, in bytes.
 
     Raises:
         DecodeError: `too-large`, `malformed`, `truncated`, `unsupported`, `bad-field` or

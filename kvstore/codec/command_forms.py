@@ -1,7 +1,8 @@
 """How commands are written: their numbers, and the order of their fields.
 
-Owns format version 1 of the commands. Numbers are never used again, places never change; a new
-field is appended with a default, and a build that does not know it refuses the command.
+This module defines format version 1 of the commands. Numbers are never reused, and fields never
+change position. A new field is appended with a default, and a release that does not know the field
+refuses the command.
 """
 
 from __future__ import annotations

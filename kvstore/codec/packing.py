@@ -1,8 +1,8 @@
-"""Values as bytes: bounded msgpack.
+"""msgpack encoding and decoding, with resource limits.
 
-Owns what a hostile message may cost: arrays are short and never hold maps or extensions, and a
-list of any length is a binary string of its elements back to back, so that no header can claim
-room for elements that never come. Knows nothing of what the values mean.
+This module bounds the cost of a malicious message. Arrays are short and never contain maps or
+extensions. A list of arbitrary length is encoded as a binary string of its concatenated elements,
+so no header can reserve memory for elements that are not present. Values are not interpreted here.
 """
 
 from __future__ import annotations
@@ -14,19 +14,19 @@ import msgpack
 
 from kvstore.errors import DecodeError
 
-#: Elements of an array: more than any value has fields. Arrays in each other are limited by
-#: msgpack to about a thousand, so that what they may claim together stays below a megabyte.
+#:Maximum length of an array, which is more than any value has fields. msgpack limits nesting to
+#:about a thousand levels, so nested arrays together reserve less than a megabyte.
 ARRAY_LENGTH_MAX: Final = 64
 
 pack: Final[Callable[[object], bytes]] = msgpack.Packer(use_bin_type=True).pack
 
 
 def unpack(data: bytes) -> Any:
-    """Return the object that bytes stand for, with arrays as tuples.
+    """Decode one msgpack object, with arrays as tuples.
 
     Raises:
-        DecodeError: `malformed`: they are not msgpack, not exactly one object, or hold a map, an
-            extension or a long array, which no message has.
+        DecodeError: `malformed`: the bytes are not msgpack, not exactly one object, or hold a map,
+            an extension or a long array, which no message has.
     """
     try:
         return msgpack.unpackb(
@@ -37,8 +37,8 @@ def unpack(data: bytes) -> Any:
             max_ext_len=0,
         )
     except (ValueError, TypeError, msgpack.UnpackException):
-        # Not msgpack's own text: replicas have to refuse an entry alike, whatever their versions of
-        # msgpack.
+        # Do not use msgpack's error text: replicas must refuse an entry identically, whatever their
+        # versions of msgpack.
         raise DecodeError("malformed", "no msgpack of this format") from None
 
 
@@ -69,10 +69,10 @@ def unpack_list(data: bytes) -> list[Any]:
 
 
 def unpack_head(data: bytes, count: int) -> list[Any]:
-    """Return the first `count` values of an array, or those before one that is not a plain value.
+    """Return up to `count` leading values of an array, stopping at the first container.
 
-    The rest of the bytes is not read: how deep arrays may lie in each other, for example, differs
-    between builds of msgpack, and replicas have to return the same.
+    The remaining bytes are not read. Limits such as the nesting depth differ between builds of
+    msgpack, and all replicas must return the same values.
     """
     if data[:1] == b"\xdc":
         length, values = int.from_bytes(data[1:3], "big"), data[3:]
@@ -92,12 +92,12 @@ def unpack_head(data: bytes, count: int) -> list[Any]:
 
 
 def _begins_container(byte: int) -> bool:
-    """Return whether a value of msgpack that begins with this byte has others in it."""
+    """Return whether a msgpack value that begins with this byte is an array or a map."""
     return 0x80 <= byte <= 0x9F or 0xDC <= byte <= 0xDF
 
 
 def number_or_type(value: object) -> str:
-    """Return how an error names a number of the format that came in bytes.
+    """Describe a decoded version or kind number for an error message.
 
     >>> number_or_type(7), number_or_type(b"seven")
     ('7', 'of type bytes')

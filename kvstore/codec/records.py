@@ -1,4 +1,4 @@
-"""How the records of the store are written: all fields but the last, which is the replica's own."""
+"""The encoding of records: all fields except the last, which is local to each replica."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _BOUND_SHAPE: Final = (str, bytes, int, int, int, int, tuple, int)
 
 
 def is_record(fields: object) -> bool:
-    """Return whether fields are those of a record, without its directory."""
+    """Return whether `fields` is a record without its directory."""
     if type(fields) is not tuple:
         return False
     shape = tuple(map(type, fields))

@@ -1,6 +1,6 @@
 """How results and refusals are written: their numbers, and the order of their fields.
 
-Owns format version 1 of the results; the rules of command_forms.py hold here as well.
+This module defines format version 1 of the results; the rules in command_forms.py also apply.
 """
 
 from __future__ import annotations

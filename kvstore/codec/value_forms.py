@@ -1,7 +1,8 @@
 """How the values inside commands, results and snapshots are written.
 
-Owns the field orders of rules, policies, roles, tokens, configurations, sessions, records and
-entries. Fields are only ever appended, with a default; none changes its place or its meaning.
+This module defines the field order of rules, policies, roles, tokens, configurations, sessions,
+records and entries. Fields are only ever appended, with a default; none changes its position or its
+meaning.
 """
 
 from __future__ import annotations
@@ -72,7 +73,7 @@ TOKEN_FORM: Final = Form(
 )
 
 # The first fields are always written: the defaults of `Config` may change between releases, the
-# meaning of a log may not. Later fields are left out at the value that changes nothing.
+# meaning of a log may not. Later fields are left out when they have their neutral value.
 _CONFIG_FIELDS: Final = [
     *fields(INTEGER, "key_size_max", "value_size_max", "operations_max", "depth_max"),
     *fields(INTEGER, "session_ttl_min", "session_ttl_max", "session_grace", "session_keys_max"),

@@ -1,6 +1,7 @@
 """Values as arrays of typed fields.
 
-Owns what a form is. Knows no commands (codec.py) and no snapshots (`kvstore.snapshots`).
+This module defines `Form`, the field layout of one class. It knows nothing of commands (codec.py)
+or snapshots (`kvstore.snapshots`).
 
 A value is an array of its fields in a fixed order. Fields at the end that have their defaults
 are left out, which makes small commands small, and lets a newer minor version append fields that
@@ -21,9 +22,9 @@ from kvstore.errors import DecodeError
 
 Value = TypeVar("Value")
 
-#: Most levels of nested lists: one more than `Config.depth_max` can be.
+#:Maximum nesting depth of lists: one more than the upper bound of `Config.depth_max`.
 DEPTH_MAX: Final = 129
-#: Combinations of types that a form remembers; beyond that it forgets them all.
+#:Maximum number of type combinations that a form caches; a full cache is cleared.
 _SHAPES_MAX: Final = 1024
 
 #: Types that a field can have.
@@ -49,10 +50,10 @@ class Field:
 
     Attributes:
         name: The attribute that has its value.
-        types: The exact types that may be written, as a bool must not pass for an integer.
-        default: Its value if it is left out; a field without a default must be there.
+        types: The exact types that may be written; a bool is not accepted as an integer.
+        default: The value of an omitted field; a field without a default is required.
         write: Turns a value that msgpack does not know into one of `wire_types`.
-        read: Turns that back; if it raises `DecodeError`, the whole message is refused.
+        read: The inverse of `write`; if it raises `DecodeError`, the whole message is refused.
         wire_types: The types that may be read; by default those that may be written.
         plain: The types of values that are written and read without `write` and `read`.
     """
@@ -69,16 +70,16 @@ class Field:
 class Form(Generic[Value]):
     """How the values of one class are written: an array of fields in a fixed order.
 
-    The types of the fields of a value are looked up together, as one shape, so that checking
-    them all costs one look into a dict.
+    The types of the fields of a value are looked up together, as one shape, so that checking them
+    all costs one dict lookup.
 
     Args:
-        build: The class, or a function that makes a value of its fields, by position. Fields that
-            it refuses with `ValueError` or `TypeError` cannot be read.
+        build: The class, or a function that builds a value from positional fields. If it raises
+            `ValueError` or `TypeError`, decoding fails.
         fields: In the order in which they are written; required ones first. New ones are only
             ever appended, with a default.
-        often: How many fields most values have without the defaults at their end: a few numbers,
-            ascending. By default that of the required fields.
+        often: The common numbers of fields after trailing defaults are dropped, in ascending order.
+            By default, the number of required fields.
         get: Returns all fields of a value; by default their attributes.
     """
 
@@ -106,8 +107,8 @@ class Form(Generic[Value]):
     def known(self, fields: tuple[Any, ...]) -> tuple[Any, ...]:
         """Return fields without those that a later version has appended.
 
-        They begin behind the last of ours, or, as defaults at the end are left out, at the first
-        whose type the field at its place never has.
+        The appended fields start after the last known field. Because trailing defaults are omitted,
+        they may also start earlier, at the first value whose type is invalid for its position.
         """
         pairs = enumerate(zip(self._fields, fields, strict=False))
         foreign = (at for at, (field, value) in pairs if type(value) not in field.wire_types)
@@ -117,7 +118,7 @@ class Form(Generic[Value]):
         """Return the fields of a value, ready for `pack`.
 
         Raises:
-            TypeError: A field is of a type that it cannot have.
+            TypeError: A field has an invalid type.
             ValueError: A field cannot be written, or is nested too deep.
         """
         fields = self._get(value)
@@ -144,10 +145,10 @@ class Form(Generic[Value]):
         return fields
 
     def read(self, fields: tuple[Any, ...], depth: int = 0) -> Value:
-        """Return the value that some fields stand for.
+        """Build a value from its decoded fields.
 
         Raises:
-            DecodeError: They are not such a value.
+            DecodeError: The fields are not valid for this form.
         """
         shape = tuple(map(type, fields))
         found = self._readable.get(shape)
@@ -166,10 +167,10 @@ class Form(Generic[Value]):
             raise DecodeError("bad-field", f"the fields are not those of a {self._name}") from None
 
     def read_any(self, fields: object, depth: int = 0) -> Value:
-        """Return the value of some fields, which may be of any type.
+        """Like `read`, but first check that `fields` is an array.
 
         Raises:
-            DecodeError: They are not such a value.
+            DecodeError: The fields are not valid for this form.
         """
         if type(fields) is not tuple:
             raise DecodeError("malformed", f"{self._name} is not an array")
@@ -235,7 +236,7 @@ def list_field(name: str, write: Writer, read: Reader, default: object = REQUIRE
 
 
 def text_list(name: str, default: object = REQUIRED) -> Field:
-    """Return a field that is a tuple of texts."""
+    """Return a field that is a tuple of strings."""
     return list_field(name, _write_texts, _read_texts, default)
 
 
@@ -272,7 +273,7 @@ def _read_texts(data: bytes, _: int) -> tuple[str, ...]:
 
 
 def by_class(forms: dict[int, Form[Any]]) -> dict[object, tuple[int, Form[Any]]]:
-    """Return the number and the form of each class, of forms by number."""
+    """Invert a mapping of forms by number: return the number and form of each class."""
     return {form.build: (kind, form) for kind, form in forms.items()}
 
 
@@ -283,7 +284,7 @@ def write_nested(
 
     Args:
         values: The values.
-        depth: How many lists it is within.
+        depth: The current nesting depth.
         forms: The number and the form of each class.
         what: The word for a value in errors.
 
@@ -308,12 +309,12 @@ def read_nested(data: bytes, depth: int, forms: dict[int, Form[Any]], what: str)
 
     Args:
         data: The list.
-        depth: How many lists it is within.
+        depth: The current nesting depth.
         forms: The forms by number.
         what: The word for a value in errors.
 
     Raises:
-        DecodeError: `malformed`, `unsupported`, `too-deep`, or as by the forms.
+        DecodeError: `malformed`, `unsupported`, `too-deep`, or an error from one of the forms.
     """
     if depth >= DEPTH_MAX:
         raise DecodeError("too-deep", f"more than {DEPTH_MAX} levels")

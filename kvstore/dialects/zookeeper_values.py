@@ -1,4 +1,4 @@
-"""`kvstore.dialects.zookeeper.values` under the name that it had in earlier releases."""
+"""An alias of `kvstore.dialects.zookeeper.values`, kept for compatibility."""
 
 from sys import modules
 

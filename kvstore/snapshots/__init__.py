@@ -1,7 +1,7 @@
-"""The whole state as a stream of bytes, and back.
+"""Serialising the whole state to a stream of bytes, and restoring it.
 
 - export: a view of the state, as rows;
-- snapshot: rows to bytes and back; row_forms writes each of them;
-- frames: the pieces of the stream, with checksums that show damage;
-- importing: a state of rows; imported_rows and imported_entries check each of them.
+- converts between rows and bytes; row_forms encodes each row;
+- the framing of the stream, with checksums that detect corruption;
+- builds a state from rows; imported_rows and imported_entries validate each row.
 """

@@ -1,11 +1,12 @@
 """The state of a store as plain rows: what snapshots are written from and read into.
 
-Owns which parts the replicated state has, in which order they are exported, and what a row of each
-looks like. Knows no bytes: how rows become a stream is snapshot.py's.
+This module defines the parts of the replicated state, their export order and their row formats.
+snapshot.py turns the rows into bytes.
 
-A `View` is the state as of one index. It is made in microseconds at any size and stays what it
-is while writes go on: entries are read as of its revision from the history, which is not freed
-meanwhile, and rows of the small tables are saved for the view before they change.
+A `View` is the state at one index. Creating one takes microseconds at any store size, and its
+contents stay fixed while writes continue. Entries are read from the history at the view's revision,
+and that history is not freed while the view is open. Rows of the small tables are copied for the
+view before they change.
 
 `View.batches()` yields the state in sections, in this order, each in one canonical order, so that
 two replicas at one index export the same rows.
@@ -31,13 +32,13 @@ two replicas at one index export the same rows.
                   section, else its sequence, or None if the key was absent; `link` is the sequence
                   of the deletion before a creation, or -1
 
-Rows consist of str, bytes, int, None and tuples (the values of the access control list apart).
-`View.header` is a flat dict of str to int, str, bool or None: see `HEADER`, and the
-configuration's fields under "config." names.
+Rows consist of str, bytes, int, None and tuples (except for policies, roles and tokens).
+`View.header` is a flat dict of str to int, str, bool or None: see `HEADER`, and the configuration's
+fields under "config." names.
 
-An incremental export, `batches(since=index)`, has the same sections but no entries, no
-directories and no marks older than it, and of the changes only those with a greater revision.
-`Importer` makes a state of a full export, `Continuation` brings one forward by an incremental one.
+An incremental export, `batches(since=index)`, has no entries and no directories, and only the
+changes after `index`; the other sections are complete. `Importer` builds a state from a full
+export, and `Continuation` applies an incremental export to an existing state.
 """
 
 from __future__ import annotations
@@ -66,11 +67,11 @@ Scalar: TypeAlias = "int | str | bool | None"
 #: The name of a section, and some of its rows.
 Batch: TypeAlias = "tuple[str, list[Any]]"
 
-#: Rows in one batch, which take about a millisecond.
+#:The number of rows in one batch; a batch takes about a millisecond.
 BATCH: Final = 1024
 
-#: Tables up to this size are sorted at once; the deadlines of more keys are found by walking over
-#: all keys.
+#:Tables up to this size are sorted in one step. With more deadlines than this, the export finds
+#:them by scanning all keys.
 SORTED_MAX: Final = 10_000
 
 #: The names in a header, without those of the configuration.
@@ -98,14 +99,15 @@ SECTIONS: Final = {
     "marks": 12,
     "changes": 13,
 }
-"""The tag of each section in a snapshot; they come in this order. No tag is used again."""
+"""The tag of each section in a snapshot, in stream order. Tags are never reused."""
 
 
 class View:
-    """A state as of one index, while it goes on changing.
+    """A point-in-time view of a state that continues to change.
 
-    Opening one takes microseconds at any size. Close it when it is not needed any more: until
-    then the history that it reads is not freed. Reading a closed view raises `ValueError`.
+    Opening a view takes microseconds at any store size. Close it when you no longer need it,
+    because the history that it reads is not freed until then. Reading a closed view raises
+    `ValueError`.
 
     Complexity: each batch O(BATCH log n), and O(n log n) for the few rows of a small table.
     """
@@ -170,7 +172,7 @@ class View:
     def batches(self, since: int | None = None) -> Iterator[Batch]:
         """Yield the name of a section with some of its rows, in the order of `SECTIONS`.
 
-        Some batches have no rows: they end a long search, so that no batch takes long.
+        Some batches have no rows: they interrupt a long scan, so that no batch takes long.
 
         Args:
             since: Yield only what a store at this applied index lacks, None for everything.
@@ -245,13 +247,13 @@ class View:
     # --- sections
 
     def _keys(self) -> Iterator[list[str]]:
-        """Yield in pieces, in order, the keys that were live or remembered then, and others."""
+        """Yield sorted batches of keys that include all keys live or deleted in the view."""
         keys, deleted_keys = self._tree.keys, self._tree.deleted_keys
         low, more = HIDDEN, True
         while more:
             found = keys.between(low, None, BATCH)
             more = len(found) == BATCH
-            # The first text above the last key, as a key holds no NUL behind its first character.
+            # The smallest string above the last key, as a key has no NUL after its first character.
             high = found[-1] + "\0" if more else None
             if len(deleted_keys):
                 found = sorted(found + deleted_keys.between(low, high))
@@ -272,7 +274,7 @@ class View:
             yield rows
 
     def _directory_rows(self) -> Iterator[list[Any]]:
-        """Yield the directories above keys that were live or remembered then."""
+        """Yield the directories of the keys that are live or have a tombstone in the view."""
         tree, separator = self._tree, self._directories.separator
         open_directories: list[str] = []
         for keys in self._keys():
@@ -291,7 +293,7 @@ class View:
             yield rows
 
     def _remembered(self, key: str) -> bool:
-        """Return whether a key was live then, or its deletion above the floor."""
+        """Return whether a key is live in the view, or was deleted above the view's floor."""
         tree = self._tree
         record = tree.records.get(key)
         link = tree.tombstones.get(key, NO_LINK) if record is None else NO_LINK
@@ -338,7 +340,7 @@ class View:
     def _change_row(self, change: Change, first: int) -> tuple[Any, ...]:
         """Return the row of a change; `first` is the sequence of the first that is exported."""
         revision, key, new, old, cause, link = change
-        # A link to a forgotten change is left out, even where that change was not freed yet.
+        # Omit a link to a compacted change, even if that change has not been freed yet.
         link = link if link >= self._first else NO_LINK
         before: object = None
         if old is not None:
@@ -347,7 +349,7 @@ class View:
 
 
 def config_scalars(config: Config) -> dict[str, Scalar]:
-    """Return the fields of a configuration as they stand in a header."""
+    """Return the fields of a configuration as they appear in a header."""
     scalars: dict[str, Scalar] = {}
     for name, value in attrs.asdict(config).items():
         if name in {"counted_from", "writes_reset_locks"} and not value:

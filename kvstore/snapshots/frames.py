@@ -1,18 +1,18 @@
-"""The frames of a snapshot: pieces of bytes that show when one is lost, swapped or damaged.
+"""Snapshot framing, which detects lost, reordered and corrupt data.
 
-Owns the outer layout and knows nothing of what is in it:
+This module defines the outer layout, and treats payloads as opaque:
 
     stream   magic frame... footer
     magic    8 bytes, the last of which is the major version
     frame    tag (1 byte), flags (1), length (4, big-endian), payload, checksum (4, big-endian)
 
-The checksum is the CRC-32 of the magic and of all tags, flags, lengths and payloads so far, so
-that a frame fits at its own place only. The footer's payload begins with the SHA-256 of all bytes
-before the footer's frame. A reader needs neither a seek nor the length of the whole.
+The checksum is the CRC-32 of the magic and of all tags, flags, lengths and payloads so far, so a
+frame is valid only at its own position. The footer's payload begins with the SHA-256 of all bytes
+before the footer's frame. A reader needs neither to seek nor to know the total length.
 
-A payload above `FRAME_SIZE_MAX` goes on in further frames of its tag, so that one damaged length
-never makes a reader wait for more than that. A reader that does not know a tag must refuse the
-stream, or may skip the frame if the tag's highest bit is set.
+A payload above `FRAME_SIZE_MAX` continues in further frames with the same tag, so that a corrupt
+length never makes a reader wait for more than that. A reader that does not know a tag must refuse
+the stream, or may skip the frame if the tag's highest bit is set.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from typing import Final, TypeAlias
 from kvstore.errors import DecodeError
 
 MAGIC: Final = b"shoalkv\x01"
-#: Bytes of a payload, before compression, that one frame holds.
+#:Maximum size of a frame's payload before compression, in bytes.
 FRAME_SIZE_MAX: Final = 1 << 18
 #: The greatest ratio of a frame's size to its compressed size, so that reading a stream costs
 #: memory in proportion to its bytes. The few frames that exceed it are not compressed.
@@ -50,8 +50,8 @@ class FrameWriter:
     """Turns payloads into the bytes of one stream.
 
     Args:
-        compress: Whether payloads are compressed where that makes them smaller, by `RATIO_MAX`
-            at most. The bytes then depend on the library that does it, not on the payloads alone.
+        compress: Whether to compress payloads when that makes them smaller, by a ratio of at most
+            `RATIO_MAX`. The bytes then also depend on the compression library.
 
     Attributes:
         size: Bytes written so far.
@@ -84,7 +84,7 @@ class FrameWriter:
         """Return the last bytes of the stream.
 
         Args:
-            payload: What the footer has besides the hash; small.
+            payload: A small amount of data to store in the footer after the hash.
         """
         return self._frame(FOOTER, 0, self._hash.digest() + payload)
 
@@ -107,7 +107,7 @@ class FrameReader:
     """Reads the payloads from the bytes of one stream, which come in pieces of any size.
 
     Attributes:
-        ended: Whether the footer came and was right: only then the payloads are those written.
+        ended: Whether a valid footer was read. Only then are the payloads known to be intact.
     """
 
     def __init__(self) -> None:
@@ -140,7 +140,7 @@ class FrameReader:
             raise
 
     def finish(self) -> None:
-        """Check that the stream is whole.
+        """Check that the stream is complete.
 
         Raises:
             DecodeError: `truncated`, or what `feed` raised.
@@ -178,7 +178,7 @@ class FrameReader:
             self._checksum = zlib.crc32(head)
 
     def _end(self) -> int | None:
-        """Return where the next frame ends, or None if it is not all there."""
+        """Return where the next frame ends, or None if it is incomplete."""
         offset = self._offset
         if not self._begun or len(self._buffer) < offset + _HEAD.size:
             return None

@@ -1,8 +1,7 @@
-"""The entries of an export, checked by the thousand, as they take most of the time of a restore.
+"""Validates the entries of an export in bulk, because they dominate the time of a restore.
 
-Rows are checked as columns: that is one call into C for a thousand rows, where checking one row
-takes a dozen comparisons. The checks are those of `imported_rows.read_record`, and that keys are
-in order.
+Rows are checked column by column, which takes one call into C per thousand rows instead of a dozen
+comparisons per row. The checks are the same as in `imported_rows.read_record`, plus key order.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ _NO_LOCK_AND_TTL: Final = {type(None)}
 _TYPES: Final = ({str}, {bytes}, {int}, {int}, {int}, {int}, None, {int})
 #: Rows that are checked together.
 _ROWS_MAX: Final = 4096
-#: If so many keys are in one directory, bisection finds its end sooner.
+#:If a directory has this many consecutive keys, bisection finds the end of the run faster.
 _RUN: Final = 16
 
 
@@ -43,10 +42,10 @@ class Entries:
         first: The sequence of the first change above the floor.
 
     Attributes:
-        records: By key.
-        keys: In order.
+        records: The records, by key.
+        keys: The keys, in order.
         bound: The records with a lock, an owner or a ttl.
-        fresh: The keys of which the last change must be among those above the floor.
+        fresh: The keys whose last change must be above the floor.
         newest: The newest revision of the entries in each directory, by number.
     """
 
@@ -139,7 +138,7 @@ class Entries:
             raise ImportRefused("a field of an entry is out of range")
 
     def _numbers(self, keys: list[str], modified: list[int]) -> list[int]:
-        """Return the numbers of the directories of keys; note the newest revision in each."""
+        """Return the directory number of each key, and record each directory's newest revision."""
         separator, newest = self._directories.separator, self.newest
         numbers: list[int] = []
         begin, size = 0, len(keys)
@@ -156,7 +155,7 @@ class Entries:
         return numbers
 
     def _end_of_run(self, keys: list[str], begin: int, directory: str) -> int:
-        """Return where the keys that lie directly in the directory of the one at `begin` end."""
+        """Return the end of the run of keys that are directly in the directory of `keys[begin]`."""
         separator, length = self._directories.separator, len(directory)
         end = begin + 1
         far = begin + _RUN

@@ -1,7 +1,7 @@
 """Single rows of an export, checked field by field.
 
-Each function returns the value that a row describes, or raises `ImportRefused`. Whether values fit
-together is importing.py's.
+Each function returns the value that a row describes, or raises `ImportRefused`. importing.py checks
+that the values are consistent with each other.
 """
 
 from __future__ import annotations
@@ -187,7 +187,7 @@ def read_session(row: Any) -> tuple[Session, int | None]:
 
 
 def read_pair(row: Any) -> tuple[str, int]:
-    """Return a text and a number."""
+    """Return a string and a number."""
     if type(row) is not tuple or len(row) != 2:
         raise ImportRefused("a row is not a pair")
     read_text(row[0], KEY_SIZE_LIMIT)
@@ -222,7 +222,7 @@ def read_number(number: Any, low: int = 0, high: int = INTEGER_MAX) -> int:
 
 
 def read_text(text: Any, size: int = NAME_SIZE_MAX) -> str:
-    """Return a text of at most `size` bytes."""
+    """Return a string of at most `size` bytes."""
     if (refusal := text_fault("text", text, size)) is not None:
         raise ImportRefused(str(refusal))
     return cast("str", text)

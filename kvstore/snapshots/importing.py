@@ -1,7 +1,7 @@
-"""A state made of exported rows: the other end of export.py.
+"""Builds a state from exported rows: the inverse of export.py.
 
-Rows may come from anywhere: each is checked before it is used (imported_rows.py), and in the end
-whether all fit together. If not, `ImportRefused` is raised, and no other error.
+Rows are untrusted. Each row is validated before use (imported_rows.py), and the consistency of all
+rows is checked at the end. Invalid input raises `ImportRefused` and no other exception.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ _VALUES: Final[Mapping[str, type]] = {"policies": Policy, "roles": Role, "tokens
 
 
 class _Small:
-    """The sections that every export has as a whole."""
+    """The small sections, which every export contains in full."""
 
     def __init__(self) -> None:
         self.deadlines: list[tuple[str, int]] = []
@@ -92,7 +92,7 @@ class _Small:
         """Refuse rows that contradict each other or the keys.
 
         Args:
-            sequence: How many changes there were ever.
+            sequence: The total number of changes ever made.
             with_ttl: The keys that have a ttl.
             parties: The sessions that hold or own keys.
         """
@@ -155,17 +155,17 @@ def _usages(tree: Tree, prefixes: list[str]) -> list[tuple[int, int]]:
 
 
 class _Import(ABC):
-    """The common part of imports of whole stores and of changes.
+    """The common part of full and incremental imports.
 
     Args:
         header: The header of the view.
     """
 
-    # The tree that is made or brought forward, and the function that returns the number of a key's
+    # The tree that is built or updated, and the function that returns the number of a key's
     # directory.
     _tree: Tree
     _number: Callable[[str], int]
-    # The sequence of the first change, and the least revision that the next one can have.
+    # The sequence of the first change, and the lowest revision that the next one can have.
     _first: int
     _least: int
 
@@ -242,13 +242,13 @@ def _check_order(section: str, names: list[str]) -> None:
 
 
 class Importer(_Import):
-    """Makes a new state of a full export.
+    """Builds a new state from a full export.
 
     Args:
         header: The header of the view.
 
     Raises:
-        ImportRefused: The header is not that of a view.
+        ImportRefused: The header is not a view's header.
     """
 
     def __init__(self, header: Mapping[str, Scalar]) -> None:
@@ -336,17 +336,17 @@ class Importer(_Import):
 
 
 class Continuation(_Import):
-    """Brings a state forward by an incremental export.
+    """Applies an incremental export to an existing state.
 
     Args:
         header: The header of the view.
         since: The index after which the exported changes begin.
-        base: A state at that index. It must not be used until `finish` has changed it, or refused
-            and left it as it is.
+        base: A state at that index. Do not use it until `finish` has either updated it, or raised
+            and left it unchanged.
         entries: The digest of the base's entries, if its store tracks one.
 
     Raises:
-        ImportRefused: The header is not that of a view, or does not go on from the base.
+        ImportRefused: The header is not a view's header, or does not continue from the base.
     """
 
     def __init__(
@@ -387,7 +387,7 @@ class Continuation(_Import):
             self._hash += rows_hash(section, rows)
 
     def finish(self, digest: int | None = None) -> State:
-        """Return the base, brought forward.
+        """Apply the changes to the base, and return it.
 
         Args:
             digest: The digest that the result must have, or None to skip that check.

@@ -1,7 +1,7 @@
 """How the rows of a snapshot's sections are written: as elements of msgpack, back to back.
 
 Most rows are tuples, and written as they are. Policies, roles and tokens have the forms that they
-have in commands; the lists within a session are packed as bytes of their own.
+have in commands; the lists within a session are packed as separate byte strings.
 
 A later minor version may have more fields at the end of a row, which are left out here. Lists
 within a row, and the lock and ttl of an entry, stay as they are.
@@ -50,10 +50,10 @@ def encode_rows(section: str, rows: Iterable[Any]) -> Iterator[bytes]:
 
 
 def decode_rows(section: str, payload: bytes) -> list[Any]:
-    """Return the rows that stand back to back in some bytes.
+    """Return the rows that are concatenated in a payload.
 
     Raises:
-        DecodeError: They are not rows of this section.
+        DecodeError: The payload does not contain rows of this section.
     """
     rows = unpack_list(payload)
     if section in _VALUES:
@@ -75,7 +75,7 @@ def _known(rows: list[Any], width: int) -> list[Any]:
 
 
 def _change_in(row: Any) -> Any:
-    """Return the row of a change, of which the entries in it may have more fields as well."""
+    """Return a change's row, without the fields that a later version added to its entries."""
     if type(row) is not tuple or len(row) != _WIDTHS["changes"]:
         return row
     revision, key, new, old, cause, link = row

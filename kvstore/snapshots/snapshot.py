@@ -1,23 +1,23 @@
-"""Snapshots: the whole state of a store as a stream of bytes, and back.
+"""Snapshots: serialising the whole state of a store to bytes, and restoring it.
 
-Owns which rows go into which frames; what the rows are is export.py's, how they are written
-row_forms.py's, how frames show damage frames.py's. The stream is:
+This module assigns rows to frames. export.py defines the rows, row_forms.py encodes them, and
+frames.py detects corruption. The stream is:
 
     header frame   pairs of a name and a value, sorted by name
     rows frames    the rows of a section back to back, sections in the order of `SECTIONS`
     footer frame   pairs of a section and its number of rows, of "bytes" and their number, and of
                    "digest" and the digest of the whole state
 
-Two replicas at one index write the same bytes: rows come in one order, frames are cut by the
-sizes of the rows alone, and nothing depends on the machine.
+Two replicas at one index write the same bytes: rows come in one order, frames are cut by the sizes
+of the rows alone, and nothing depends on the host.
 
-Writing never holds up the store for longer than one piece takes. Reading makes a new store, which
-is returned only if the footer was right. An incremental snapshot updates an existing store in
+Writing blocks the store for at most the time needed for one piece. Reading builds a new store,
+which is returned only if the footer is valid. An incremental snapshot updates an existing store in
 place, and only if the result has the source's digest: a store with a different history is rejected
 and left unchanged.
 
-A store can be written as a whole while it goes on changing, or only the changes that another store
-lacks; both are read in pieces of any size:
+You can write a whole store while it continues to change, or only the changes that another store
+lacks. Both kinds of snapshot are read in pieces of any size:
 
 >>> from kvstore import Put, SnapshotReader, SnapshotWriter, Store
 >>> store = Store()
@@ -37,11 +37,11 @@ lacks; both are read in pieces of any size:
 >>> copy.get("b").value, copy.digest() == store.digest()
 (b'2', True)
 
-How it grows: a later minor version appends names to header and footer, fields at the end of rows,
-and sections whose tag says that they may be skipped. This reader leaves out what it does not know,
-which is right where a store answers alike without it. Whatever else is new comes with a
-`Config.feature_level`, and a reader refuses a store of a higher one by name. A new major version
-has another magic. Minor 1 brought the digest.
+Format evolution: a later minor version may add names to the header and footer, fields at the end of
+rows, and sections whose tag marks them as optional. This reader ignores what it does not know, so
+such additions must not affect a store's results. Any other addition requires a new
+`Config.feature_level`, and a reader refuses a higher level with an error that names it. A new major
+version has a different magic number. Minor version 1 added the digest.
 """
 
 from __future__ import annotations
@@ -61,9 +61,9 @@ Restored_co = TypeVar("Restored_co", covariant=True)
 
 #: The minor version that this release writes.
 MINOR: Final = 1
-#: Rows become a frame, and frames are returned, once they have so many bytes.
+#:Rows are flushed to a frame, and frames to a piece, once they reach this many bytes.
 PIECE_SIZE: Final = 96 * 1024
-#: The most batches of rows that one piece takes.
+#:Maximum number of row batches in one piece.
 PIECE_BATCHES: Final = 4
 
 HEADER: Final = 1
@@ -96,7 +96,7 @@ class Source(Protocol):
 
 
 class Sink(Protocol[Restored_co]):
-    """An importer, which makes a store of the rows of a snapshot."""
+    """An importer, which builds a store from the rows of a snapshot."""
 
     def add(self, section: str, rows: list[Any]) -> None:
         """Add rows; `ImportRefused` is raised for malformed ones."""
@@ -105,7 +105,7 @@ class Sink(Protocol[Restored_co]):
         """Return the store, after all rows; `ImportRefused` is raised if they are not a store.
 
         Args:
-            digest: The digest that its state must have, or None to leave that check out.
+            digest: The digest that the store must have, or None to skip that check.
         """
 
 
@@ -113,11 +113,12 @@ class Sink(Protocol[Restored_co]):
 
 
 class SnapshotWriter:
-    """The bytes of a snapshot, piece by piece: an iterator that may be abandoned.
+    """An iterator over the bytes of a snapshot, piece by piece. It may be closed early.
 
-    Pieces are about `PIECE_SIZE` bytes, larger only where one row is, and small or empty where few
-    rows were found in a long search: none takes long. Close it, or use it in a `with` statement:
-    until then, or until its end, the history that the view reads is not freed.
+    Pieces are about `PIECE_SIZE` bytes. A piece is larger only if it holds a larger row, and is
+    small or empty if a long scan found few rows, so no piece takes long to produce. Close the
+    writer, or use it in a `with` statement: the history that the view reads is not freed until the
+    writer is closed or exhausted.
 
     Args:
         view: The view to write. The writer closes the view, so each writer needs a new one.
@@ -125,10 +126,10 @@ class SnapshotWriter:
         compress: Whether to compress; see `FrameWriter`.
 
     Raises:
-        TypeError: `view` is not a view, or another argument of a wrong type.
+        TypeError: `view` is not a view, or another argument has the wrong type.
         ValueError: The view is closed; or, during iteration, the view or the writer was closed
             before the last piece.
-        Exception: What `view.batches(since)` raises; the view is closed then.
+        Exception: Anything that `view.batches(since)` raises; the view is then closed.
     """
 
     def __init__(self, view: Source, *, since: int | None = None, compress: bool = False) -> None:
@@ -243,20 +244,20 @@ def _frames(
 
 
 class SnapshotReader(Generic[Restored]):
-    """Makes a store of the bytes of a snapshot, which come in pieces of any size.
+    """Builds a store from the bytes of a snapshot, which may arrive in pieces of any size.
 
     Args:
-        make: Begins a store with a snapshot's header and `since`: None, or for an incremental
-            snapshot the index of the store that it goes on from.
-        verify: Whether to compute the digest of the store that was made, for about half the cost
-            of making it, and to refuse the store if the snapshot has another. Damage is found in
-            any case: use it to make sure that the right store was made of the right bytes. There
-            is nothing to compare if the snapshot has no `digest`, or is of a later minor version,
-            whose rows may have more fields. An incremental snapshot is always verified.
+        make: Starts the import, such as `Store.importer`. It receives the snapshot's header and
+            `since`, which is the base index of an incremental snapshot, or None.
+        verify: Whether to compute the digest of the restored store, and to reject the store if the
+            snapshot's digest differs. This adds about half to the cost of restoring. Corruption is
+            always detected; this option also checks that intact bytes produced the right store. The
+            check is skipped if the snapshot has no `digest`, or has a later minor version, whose
+            rows may have more fields. An incremental snapshot is always verified.
 
     Raises:
-        DecodeError: By every method, as soon as the bytes are found to be damaged, or not to be
-            a snapshot, and from then on always.
+        DecodeError: The bytes are corrupt or are not a snapshot. After the first such error, every
+            call to `feed` or `finish` raises it again.
     """
 
     def __init__(
@@ -279,7 +280,7 @@ class SnapshotReader(Generic[Restored]):
 
     @property
     def complete(self) -> bool:
-        """Whether the footer has come, so that `finish` can be called."""
+        """Whether the footer has been read, so that `finish` can be called."""
         return self._frames.ended
 
     @property
@@ -295,7 +296,7 @@ class SnapshotReader(Generic[Restored]):
         """Read the next piece.
 
         Raises:
-            TypeError: `data` is not of type bytes. Nothing changed, and the reading can go on.
+            TypeError: `data` is not of type bytes. Nothing changed, and reading can continue.
         """
         if type(data) is not bytes:
             raise TypeError(f"a piece must be bytes, not {type(data).__name__}")

@@ -1,14 +1,15 @@
-"""Test what is built with a store: histories, a linearizability checker, a model of the store.
+"""Testing tools: histories, a linearizability checker and a reference model of the store.
 
-Record the calls of clients and the answers (`Recorder`), or read them from a Jepsen log, and
-`check` them against a sequential model. The report of an illegal history shows the shortest illegal
-window; `picture` draws it as one page of HTML.
+Record the clients' requests and responses with `Recorder`, or read them from a Jepsen log, and
+`check` them against a sequential model. The report for an illegal history shows the shortest
+illegal window; `picture` renders it as an HTML page.
 
-- An operation that is never `returned` may have taken effect, now or later.
-- Models are `Registers Queues Sets Locks`, or your own `Model`. Operations on different keys are
-  checked apart, so give a key wherever there is one.
-- The check stops at the first violation (`find_all=True` goes on) and after `steps`, and is then
-  undecided. A report is true only if the history is linearizable, so `assert check(...)` works.
+- An operation for which `returned` is never called may take effect at any later time, or never.
+- The models are `Registers`, `Queues`, `Sets` and `Locks`, or your own `Model`. Each key is checked
+  separately, so specify a key wherever there is one.
+- The check stops at the first violation, unless you pass `find_all=True`. It also stops after
+  `steps` model steps, and the verdict is then undecided. A report is true only if the history is
+  linearizable, so `assert check(...)` works.
 - A history with no output to compare raises `ValueError` unless you pass `allow_empty=True`.
 
 >>> recorder = Recorder()
@@ -20,8 +21,8 @@ window; `picture` draws it as one page of HTML.
 >>> report.verdict, report.illegal[0].window.states
 (<Verdict.ILLEGAL: 'illegal'>, (1,))
 
-Code that uses a store is tested against a store, in virtual time. Here workers crash with a job in
-their hands; no job may get lost or be done twice.
+Test code that uses a store against a real store, in virtual time. In this example, workers crash in
+the middle of a job, and no job may be lost or done twice.
 
 >>> from random import Random
 >>> from kvstore import Create, Lock, SessionOpen, Store, Tick, Unlock

@@ -1,13 +1,13 @@
 r"""A reader for the part of EDN, Clojure's notation, that histories are written in.
 
-Owns the notation and nothing else: what a field means is `kvstore.testing.jepsen`'s. The values
-that a register can hold become values of Python: nil, truth, numbers, texts, keywords (texts with
-their colon) and vectors of these (tuples). Others, such as exceptions and sets, only have to be
-well formed, and become `OTHER`. Tags are skipped, so that `#jepsen.history.Op{...}` is the map
-behind it.
+This module handles only the syntax; `kvstore.testing.jepsen` interprets the fields. Values that a
+register can hold become Python values: nil, booleans, numbers, strings, keywords (as strings with
+their colon) and vectors of these (as tuples). Other values, such as exceptions and sets, only need
+to be well formed, and become `OTHER`. Tags are skipped, so `#jepsen.history.Op{...}` is read as a
+plain map.
 
-No library is used for it: those for Python build persistent collections with a parser generator,
-which is a dependency more and many times slower on a long history.
+The existing EDN libraries for Python build persistent collections with a parser generator. Using
+one would add a dependency and be many times slower on a long history.
 
 Source: edn-format.org.
 
@@ -24,10 +24,11 @@ from typing import Final, Literal, TypeAlias
 
 __all__ = ["OTHER", "EdnError", "Value", "read_maps", "read_values"]
 
-#: Collections within each other; an operation has some five, its exception some more.
+#:Maximum nesting depth of collections. An operation has about five levels, or a few more with an
+#:exception.
 DEPTH_MAX: Final = 100
 
-#: Most digits of a number: far more than 64 bits need, and few enough to be read at once.
+#:Maximum number of digits in a number: far more than 64 bits need, but still fast to parse.
 _DIGITS_MAX: Final = 40
 
 
@@ -42,7 +43,7 @@ OTHER: Final = Other.OTHER
 
 Value: TypeAlias = bool | int | float | str | tuple["Value", ...] | Literal[Other.OTHER] | None
 
-# Possessive, so that a long comment or an unfinished text is scanned once.
+# Possessive, so that a long comment or an unterminated string is scanned once.
 _TOKEN: Final = re.compile(
     r"""(?:[\s,]++|;[^\r\n]*+)*+(?:
     (?P<text>"(?:[^"\\]|\\.)*+")
@@ -66,10 +67,10 @@ _ESCAPED: Final = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f"}
 
 
 class EdnError(ValueError):
-    """A text is not EDN.
+    """The input is not valid EDN.
 
     Attributes:
-        place: The place of the first wrong character.
+        place: The offset of the first invalid character.
     """
 
     def __init__(self, place: int, reason: str) -> None:
@@ -78,12 +79,12 @@ class EdnError(ValueError):
 
 
 def read_maps(text: str) -> Iterator[tuple[int, dict[str, Value]]]:
-    """Yield the maps of a text, each with its place: one after the other, or in one vector.
+    """Yield each map with its offset. The maps may be at the top level or in one vector.
 
-    Fields whose name is not a text or a keyword are left out.
+    Fields whose name is not a string or a keyword are left out.
 
     Raises:
-        EdnError: The text is malformed, or holds something else than maps.
+        EdnError: The text is malformed, or holds something other than maps.
     """
     place = _skip_blank(text, 0)
     closing = _CLOSING[text[place]] if text[place : place + 1] in ("[", "(") else None
@@ -110,7 +111,7 @@ def read_maps(text: str) -> Iterator[tuple[int, dict[str, Value]]]:
 
 
 def read_values(text: str) -> tuple[Value, ...]:
-    """Return the values that stand one after the other in a text.
+    """Return the top-level values in a text.
 
     Raises:
         EdnError: The text is malformed.
@@ -124,7 +125,7 @@ def read_values(text: str) -> tuple[Value, ...]:
 
 
 def _skip_blank(text: str, place: int) -> int:
-    """Return the place of the next token: behind white space, commas and comments."""
+    """Return the offset of the next token, after whitespace, commas and comments."""
     found = _BLANK.match(text, place)
     assert found is not None
     return found.end()
@@ -141,7 +142,7 @@ def _next(text: str, place: int) -> re.Match[str]:
 
 
 def _value(text: str, found: re.Match[str], depth: int) -> tuple[Value, int]:
-    """Return the value that begins with a token, and the place behind it."""
+    """Return the value that begins with a token, and the offset after it."""
     while found["tag"] is not None:
         found = _next(text, found.end())
     if found["text"] is not None:
@@ -158,7 +159,7 @@ def _value(text: str, found: re.Match[str], depth: int) -> tuple[Value, int]:
 
 
 def _items(text: str, opened: re.Match[str], depth: int) -> tuple[list[Value], int]:
-    """Return the values up to the end of a collection, and the place behind it."""
+    """Return the values up to the end of a collection, and the offset after it."""
     closing = _CLOSING[opened["open"]]
     items: list[Value] = []
     place = opened.end()
@@ -193,7 +194,7 @@ def _atom(word: str) -> Value:
 
 
 def _unescaped(found: re.Match[str]) -> str:
-    """Return the character that an escape of a text stands for."""
+    """Return the character for a string escape."""
     if found[1] is not None:
         return chr(int(found[1], 16))
     if found[2] is not None:
@@ -202,6 +203,6 @@ def _unescaped(found: re.Match[str]) -> str:
 
 
 def _quoted(text: str, place: int) -> str:
-    """Return the beginning of the text at a place, for a message."""
+    """Return the text that starts at an offset, shortened for an error message."""
     line = text[place : place + 40].splitlines()[0]
     return repr(line)

@@ -1,7 +1,7 @@
-"""Histories: the requests of clients to a system, and its answers, with their times.
+"""Histories: the requests of clients and the system's responses, with their times.
 
-Owns `Operation` and `Recorder`. Knows no model and no verdict: a history is an observation.
-Times are whatever the caller measured, as long as they compare; only their order matters.
+This module defines `Operation` and `Recorder`. A history is only an observation, independent of any
+model. Times may come from any clock, because only their order matters.
 
 Source: Herlihy and Wing, "Linearizability: a correctness condition for concurrent objects"
 (1990), section 2: an operation is an interval from its call to its return.
@@ -28,7 +28,7 @@ class Unknown(Enum):
 
 
 UNKNOWN: Final[Literal[Unknown.UNKNOWN]] = Unknown.UNKNOWN
-"""The output of an operation whose answer was never seen."""
+"""The output of an operation whose response was never seen."""
 
 
 @attrs.frozen
@@ -39,13 +39,13 @@ class Operation:
     a call counts as earlier than a return, so they are concurrent.
 
     Attributes:
-        client: The client that asked, by any label; a picture has a row for each.
+        client: Any label for the client; the HTML report has one row per client.
         input: The request, as the model understands it.
         called: When the request was sent.
-        returned: When the answer came, not before `called`; None if it never did: the operation
-            may have taken effect at any time since, or never.
-        output: The answer, `UNKNOWN` if it was not seen. A returned operation has taken effect
-            even if its answer is unknown.
+        returned: When the response arrived, not before `called`. None if it never arrived, in which
+            case the operation may have taken effect at any time after `called`, or never.
+        output: The response, or `UNKNOWN` if it was not seen. A returned operation has taken effect
+            even if its response is unknown.
     """
 
     client: Hashable
@@ -64,7 +64,7 @@ class Operation:
 
 @attrs.define
 class _Call:
-    """An operation under way; `returned` and `output` are filled in by its return."""
+    """An operation in flight; `returned` and `output` are filled in by its return."""
 
     client: Hashable
     input: object
@@ -74,10 +74,10 @@ class _Call:
 
 
 class Recorder:
-    """Write a history down while it happens, in the order of the calls made here.
+    """Records a history as it happens, in the order in which its methods are called.
 
     Time is the number of calls and returns so far, which is all a check needs: no clock is read.
-    Read `operations` at any moment; a call that has not returned by then has no answer.
+    Read `operations` at any moment; a call that has not returned by then has no output.
 
     >>> recorder = Recorder()
     >>> first = recorder.called("alice", "increment")
@@ -92,14 +92,14 @@ class Recorder:
         self._time = 0
 
     def called(self, client: Hashable, request: object) -> int:
-        """Note that a client sends a request now; return the number of the operation."""
+        """Record that a client sends a request now; return the number of the operation."""
         self._calls.append(_Call(client, request, self._tick()))
         return len(self._calls) - 1
 
     def returned(self, operation: int, output: object = UNKNOWN) -> None:
-        """Note that an operation is answered now.
+        """Record that an operation returns now.
 
-        An operation whose fate is open, such as a time-out, simply never returns.
+        If the outcome of an operation is unknown, as after a timeout, do not call this method.
 
         Raises:
             ValueError: There is no such operation, or it has returned already.

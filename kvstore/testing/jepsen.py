@@ -1,31 +1,32 @@
-r"""Histories of registers from the files that Jepsen, Maelstrom and Porcupine have.
+r"""Reads register histories from the files of Jepsen, Maelstrom and Porcupine.
 
-Owns the meaning of a history; its notation is `kvstore.testing.edn`'s. Three forms are read, and
-recognised by their beginnings:
+This module interprets a history; `kvstore.testing.edn` parses its syntax. Three formats are
+supported, and the format is detected from the start of the input:
 
 - `history.edn` of Jepsen and Maelstrom: a map for each step, one after the other or in a vector.
 
       {:type :invoke, :f :write, :value 3, :process 4, :time 1000, :index 0}
 
-- `history.txt` and `jepsen.log`, old and new: lines such as these, whatever stands before the
-  process. Lines of other loggers and of the nemesis are skipped.
+- `history.txt` and `jepsen.log`, old and new: lines such as these, with any text before the process
+  number. Lines of other loggers and of the nemesis are skipped.
 
       INFO  jepsen.util - 4  :invoke  :write  3
       2024-05-02 10:11:12,123{GMT}  INFO  [jepsen worker 4] jepsen.util: 4  :ok  :write  3
 
 - Porcupine's key-value logs: maps with a `:key`, and `:get`, `:put` and `:append` for operations.
-  Their keys begin as empty texts: check them with `Registers("")`.
+  Their keys start as empty strings: check them with `Registers("")`.
 
-What the types mean: `:ok` took effect; `:info` may or may not have, now or later, so it counts as
-never returned; `:fail` did not. A compare-and-set that fails with its own value, `[3 0]`, was
-compared and refused, which is an observation; one that fails with a reason, such as `:timed-out`
-after it or an `:error`, is left out, like every other operation that failed.
+`:ok` means that the operation took effect, and `:fail` that it did not. `:info` means that it may
+take effect at any time or never, so it counts as never returned. A compare-and-set that fails with
+only its own value, such as `[3 0]`, is recorded as a failed comparison, because that is an
+observation of the register. If it fails with a reason, such as a trailing `:timed-out` or an
+`:error`, it is omitted, like every other failed operation.
 
 Registers of several keys (jepsen.independent) have `[key value]` for a value: `[7 3]`, `[7 nil]`,
 `[7 [3 0]]`.
 
-It opens no file: pass its text, its bytes (compressed with gzip, and in any encoding), or the open
-file itself. Anything else than such a history is refused, with the line and the reason.
+The reader opens no files: pass a string, bytes (in any encoding, optionally compressed with gzip)
+or an open file. Invalid input raises `LogError`, with the line number and the reason.
 
 >>> log = "0 :invoke :read nil\n0 :ok :read 3\n"
 >>> [(each.client, each.input, each.output) for each in read_jepsen_log(log)]
@@ -51,7 +52,7 @@ __all__ = ["LogError", "read_jepsen_log"]
 # Registers hold numbers and words; a value on a line of Jepsen's log has some ten characters.
 VALUE_LENGTH_MAX: Final = 1_000
 
-# Limits of one log; a check of so many operations takes minutes.
+# Maximum number of operations in one log; checking this many takes minutes.
 OPERATIONS_MAX: Final = 1_000_000
 
 # How a history of maps begins: perhaps a comment, a vector around all, or a tag.
@@ -84,8 +85,8 @@ class LogError(KvstoreError):
     """A log is not a history of registers.
 
     Attributes:
-        line: The number of the line that shows it, from 1.
-        reason: What is wrong with it.
+        line: The line number of the error, counted from 1.
+        reason: A description of the error.
     """
 
     def __init__(self, line: int, reason: str) -> None:
@@ -97,15 +98,15 @@ class LogError(KvstoreError):
 def read_jepsen_log(log: str | bytes | Iterable[str | bytes]) -> tuple[Operation, ...]:
     """Return the operations of a history, in order of their calls.
 
-    Their times are places in the history: numbers of lines, or of maps.
+    Their times are positions in the history: line numbers, or the ordinal numbers of maps.
 
     Args:
         log: The text, its bytes, or its lines (such as an open file).
 
     Raises:
-        LogError: It holds no operation; a step is malformed, or contradicts those before it: a
-            process calls while it has a call open, or returns from another; or the history is
-            too large.
+        LogError: The log has no operations or is too large, or a step is malformed or contradicts
+            earlier steps. For example, a process invokes an operation while one is pending, or
+            completes an operation that it did not invoke.
     """
     text = _text(log)
     reader = _Reader()
@@ -170,11 +171,11 @@ class _Step:
 
     Attributes:
         line: The number of its line, for messages.
-        time: Its place in the history.
+        time: The step's position in the history.
         process: The number of the process.
         type: "invoke", "ok", "fail" or "info".
         f: The operation, such as "read".
-        values: The value, and all values behind it; None if one is malformed.
+        values: The value, and all values after it; None if one is malformed.
         text: The value as it is written, for messages.
         key: The key if it stands alone, in a tuple; None if it is in the value.
     """
@@ -287,7 +288,7 @@ class _Reader:
 
 
 def _complete(call: _Call, step: _Step) -> None:
-    """Note that a call took effect. Only the value of a read is checked."""
+    """Record that a call took effect. Only the value of a read is checked."""
     call.returned = step.time
     match call.request:
         case Read(key):
@@ -303,7 +304,7 @@ def _complete(call: _Call, step: _Step) -> None:
 
 
 def _fail(call: _Call, step: _Step) -> None:
-    """Note that a call took no effect; a compare-and-set may have found another value."""
+    """Record that a call had no effect; a compare-and-set may have found another value."""
     echoed = _parse(step) if step.f == "cas" else None
     if echoed is not None and echoed[0] == call.request and len(step.values or ()) == 1:
         call.returned, call.output = step.time, False

@@ -1,8 +1,8 @@
-"""A linearizability checker: could one system, doing one thing at a time, have answered this?
+"""A linearizability checker: could a sequential system have produced this history?
 
-Owns `check`. The history is cut into parts by the model's key, and each part is
-searched alone (kvstore.testing.search); parts share one budget fairly, so that a hard one hides
-no violation of another. It has no clock: pass `expired` to stop it by yours.
+`check` splits the history into parts by the model's key, and searches each part separately
+(`kvstore.testing.search`). The parts share one step budget fairly, so a hard part cannot hide a
+violation in another. The checker has no clock: pass `expired` to set a time limit.
 
 >>> from kvstore.testing.histories import Operation
 >>> from kvstore.testing.models import Read, Registers, Write
@@ -39,13 +39,13 @@ from kvstore.testing.windows import shortest_window
 __all__ = ["STEPS_MAX", "Part", "Report", "Verdict", "check"]
 
 STEPS_MAX: Final = 2_000_000
-"""Steps of the model in one check by default: some seconds, at most some 500 MB."""
+"""The default budget of model steps for one check: a few seconds, and up to about 500 MB."""
 
 # Steps that each part gets in the first round; every round doubles them. It is also how often
-# `expired` is asked at first, so it takes a few milliseconds.
+# `expired` is called at first, so it takes a few milliseconds.
 _ROUND_STEPS = 1_000
 
-# The most that one part gets in one round, so that `expired` is asked several times a second.
+# Maximum steps for one part in one round, so that `expired` is called several times a second.
 _ROUND_STEPS_MAX = 64_000
 
 
@@ -60,16 +60,16 @@ def check(
 ) -> Report:
     """Return whether a history is linearizable with respect to a sequential model.
 
-    It stops at a violation: keys that are not decided by then are reported as undecided.
+    The check stops at the first violation; keys not decided by then are reported as undecided.
 
     Args:
-        model: What the system does when it does one thing at a time.
+        model: The sequential specification of the system.
         history: The operations, in any order.
-        steps: Steps of the model after which to give up, > 0; the same history with the same
+        steps: The number of model steps after which to give up, > 0; the same history with the same
             limit always gives the same report.
         expired: Called every few milliseconds; the check stops once it returns True. To limit the
             time, pass `lambda: time.monotonic() > deadline`.
-        find_all: Go on after a violation, until each key is decided or the steps are spent.
+        find_all: Continue after a violation, until each key is decided or the steps are spent.
         allow_empty: Accept a history that has no output to compare with the model, such as an
             empty one. Such a history is legal whatever the system does.
 
@@ -121,7 +121,7 @@ def _require_output(model: Model[Any, Any, Any], history: list[Operation]) -> No
 def _run_fairly(
     searches: list[Search], steps: int, expired: Callable[[], bool], *, find_all: bool
 ) -> None:
-    """Run all searches in turn until they are over, one found a violation, or steps are spent.
+    """Run the searches in turn until all finish, one finds a violation, or the steps run out.
 
     The first round is always finished: it decides what is easy, and costs next to nothing.
     """

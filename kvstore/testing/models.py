@@ -1,7 +1,7 @@
 """Sequential models: what a system does when operations come one at a time.
 
-Owns the base class `Model` and the models that most users want: registers (of one key or many),
-locks, queues and sets, with their inputs. Knows no history and no search.
+This module defines the base class `Model` and the common models with their inputs: registers (one
+key or many), locks, queues and sets. It is independent of the search.
 
 Source: the models of Knossos (knossos/model.clj: register, cas-register, mutex, fifo-queue, set)
 and of Porcupine's tests (register, key-value with append).
@@ -50,15 +50,15 @@ class Model(Generic[StateT, InputT, OutputT]):
     """
 
     def initial(self) -> StateT:
-        """Return the state before the first operation, of each part alike."""
+        """Return the state before the first operation; every part starts from this state."""
         raise NotImplementedError
 
     def step(
         self, state: StateT, request: InputT, output: OutputT | Literal[Unknown.UNKNOWN]
     ) -> tuple[bool, StateT]:
-        """Return whether `request` may answer `output` in `state`, and the state after it.
+        """Return whether `request` may return `output` in `state`, and the resulting state.
 
-        With `UNKNOWN` any answer will do. The state is ignored where the answer is not legal.
+        `UNKNOWN` matches any output. The resulting state is ignored if the output is not legal.
         """
         raise NotImplementedError
 
@@ -75,10 +75,10 @@ class Model(Generic[StateT, InputT, OutputT]):
         request: InputT,  # noqa: ARG002 - an unknown request may change anything
         output: OutputT | Literal[Unknown.UNKNOWN],  # noqa: ARG002
     ) -> bool:
-        """Return whether the operation, wherever it is legal, leaves the state as it is.
+        """Return whether the operation leaves the state unchanged wherever it is legal.
 
-        Reads are pure, and so are refusals. An honest answer makes a search much shorter; False
-        is always correct.
+        Reads and rejected requests are pure. Returning True for them makes the search much shorter;
+        False is always correct.
         """
         return False
 
@@ -92,11 +92,11 @@ class Model(Generic[StateT, InputT, OutputT]):
     def describe_operation(
         self, request: InputT, output: OutputT | Literal[Unknown.UNKNOWN]
     ) -> str:
-        """Return a short text for the picture."""
+        """Return a short description of an operation, for reports."""
         return f"{request!r} → {'?' if output is UNKNOWN else repr(output)}"
 
     def describe_state(self, state: StateT) -> str:
-        """Return a short text for the picture."""
+        """Return a short description of a state, for reports."""
         return repr(state)
 
 
@@ -105,14 +105,14 @@ class Model(Generic[StateT, InputT, OutputT]):
 
 @attrs.frozen
 class Read:
-    """Answers the value; None if nothing was written yet."""
+    """Returns the value; None if nothing was written yet."""
 
     key: Hashable = None
 
 
 @attrs.frozen
 class Write:
-    """Sets the value; the answer is not checked. Writing None deletes."""
+    """Sets the value; the output is not checked. Writing None deletes."""
 
     value: Hashable
     key: Hashable = None
@@ -120,7 +120,7 @@ class Write:
 
 @attrs.frozen
 class CompareAndSet:
-    """Answers True and sets `new` if the value is `old`, otherwise answers False."""
+    """Sets `new` and returns True if the value is `old`; otherwise returns False."""
 
     old: Hashable
     new: Hashable
@@ -129,7 +129,7 @@ class CompareAndSet:
 
 @attrs.frozen
 class Append:
-    """Adds `suffix` to a text (or bytes), or sets it where there is none; no answer."""
+    """Appends `suffix` to a string or bytes, or sets it if there is no value; no output."""
 
     suffix: Any
     key: Hashable = None
@@ -141,8 +141,8 @@ RegisterInput: TypeAlias = Read | Write | CompareAndSet | Append
 class Registers(Model[Any, RegisterInput, Any]):
     """A register for each key: read, write, compare-and-set, append.
 
-    One register is the case of one key; a key-value store without transactions that span keys is
-    the case of many.
+    With one key, this models a single register. With many keys, it models a key-value store that
+    has no multi-key transactions.
 
     >>> model = Registers()
     >>> model.step("a", CompareAndSet("a", "b"), output=True)
@@ -186,7 +186,7 @@ class Registers(Model[Any, RegisterInput, Any]):
                 assert_never(request)
 
     def describe_operation(self, request: RegisterInput, output: Any) -> str:
-        """Return such as `write(3)`, `read → 3`, `cas(3, 4) → ok`."""
+        """Return a description such as `write(3)`, `read → 3`, `cas(3, 4) → ok`."""
         match request:
             case Read():
                 return f"read → {'?' if output is UNKNOWN else repr(output)}"
@@ -289,12 +289,12 @@ class Locks(Model[Hashable, LockInput, bool]):
                 assert_never(request)
 
     def describe_operation(self, request: LockInput, output: Any) -> str:
-        """Return such as `acquire('alice') → ok`."""
+        """Return a description such as `acquire('alice') → ok`."""
         verb = "acquire" if isinstance(request, Acquire) else "release"
         return f"{verb}({request.owner!r}){_said(output)}"
 
     def describe_state(self, state: Hashable) -> str:
-        """Return the client that holds the lock."""
+        """Return a description that names the lock's owner."""
         return "free" if state is None else f"held by {state!r}"
 
 
@@ -303,7 +303,7 @@ class Locks(Model[Hashable, LockInput, bool]):
 
 @attrs.frozen
 class Enqueue:
-    """Puts a value at the end; the answer is not checked."""
+    """Appends a value to the queue; the output is not checked."""
 
     value: Hashable
     key: Hashable = None
@@ -311,7 +311,7 @@ class Enqueue:
 
 @attrs.frozen
 class Dequeue:
-    """Removes the value at the head and answers it; None if the queue is empty."""
+    """Removes and returns the value at the head; None if the queue is empty."""
 
     key: Hashable = None
 
@@ -356,7 +356,7 @@ class Queues(Model[tuple[Hashable, ...], QueueInput, Any]):
                 assert_never(request)
 
     def describe_operation(self, request: QueueInput, output: Any) -> str:
-        """Return such as `enqueue(3)`, `dequeue → 3`."""
+        """Return a description such as `enqueue(3)`, `dequeue → 3`."""
         match request:
             case Enqueue(value):
                 return f"enqueue({value!r}){_open(output)}"
@@ -371,7 +371,7 @@ class Queues(Model[tuple[Hashable, ...], QueueInput, Any]):
 
 @attrs.frozen
 class Add:
-    """Adds an element; answers whether it is new."""
+    """Adds an element; returns whether it is new."""
 
     element: Hashable
     key: Hashable = None
@@ -379,7 +379,7 @@ class Add:
 
 @attrs.frozen
 class Remove:
-    """Removes an element; answers whether it was there."""
+    """Removes an element; returns whether it was present."""
 
     element: Hashable
     key: Hashable = None
@@ -387,7 +387,7 @@ class Remove:
 
 @attrs.frozen
 class Contains:
-    """Answers whether an element is there."""
+    """Returns whether an element is present."""
 
     element: Hashable
     key: Hashable = None
@@ -395,7 +395,7 @@ class Contains:
 
 @attrs.frozen
 class Members:
-    """Answers all elements, as a frozenset."""
+    """Returns all elements, as a frozenset."""
 
     key: Hashable = None
 
@@ -441,7 +441,7 @@ class Sets(Model[frozenset[Hashable], SetInput, Any]):
         return output is UNKNOWN or output == answer, after
 
     def describe_operation(self, request: SetInput, output: Any) -> str:
-        """Return such as `add(3) → ok`, `members → {1, 2}`."""
+        """Return a description such as `add(3) → ok`, `members → {1, 2}`."""
         match request:
             case Add(element):
                 return f"add({element!r}){_said(output)}"
@@ -455,12 +455,12 @@ class Sets(Model[frozenset[Hashable], SetInput, Any]):
                 assert_never(request)
 
     def describe_state(self, state: frozenset[Hashable]) -> str:
-        """Return the elements, in the order of their texts."""
+        """Return the elements, sorted by their `repr`."""
         return "{" + ", ".join(sorted(map(repr, state))) + "}"
 
 
 def _said(output: Any) -> str:
-    """Return the text for an answer that is True or False."""
+    """Return the text for an output that is True or False."""
     if output is UNKNOWN:
         return " → ?"
     return " → ok" if output else " → refused"

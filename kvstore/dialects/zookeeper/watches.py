@@ -1,8 +1,8 @@
-"""ZooKeeper's watches, and the events that wait for each session.
+"""ZooKeeper's watches, and the pending events of each session.
 
-There are two tables, of watches for data and for children. A session has one watch of a kind on
-a path: setting it again replaces its mode, as in ZooKeeper 3.8, where a read with a watch makes a
-persistent one of the same path end with the next event (ZOOKEEPER-4466).
+There are two tables: data watches and child watches. A session has at most one watch of each kind
+on a path, and setting it again replaces its mode. As in ZooKeeper 3.8, a read with a watch
+therefore turns a persistent watch on the same path into a one-time watch (ZOOKEEPER-4466).
 
 Source: ZooKeeper WatchManager.java (triggerWatch), DataTree.java.
 """
@@ -22,8 +22,8 @@ class _Table:
     """Watches of one kind."""
 
     def __init__(self) -> None:
-        # The mode of each watch, None if it ends with one event, by path and session; the paths of
-        # each session; the sessions with a recursive watch, by path.
+        # The mode of each watch, None for a one-time watch, by path and session; the paths of each
+        # session; the sessions with a recursive watch, by path.
         self._modes: dict[str, dict[int, AddWatchMode | None]] = {}
         self._paths: dict[int, dict[str, None]] = {}
         self._recursive: dict[str, dict[int, None]] = {}
@@ -56,7 +56,7 @@ class _Table:
         return self._paths
 
     def trigger(self, event: WatchedEvent) -> dict[int, None]:
-        """Return the sessions that watch for an event; remove the watches that end with it."""
+        """Return the sessions that watch for an event; remove their one-time watches."""
         sessions: dict[int, None] = {}
         for session, mode in list(self._modes.get(event.path, {}).items()):
             if mode is not AddWatchMode.PERSISTENT_RECURSIVE:
@@ -69,7 +69,7 @@ class _Table:
         return sessions
 
     def _recursive_at(self, path: str) -> list[str]:
-        """Return the paths with recursive watches that hold a path, itself included.
+        """Return the paths with recursive watches that are `path` or one of its ancestors.
 
         Complexity: O(levels) or O(such watches), whichever is less.
         """
@@ -83,7 +83,7 @@ class _Table:
 
 
 class Watches:
-    """All watches, and the events that wait for each session.
+    """All watches, and the pending events of each session.
 
     Attributes:
         audience: If set, it is called once for every event, in order. It returns a predicate that
@@ -124,13 +124,13 @@ class Watches:
         )
 
     def forget(self, session: int) -> None:
-        """Remove everything of a session."""
+        """Remove a session's watches and pending events."""
         self._data.forget(session)
         self._children.forget(session)
         self._waiting.pop(session, None)
 
     def fire(self, events: Iterable[WatchedEvent]) -> None:
-        """Have events wait for the sessions that watch for them, in order."""
+        """Queue events, in order, for the sessions that watch for them."""
         for event in events:
             sessions: dict[int, None] = {}
             if event.type is not EventType.CHILDREN_CHANGED:
@@ -160,7 +160,7 @@ class Watches:
 
     @property
     def waiting(self) -> tuple[int, ...]:
-        """The sessions for which events wait."""
+        """The sessions that have pending events."""
         return tuple(self._waiting)
 
     def poll(self, session: int) -> WatchedEvent | None:
