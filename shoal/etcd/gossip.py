@@ -34,11 +34,11 @@ LOGGER = logging.getLogger("shoal.etcd")
 #: The file in the data directory.
 NAME: Final = "gossip.key"
 
-#: Bytes of a new key, and of an answer: an operator may have changed the key.
+#: The size of a new key, and of a response, in bytes: an operator may have changed the key.
 SIZE: Final = 32
 SIZES: Final = (0, 16, 24, 32)
 
-#: Seconds that a server gets to answer, and between two rounds of questions.
+#: The timeout of a key request, and the pause between two rounds of requests, in seconds.
 PATIENCE, PAUSE = 2.0, 0.2
 
 
@@ -109,7 +109,7 @@ class _Asking:
             try:
                 async with asyncio.timeout(PATIENCE):
                     return await self._ask(address)
-            except (OSError, EOFError) as error:  # a `TimeoutError` or an `SSLError` is one, too
+            except (OSError, EOFError) as error:  # includes `TimeoutError` and `SSLError`
                 where = format_address(address)
                 text = f"waits for {where}, to encrypt the gossip: {error or 'no answer'}"
                 if text not in self._reported:

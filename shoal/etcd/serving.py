@@ -48,8 +48,8 @@ LOGGER = logging.getLogger("shoal.etcd")
 #: A request times out after this many seconds and two election timeouts, as in etcd.
 REQUEST_TIMEOUT: Final = 5.0
 
-#: How far the port for the log is above that of gossip, if that is below the second number: the
-#: ports above are the system's to give, and those of tests.
+#: The offset of the Raft port from the gossip port, and the gossip port below which it
+#: applies. Higher ports are assigned by the system, or used by tests.
 PORT_DISTANCE: Final = 1000
 PORTS_FIXED: Final = 10_000
 
@@ -239,7 +239,7 @@ def own_place(url: Url) -> str | None:
     try:
         found = socket.getaddrinfo(*url.address, type=socket.SOCK_STREAM)[0][4]
     except (OSError, UnicodeError):
-        return None  # a name that is made when we are ready, as in Kubernetes
+        return None  # as in Kubernetes, the name may resolve only once the server is ready
     host, port = str(found[0]), int(found[1])
     is_ours = url.host == host or has(host)
     return (

@@ -403,7 +403,7 @@ def test_keys_are_rotated_everywhere(start: Start) -> None:
     assert one.info("encrypted") == "true"
 
 
-def test_keys_that_are_none_are_refused(start: Start) -> None:
+def test_invalid_keys_are_rejected(start: Start) -> None:
     one = start("one", key=KEY)
 
     no_base64 = one.cli("keys", "-install=!!")
@@ -437,7 +437,7 @@ def test_a_generated_key_works(start: Start) -> None:
 # --- RPC --------------------------------------------------------------------------------------
 
 
-def test_a_monitor_gets_what_was_and_what_is_said(start: Start) -> None:
+def test_a_monitor_receives_past_and_new_log_lines(start: Start) -> None:
     assert SERF is not None
     one = start("one")
     line = [SERF, "monitor", f"-rpc-addr={one.rpc}", "-log-level=debug"]

@@ -44,7 +44,7 @@ def test_a_join_without_replay_receives_later_events(empty: Pool, joiner: str, h
 
 
 @pytest.mark.parametrize(("leaver", "watcher"), [("us-2", "them-1"), ("them-2", "us-1")])
-def test_a_leave_is_seen_as_one(empty: Pool, leaver: str, watcher: str) -> None:
+def test_a_leave_is_reported_as_a_leave(empty: Pool, leaver: str, watcher: str) -> None:
     empty.fill()
     output(empty[leaver].cli("leave"))
     empty[leaver].process.wait(PATIENCE)

@@ -20,7 +20,7 @@ def test_no_fault_makes_our_zookeeper_forget_contradict_itself_or_lock_twice() -
     assert min(len(history.held), len(history.added), len(history.orders)) > 0
 
 
-def test_the_judge_finds_a_write_that_was_applied_after_a_later_one() -> None:
+def test_the_checker_finds_a_write_that_was_applied_after_a_later_one() -> None:
     assert judge(History(orders=((1, 2, 4),))) == []
     assert judge(History(orders=((1, 3, 2),))) == [
         "a session's write 2 was applied after its write 3"

@@ -14,10 +14,10 @@ from shoal.consul.state import rights
 from shoal.consul.state.access import EVERYTHING, READ, WRITE, Access
 from shoal.consul.web.request import Reading
 
-#: Seconds for which a client caches the rights of a token. Source: Consul's `token_ttl`.
+#: Seconds for which a client caches a token's permissions. Source: Consul's `token_ttl`.
 CACHE_TIME: Final = 30.0
 
-#: The most tokens that a client caches.
+#: The maximum number of tokens that a client caches.
 TOKENS_MAX: Final = 4096
 
 
@@ -75,7 +75,7 @@ class AccessCache:
             self._known.clear()
         expires, access = rights.access_from(reply.value)
         left = min(CACHE_TIME, expires - time.time()) if expires else CACHE_TIME
-        if reply.value is not None:  # "ACLs are disabled" must not outlive their being enabled
+        if reply.value is not None:  # never cache "ACLs are disabled": they may get enabled
             self._known[secret] = now + left, access
         return access
 

@@ -38,7 +38,7 @@ from shoal.parsing.values import merge, read_flag
 
 _BY_FLAG: Final = {key.flag: key for key in KEYS if key.flag}
 _BY_KEY: Final = {key.key: key for key in KEYS}
-#: The names of objects whose fields are settings of their own.
+#: The names of objects whose fields are separate settings.
 _OBJECTS: Final = {
     name[:at]
     for name in (*_BY_KEY, *WITHOUT_EFFECT)

@@ -15,9 +15,9 @@ from shoal.consul.state import coordinates
 
 LOGGER = logging.getLogger("shoal.consul.place")
 
-#: The least seconds between two reports; a random part of up to a half is added.
+#: The minimum seconds between two reports; a random jitter of up to half is added.
 PAUSE: Final = 20.0
-#: The most reports of all agents together in a second; with more agents each waits longer.
+#: The maximum reports per second across all agents; with more agents, each waits longer.
 _RATE_MAX: Final = 64.0
 
 

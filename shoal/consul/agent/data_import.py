@@ -23,7 +23,7 @@ from shoal.consul.rules.shapes import Shape
 
 LOGGER = logging.getLogger("shoal.consul.data_import")
 
-#: The ending of the files that were read.
+#: The extension of the files that have been imported.
 DONE: Final = ".taken-over"
 
 

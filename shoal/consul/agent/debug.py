@@ -79,7 +79,7 @@ _DURATIONS: Final = {
     "SessionTTLMin": "session_ttl_min",
 }
 
-#: What Consul has and this one doesn't: a program may look for it before it uses it.
+#: Consul's features that Shoal lacks: a program may check for one before using it.
 _ABSENT: Final = {
     "AutoEncryptTLS": False,
     "ConnectEnabled": False,

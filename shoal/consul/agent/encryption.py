@@ -15,7 +15,7 @@ from shoal.consul.agent.settings import Settings
 from shoal.node.wire.certificates import certify, mutual_contexts, trust
 from shoal.node.wire.tls import TlsStream
 
-#: Returns the present keys, the primary first.
+#: Returns the current keys, the primary first.
 Keys: TypeAlias = Callable[[], Sequence[bytes]]
 
 
@@ -158,6 +158,6 @@ def agent_certificates(
     made = AgentCertificates(settings, keys, datacenter or settings.datacenter)
     try:
         made.update()
-    except OSError as error:  # an `SSLError` is one
+    except OSError as error:  # includes `SSLError`
         raise ConfigurationError(f"Error loading certificates: {error}") from None
     return made

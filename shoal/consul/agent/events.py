@@ -25,7 +25,7 @@ LOGGER = logging.getLogger("shoal.consul.events")
 #: The prefix of our events in gossip, which distinguishes them from those of other programs.
 PREFIX: Final = "consul:event:"
 
-#: How many events an agent keeps, and the most bytes of an event with its name.
+#: The number of events that an agent keeps, and the maximum size of an event with its name.
 KEPT: Final = 256
 SIZE_MAX: Final = 512
 

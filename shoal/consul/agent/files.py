@@ -34,7 +34,7 @@ _LISTS: Final = {
 #: Blocks that are one object here, of which a second would replace the first.
 _SINGLE: Final = {"service.check", "services.check"}
 
-#: The most objects within each other.
+#: The maximum nesting depth of objects.
 _DEPTH_MAX: Final = 64
 
 

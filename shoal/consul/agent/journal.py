@@ -22,7 +22,7 @@ LEVELS: Final = {
 
 _LOGGER: Final = logging.getLogger("shoal")
 
-#: The most lines that wait for a slow reader; further ones are dropped.
+#: The maximum number of lines that wait for a slow reader; further ones are dropped.
 LINES_MAX: Final = 512
 
 

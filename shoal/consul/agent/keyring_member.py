@@ -21,7 +21,7 @@ LOGGER = logging.getLogger("shoal.consul.keyring")
 
 _KEY_SIZES: Final = (16, 24, 32)
 
-#: The answer of Consul's members to a key of a wrong size; removing such a key is not an error.
+#: Consul's response to a key of the wrong size; removing such a key is not an error.
 _WRONG_KEY: Final = {
     KeyChange.INSTALL: "key size must be 16, 24 or 32 bytes",
     KeyChange.USE: "Requested key is not in the keyring",

@@ -126,7 +126,7 @@ def is_given(value: Any) -> bool:
     return bool(read_text(value))
 
 
-#: What the help says for readers whose names don't say it.
+#: The value type shown in the help, for reader functions whose names do not describe it.
 _TAKES: Final = {
     "flag": "",
     "is_given": "path",

@@ -34,7 +34,7 @@ LOOK: Final = 0.2
 REPEAT: Final = 60.0
 
 
-#: Reads from our own copy of the state: the leader's is up to date.
+#: Reads from the local replica, which is up to date on the leader.
 _HERE: Final = Reading(consistency="stale")
 
 
@@ -88,7 +88,7 @@ class Leadership:
                         is_established, repeat_at = True, loop.time() + REPEAT
                     await self._keeper.look()
                     await self._remove_servers()
-                except ConsulError as error:  # another server leads now, or none
+                except ConsulError as error:  # no longer the leader
                     LOGGER.warning("%s: %s", self._settings.node_name, error.text)
             await self._open_gate()
             if self.secret() and (is_established or not self._node.leads):
@@ -140,7 +140,7 @@ class Leadership:
             if self._node.leads:
                 try:
                     await self._clean_up()
-                except ConsulError as error:  # another server leads now, or none
+                except ConsulError as error:  # no longer the leader
                     LOGGER.warning("%s: %s", self._settings.node_name, error.text)
 
     async def _clean_up(self) -> None:
@@ -173,7 +173,7 @@ class Leadership:
         if secret := settings.acl_tokens.get("master"):
             master = {"AccessorID": str(uuid4()), "SecretID": secret}
         await self._link.write(self.secret(), tokens.establish, access, master)
-        if settings.autopilot:  # the first server's count; later they are changed by HTTP
+        if settings.autopilot:  # initial settings only; later changes use HTTP
             first = autopilot.DEFAULT | read_autopilot(settings.autopilot)
             await self._link.write(self.secret(), autopilot.configure, first, 0)
         await self._allow_values(settings.kv_max_value_size)

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 #: Distributions by the name of their metric, and by their labels.
 Observed: TypeAlias = dict[str, Mapping[Labels, Distribution]]
 
-#: The seconds over which Consul sums up times in its JSON.
+#: The interval in seconds over which Consul aggregates timers in its JSON.
 INTERVAL: Final = 10.0
 
 

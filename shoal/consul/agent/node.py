@@ -35,7 +35,7 @@ from shoal.node.wire.responses import Answer
 #: The version of Consul that agents announce.
 VERSION: Final = "1.10.0"
 
-#: The tag of servers that check the right to each record; see `leading`.
+#: The tag of servers that check permissions for each record; see `leading`.
 COVERS_RECORDS: Final = "ft_cr"
 
 #: The tags that Consul's agents don't have.

@@ -23,7 +23,7 @@ ENCRYPTS: Final = "shoal_tls"
 
 _PORT_MAX: Final = 65_535
 
-#: What the entry for a value or a transaction may have besides it.
+#: The allowed overhead of a log entry, in addition to its value or transaction.
 _ENTRY_ROOM: Final = 1 << 16
 
 

@@ -26,13 +26,14 @@ from shoal.consul.web.request import Reading
 
 LOGGER = logging.getLogger("shoal.consul.exec")
 
-#: The most bytes of output in one key, and the seconds after which a smaller one is written.
+#: The maximum bytes of output in one key, and the seconds after which a smaller chunk is
+#: written.
 _CHUNK: Final = 4096
 _FLUSH: Final = 0.5
 #: The exit code of a command that can't be run.
 _FAILED: Final = 255
-#: The most jobs at a time: a client with the right to write keys and fire events could start any
-#: number.
+#: The maximum number of concurrent jobs; a client with permission to write keys and fire
+#: events could otherwise start any number.
 _JOBS_MAX: Final = 16
 
 
@@ -81,7 +82,7 @@ class RemoteExec:
             await self._write(place, session, "ack", b"")
             code = await self._run(job, place, session)
             await self._write(place, session, "exit", str(code).encode())
-        except ConsulError as error:  # the session has ended, or a right is missing
+        except ConsulError as error:  # the session has ended, or a permission is missing
             LOGGER.warning("%s: a job ended: %s", self._node, error.text)
         except (KeyError, TypeError, ValueError):
             LOGGER.warning("%s: ignored a malformed job of `exec`", self._node)

@@ -25,11 +25,12 @@ from shoal.consul.web.request import Reading
 
 LOGGER = logging.getLogger("shoal.consul.replication")
 
-#: Seconds between two attempts, and the most for which one waits for a change.
+#: Seconds between two attempts, and the maximum time that an attempt waits for a change.
 PAUSE: Final = 1.0
 WAIT: Final = 60.0
 
-#: The most bytes of records in one entry of the log; a single record may have more.
+#: The maximum number of bytes of records in one entry of the log; a single record may have
+#: more.
 _BATCH: Final = 100_000
 
 _NEVER: Final = "0001-01-01T00:00:00Z"

@@ -34,7 +34,7 @@ class ServingAgent(Agent):
                 self._closing.push_async_callback(names.close)
                 self._names.append(names)
                 self.dns_address = self.dns_address if self.dns_address[1] else address
-                port = address[1]  # the same everywhere, if it was a free one
+                port = address[1]  # reuse a chosen free port on all addresses
 
     def _apply_reload(self, read: Settings) -> None:
         """Also apply the TLS settings to HTTPS, and the DNS settings."""

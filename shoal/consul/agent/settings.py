@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from attrs import field, frozen
 
-#: The highest limit of a value or a transaction: twice as much fits into a frame between servers.
+#: The upper bound for value and transaction size limits: half of a frame between servers.
 REQUEST_BYTES_MAX: Final = 32_000_000
 
 

@@ -41,7 +41,8 @@ T = TypeVar("T")
 #: The error if no server answers.
 NO_LEADER: Final = "No cluster leader"
 
-#: The part of its wait by which a blocking query may take longer, so that not all return together.
+#: The maximum jitter of a blocking query, as a fraction of its wait; it staggers the
+#: responses.
 _JITTER: Final = 1 / 16
 
 #: Seconds between two checks of whether the ACL settings have taken effect.
@@ -238,7 +239,7 @@ class StateClient:
             for future in waiting:
                 if not future.done():
                     future.set_exception(error)
-        finally:  # when the agent ends, this task is cancelled: the calls must not wait for ever
+        finally:  # when the agent ends, this task is cancelled: the calls must not wait forever
             for future in waiting:
                 future.cancel()
 

@@ -34,10 +34,11 @@ _CHECK_FIELDS: Final = (
     *("ServiceID", "ServiceName", "Type"),
 )
 
-#: The least seconds between two comparisons with the catalog; up to as many are added at random.
+#: The minimum seconds between two comparisons with the catalog; random jitter may double
+#: it.
 COMPARE: Final = 60.0
 
-#: The most seconds that a registration waits for the catalog, which may have no leader.
+#: The maximum seconds that a registration waits for the catalog, which may have no leader.
 _MOMENT: Final = 0.5
 #: Seconds from a failure to the next attempt.
 RETRY: Final = 1.0

@@ -13,7 +13,7 @@ from typing import Final
 
 from shoal.metrics import Distribution, Recorder
 
-#: Counters, and what they say.
+#: Counters, and their descriptions.
 COUNTERS: Final = {
     "consul.client.rpc": "Requests of this agent to the servers.",
     "consul.client.rpc.exceeded": "Those refused by a limit of their rate, which there is none.",
@@ -22,7 +22,7 @@ COUNTERS: Final = {
     "consul.rpc.request": "Changes among them.",
 }
 
-#: What is observed; times are in milliseconds.
+#: Distributions; times are in milliseconds.
 TIMES: Final = {
     "consul.acl.ResolveToken": "Looking up the rights of a token.",
     "consul.acl.login": "Logins.",

@@ -111,7 +111,7 @@ WITHOUT_EFFECT: Final = frozenset(
         "telemetry.prefix_filter",
         "telemetry.statsd_address",
         "telemetry.statsite_address",
-        "tls_prefer_server_cipher_suites",  # ours always count
+        "tls_prefer_server_cipher_suites",  # always in effect here
         "ui_config.content_path",
         "ui_config.dashboard_url_templates",
         "ui_config.metrics_provider",
@@ -146,5 +146,5 @@ SWITCHES_WITHOUT_EFFECT: Final = frozenset(
     {"disable-host-node-id", "log-json", "non-voting-server", "read-replica", "rejoin", "syslog"}
 )
 
-#: Fields that promise encrypted connections if they are on. The key of gossip keeps the promise.
+#: Settings that require encrypted connections when enabled. A gossip key satisfies them.
 PROMISES: Final = frozenset({"auto_config.enabled", "auto_encrypt.tls"})

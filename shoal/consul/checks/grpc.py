@@ -108,7 +108,7 @@ async def _ask(definition: dict[str, Any], place: str, service: bytes) -> bytes:
             for event in connection.receive_data(received):
                 _take(answer, event)
     finally:
-        writer.transport.abort()  # nothing is left to say: no end of TLS need be waited for
+        writer.transport.abort()  # nothing left to send: skip the TLS shutdown
     code = answer.headers.get("grpc-status", "2")
     if code != "0":
         name = _CODES[int(code)] if code.isdecimal() and int(code) < len(_CODES) else code

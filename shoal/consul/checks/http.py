@@ -32,7 +32,7 @@ _HEADERS: Final = (
 _PORTS: Final = {"http": 80, "https": 443}
 _REDIRECTS: Final = frozenset({301, 302, 303, 307, 308})
 _REDIRECTS_MAX: Final = 10
-#: Headers that only the host of the check's own URL gets, as with Go's client.
+#: Headers that are sent only to the host of the check's own URL, as with Go's client.
 _PRIVATE: Final = frozenset({"authorization", "cookie", "cookie2", "host", "proxy-authorization"})
 _CHUNK: Final = 65_536
 #: The argument by which `zlib` reads gzip.

@@ -31,9 +31,9 @@ from shoal.process.systemd import notify
 
 LOGGER = logging.getLogger("shoal.consul")
 
-#: The most lines of the log that wait until the agent has printed its introduction.
+#: The maximum number of log lines buffered until the agent has printed its banner.
 _WAITING_MAX: Final = 10_000
-#: Seconds after which an agent starts again that has ended by itself.
+#: Seconds after which an agent that stopped unexpectedly is restarted.
 PAUSE: Final = 2.0
 
 

@@ -24,13 +24,13 @@ _ONCE: Final = {
     "members": "/v1/agent/members?wan=1",
 }
 _TARGETS: Final = ("metrics", "logs", *_ONCE)
-#: The names of other versions; "" for what only the original has.
+#: Target names from other versions; "" for targets that only HashiCorp Consul has.
 _FORMER: Final = {"cluster": "members", "pprof": ""}
 
-#: The least seconds of the whole, and between two readings: each costs the agent some time.
+#: The minimum duration and the minimum interval, in seconds: each capture loads the agent.
 DURATION_MIN: Final = 10.0
 INTERVAL_MIN: Final = 5.0
-#: The version of the archive's format, which is the original's.
+#: The version of the archive format, which is the same as Consul's.
 _VERSION: Final = 1
 
 

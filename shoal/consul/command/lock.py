@@ -24,15 +24,16 @@ from shoal.consul.command.line import Command, CommandError, Line, Option
 from shoal.consul.command.signals import undisturbed
 from shoal.process.child_process import end_group
 
-#: The flags of keys for locks, and for locks with several places.
+#: The flags of lock keys and of semaphore keys.
 LOCK_FLAGS: Final = 0x2DDCCBC058A50C18
 PLACES_FLAGS: Final = 0xE0F69A2BAA414DE0
 
 _TTL: Final = 15.0
-#: The most seconds of one blocking query.
+#: The maximum number of seconds of one blocking query.
 _WAIT: Final = 15
-#: Seconds that the agent has to answer whether the lock is still ours, and the pause after a
-#: failure. With the default retries this takes less time than a session lives without renewal.
+#: The timeout for checking that the lock is still held, and the pause after a failure, in
+#: seconds. With the default retries, the total is less than the time for which a session
+#: lives without renewal.
 _PATIENCE: Final = 3.0
 _RETRY: Final = 1.0
 _RETRIES: Final = 3

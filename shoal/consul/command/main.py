@@ -50,7 +50,7 @@ COMMANDS: Final = {
     "watch": "Waits for changes, and runs a command at each",
 }
 
-#: Those that are in the table of `simple`.
+#: The commands that are defined in the table in `simple`.
 _SIMPLE: Final = frozenset(
     {"event", "force-leave", "info", "join", "keygen", "leave", "logout", "monitor", "reload"}
     | {"validate", "version"}

@@ -82,7 +82,7 @@ def _rights(client: Client, records: Mapping[str, list[Record]]) -> Iterator[str
     count = 0
     for record in records["tokens"]:
         if record.get("ExpirationTime") or record.get("AuthMethod") or record.get("Rules"):
-            continue  # such a token ends by itself, or belongs to what is not taken over
+            continue  # such a token expires, or belongs to a record that is not imported
         token = body_of(record, "AccessorID", "SecretID", "Description", "Local")
         id_ = record["AccessorID"] if record["AccessorID"] in ids else ""
         try:

@@ -36,7 +36,8 @@ _READABLE: Final = 0o644
 _PRIVATE: Final = 0o600
 
 _SERVER, _CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
-#: What each kind of certificate may be used for. Agents are both: they ask each other.
+#: The allowed uses of each kind of certificate. Agents are both TLS clients and TLS
+#: servers.
 _USES: Final = {"server": (_SERVER, _CLIENT), "client": (_CLIENT, _SERVER), "cli": ()}
 
 

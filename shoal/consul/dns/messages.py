@@ -25,12 +25,12 @@ from attrs import evolve, frozen
 from shoal.consul.rules.dns_answers import Answer, Record
 from shoal.consul.rules.dns_config import DnsConfig
 
-#: The most bytes of an answer by UDP, if the client doesn't accept more.
+#: The maximum number of bytes of an answer by UDP, if the client doesn't accept more.
 _UDP_SIZE: Final = 512
 _TCP_SIZE: Final = 65_535
 _UDP_HEADER: Final = 8
-#: The most bytes of a question, far more than needed: reading one of the 64 KiB that TCP allows
-#: takes a quarter of a second.
+#: The maximum size of a question in bytes, far more than needed: parsing a question of the
+#: 64 KiB that TCP allows takes a quarter of a second.
 _QUESTION_MAX: Final = 4096
 _HEADER: Final = 12
 #: The first offset that a pointer to a name can't have, and the bits that mark a pointer.
@@ -82,7 +82,7 @@ def refuse(data: bytes) -> bytes | None:
     if len(data) < _HEADER:
         return None
     id_, flags = struct.unpack_from("!HH", data)
-    if flags & dns.flags.QR:  # two servers would answer each other for ever
+    if flags & dns.flags.QR:  # two servers would answer each other forever
         return None
     operation = dns.opcode.from_flags(flags)
     kept = dns.opcode.to_flags(operation) | flags & dns.flags.RD

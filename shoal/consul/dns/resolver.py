@@ -35,11 +35,11 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 
-#: The most names that are followed to find an address.
+#: The maximum number of names that are followed to find an address.
 _HOPS_MAX: Final = 3
-#: The most servers in an answer about the servers of our domain.
+#: The maximum number of servers in an answer about the servers of our domain.
 _SERVERS_MAX: Final = 3
-#: The most cached results of reads, which are valid until the state changes.
+#: The maximum number of cached results of reads, which are valid until the state changes.
 _FOUND_MAX: Final = 1024
 #: The types of records that lead to an address, for each type that was asked for.
 _LEADING: Final = {"A": {"A", "CNAME"}, "AAAA": {"AAAA", "CNAME"}, "ANY": {"A", "AAAA", "CNAME"}}

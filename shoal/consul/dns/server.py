@@ -18,10 +18,11 @@ if TYPE_CHECKING:
 
 LOGGER = logging.getLogger("shoal.consul.dns")
 
-#: The most questions that are answered at a time; more are dropped, and clients repeat them.
+#: The maximum number of questions that are answered at a time; more are dropped, and
+#: clients repeat them.
 _OPEN_MAX: Final = 4096
-#: The most connections, of which the most silent one gives way to a further one; and the seconds
-#: after which an idle one is closed.
+#: The maximum number of connections, beyond which the longest idle one is evicted; and the
+#: seconds after which an idle connection is closed.
 _CONNECTIONS_MAX: Final = 256
 _IDLE_MAX: Final = 10.0
 

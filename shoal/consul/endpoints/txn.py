@@ -15,7 +15,7 @@ from shoal.consul.web.routes import route
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent
 
-#: The most operations of a transaction.
+#: The maximum number of operations of a transaction.
 OPERATIONS_MAX: Final = 64
 
 _KV: Final = Shape(

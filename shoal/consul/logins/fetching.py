@@ -17,11 +17,12 @@ import jwt
 from shoal.consul.errors import ConsulError
 from shoal.consul.logins.jwt import Settings
 
-#: Seconds for an answer, and its most bytes.
+#: The timeout of a request in seconds, and the maximum size of its response in bytes.
 _PATIENCE: Final = 10.0
 _ANSWER_MAX: Final = 1 << 20
 
-#: Seconds for which keys are kept, and before they are asked for again because one is unknown.
+#: Seconds for which keys are cached, and the minimum seconds before an unknown key causes a
+#: refetch.
 KEPT: Final = 300.0
 PAUSE: Final = 10.0
 

@@ -18,7 +18,8 @@ from shoal.consul.logins.bindings import Identity
 from shoal.consul.rules.shapes import TEXT, Shape, duration, map_of, texts
 from shoal.parsing.durations import SECOND
 
-#: Algorithms with a public key; with others whoever checks a token could issue some, too.
+#: Public-key algorithms only: with a symmetric one, anyone who can verify tokens can issue
+#: them.
 ALGORITHMS: Final = (
     *("RS256", "RS384", "RS512", "ES256", "ES384", "ES512", "PS256", "PS384", "PS512", "EdDSA"),
 )

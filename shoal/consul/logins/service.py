@@ -31,7 +31,7 @@ LOGGER = logging.getLogger("shoal.consul.logins")
 #: Answers the requests that agents pass on; see `wan.relay`.
 Relay: TypeAlias = Callable[[bytes], Awaitable[Answer]]
 
-#: The most characters of a token that is shown.
+#: The maximum length of a bearer token, in characters.
 TOKEN_MAX: Final = 1 << 16
 
 

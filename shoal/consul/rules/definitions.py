@@ -95,7 +95,7 @@ def _check_type(value: Any, field: str) -> Definition:
     return {name: part for name, part in check.items() if name not in _OWN}
 
 
-#: A check that is registered by itself.
+#: A check that is registered separately from a service.
 CHECK: Final = Shape("structs.CheckDefinition", _CHECK, aliases=_aliases(_CHECK) | _ARGUMENTS)
 
 _SERVICE_FIELDS: Final[dict[str, Kind]] = {

@@ -13,8 +13,8 @@ import msgpack
 
 from shoal.consul.rules.archives import BadArchive
 
-#: The types of records that are taken over. Sessions end with the servers that know them, and the
-#: rest is made anew by the servers and agents, or belongs to the service mesh.
+#: The record types that are imported. Sessions end with the servers that know them, and
+#: other records are recreated by the servers and agents, or belong to the service mesh.
 _TYPES: Final = {
     0: "registrations",
     2: "keys",

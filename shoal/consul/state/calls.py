@@ -104,10 +104,10 @@ READS: Final = {
 WRITES: Final = {name: call for name, call in _ALL.items() if name not in READS}
 #: Functions that need no valid token: they check it themselves, or return no secret.
 OPEN: Final = frozenset({"tokens.own", "rights.resolve", "servers.consensus"})
-#: Functions that may answer, or change something, without asking for a right. The first management
-#: token has nobody who could allow it; a query runs by the rights of its own token; and who asks
-#: for a token of the old kind, or logs out, names its secret. All others are refused if they forget
-#: to ask.
+#: Functions that may return data or change the state without checking a permission. No
+#: token exists yet that could authorise the ACL bootstrap; a prepared query runs with its
+#: own token's permissions; and a request that reads a legacy token, or logs out, contains
+#: the token's secret. Any other function that does not check a permission is rejected.
 UNASKED: Final = OPEN | {
     "tokens.bootstrap",
     "auth_methods.log_out",

@@ -44,7 +44,7 @@ class Draft(Reader):
         super().__init__(store, access, at, keys_index, lookups)
         self._next_index = next_index
         self.apply = apply
-        #: A store that replaces the present one after the write, or None.
+        #: A store that replaces the current one after the write, or None.
         self.replacement: Store | None = None
         self._written: dict[str, bytes | None] = {}
         # By directory: the keys that were written below it. A touched one stays here.

@@ -17,13 +17,13 @@ from kvstore.keys import VISIBLE
 from kvstore.store import Store
 from shoal.consul.state.tree import Record, decode, path, table_of
 
-#: The keys of records by their text, in small letters; none is empty.
+#: The keys of records by their lower-case index key; no entry is empty.
 _Index: TypeAlias = dict[str, dict[str, None]]
 
-#: What prepared queries with a template are found by: their names match those of others.
+#: The index key of prepared query templates, which match names other than their own.
 TEMPLATE: Final = "\0template"
 
-#: By table: what its records are found by, whatever the case.
+#: By table: the case-insensitive index key of its records.
 _TEXTS: Final[Mapping[str, Callable[[Record], Any]]] = {
     "checks": lambda check: check["ServiceID"],
     "policies": lambda policy: policy["Name"],

@@ -7,10 +7,10 @@ from typing import Final
 from shoal.consul.errors import ConsulError
 from shoal.consul.state.draft import Draft
 
-#: The status of a refusal to change here what is kept in the primary datacenter.
+#: The status code for a rejected change that must be made in the primary datacenter.
 ELSEWHERE: Final = 421
 
-#: The table with the names of all records that are copied from there.
+#: The table with the names of all records that are replicated from the primary datacenter.
 COPIED: Final = "copied"
 
 

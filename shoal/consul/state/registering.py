@@ -49,7 +49,7 @@ def put_node(state: Draft, node: Record) -> None:
             _check_name(state, node, f'Node ID: "{id_}"', may_adopt=True)
         state.put({"Node": name}, "nodeids", id_.lower())
     if before is not None and before["ID"].lower() not in {"", id_.lower()}:
-        state.delete("nodeids", before["ID"].lower())  # the former machine with this name
+        state.delete("nodeids", before["ID"].lower())  # the previous node with this name
     if state.put(node, "nodes", name.lower()):
         state.touch("nodes")
         _touch_services(state, name)

@@ -18,17 +18,17 @@ from shoal.consul.state.access import EVERYTHING, Access, Level
 from shoal.consul.state.reader import Found, Reader
 from shoal.consul.state.tree import Record, path
 
-#: The policy that grants all rights, and the token of requests without one.
+#: The policy that grants all permissions, and the anonymous token.
 GLOBAL_MANAGEMENT: Final = "00000000-0000-0000-0000-000000000001"
 ANONYMOUS: Final = "00000000-0000-0000-0000-000000000002"
 
-#: The name that is touched when rights may have changed.
+#: The name that is touched when permissions may have changed.
 ACL: Final = "acl"
 
 #: The key of its index, which every request reads.
 _CHANGED: Final = path("changed", ACL)
 
-#: The most cached rights.
+#: The maximum number of tokens whose permissions are cached.
 _CACHE_MAX: Final = 1024
 
 

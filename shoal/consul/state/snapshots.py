@@ -17,7 +17,7 @@ from shoal.consul.state.access import WRITE, need
 from shoal.consul.state.draft import Draft
 from shoal.consul.state.reader import Found, Reader
 
-#: The most bytes of one part.
+#: The maximum number of bytes of one part.
 PART: Final = 400_000
 
 

@@ -45,7 +45,7 @@ _RESOURCES: Final = (
     "session",
 )
 
-#: The rules of the policy that grants all rights.
+#: The rules of the policy that grants all permissions.
 _MANAGEMENT_RULES: Final = "\n".join(
     f'{name} = "write"'
     if name in {"acl", "operator", "keyring"}

@@ -28,7 +28,7 @@ from shoal.consul.state.tree import Record
 #: An operation with its kind, such as ["KV", {"Verb": "set", "Key": ...}].
 Step: TypeAlias = "Sequence[Any]"
 
-#: The results, and the refusals with the places of their operations.
+#: The results, and the errors with the indexes of their operations.
 Outcome: TypeAlias = "tuple[Iterable[Record], list[Record]]"
 
 #: What an operation returns: a result, or a key as it is stored, for `_shown`.
@@ -40,7 +40,8 @@ KV_VERBS: Final = (
     *_KV_WRITES,
     *("get", "get-tree", "check-index", "check-session", "check-not-exists"),
 )
-#: A check that always fails: it undoes a transaction with refusals, but returns those of keys too.
+#: A check that always fails: it rolls back a rejected transaction, but still reports key
+#: errors.
 _NEVER: Final = Check("\0never")
 
 

@@ -20,7 +20,8 @@ Record: TypeAlias = dict[str, Any]
 
 ROOT: Final = "\0consul/"
 
-#: Names in `changed` beside those of tables: for single services, and for vanished services.
+#: Names in `changed` other than table names: for single services, and for vanished
+#: services.
 SERVICE: Final = "service"
 VANISHED: Final = "vanished"
 

@@ -14,7 +14,7 @@ from jinja2.lexer import TOKEN_DATA, Token, TokenStream
 
 from shoal.consul.templates.lookups import Lookup
 
-#: Takes the place of missing data: empty, and so are all its attributes.
+#: The placeholder for missing data: it is empty, and so are all its attributes.
 _UNKNOWN: Final = jinja2.ChainableUndefined()
 
 

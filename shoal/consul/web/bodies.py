@@ -14,10 +14,10 @@ from aiohttp import StreamReader
 
 from shoal.consul.errors import ConsulError
 
-#: Seconds for a body, and the bytes that earn it another one.
+#: The base timeout of a body in seconds, and the bytes that extend it by one second.
 TIME: Final = 30.0
 RATE: Final = 10_000
-#: The most bytes of all unfinished bodies, unless a single one may be larger.
+#: The maximum number of bytes of all unfinished bodies, unless a single one may be larger.
 SIZE_MAX: Final = 128 << 20
 
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
 
-#: Older versions count as 1.2: today's libraries speak them only half.
+#: Older versions are treated as 1.2, because current libraries only partly support them.
 _VERSIONS: Final = {
     "tls10": ssl.TLSVersion.TLSv1_2,
     "tls11": ssl.TLSVersion.TLSv1_2,
@@ -68,7 +68,7 @@ def load_files(context: ssl.SSLContext, settings: Settings) -> None:
         context.load_cert_chain(settings.cert_file, settings.key_file)
         for file in authorities:
             context.load_verify_locations(file)
-    except OSError as error:  # an `SSLError` is one
+    except OSError as error:  # includes `SSLError`
         raise ConfigurationError(f"Error loading certificates: {error}") from None
 
 

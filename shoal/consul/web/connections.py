@@ -29,7 +29,7 @@ from shoal.net.limiter import Evictor, files_max, files_reserved
 
 #: Seconds for the head of a request, from the opening of the connection or from its first byte.
 HEAD_TIME: Final = 30.0
-#: The most connections that owe the head of a request.
+#: The maximum number of connections with incomplete request headers.
 SILENT_MAX: Final = 1000
 #: Seconds for the handshake of TLS. Source: Consul's `https_handshake_timeout`.
 HANDSHAKE_TIME: Final = 5.0

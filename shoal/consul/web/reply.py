@@ -9,14 +9,14 @@ from attrs import frozen
 from shoal.consul.errors import ConsulError
 from shoal.consul.state.reader import Found
 
-#: The headers of a refused read, except on the paths of `_SILENT`.
+#: The headers of a rejected read, except on the paths of `_SILENT`.
 REFUSED: Final = {
     "X-Consul-Index": "1",
     "X-Consul-KnownLeader": "false",
     "X-Consul-LastContact": "0",
 }
 
-#: Paths whose refusals lack these headers.
+#: Paths whose error responses lack these headers.
 _SILENT: Final = (
     "/v1/agent/",
     "/v1/kv/",

@@ -20,7 +20,7 @@ WAIT_MAX: Final = 600.0
 
 _BEARER: Final = re.compile(r"bearer +(\S+) *", re.IGNORECASE)
 _ESCAPE: Final = re.compile(r"%(?![0-9a-fA-F]{2})")
-#: Paths that refuse a namespace, as in the free edition of Consul.
+#: Paths that reject a namespace, as in the free edition of Consul.
 _SPACED: Final = re.compile(
     r"/v1/(acl/(auth|binding|polic|role|token(?!/self))|agent/(check|health|service)|health/|kv/"
     r"|catalog/(?!datacenters|nodes)|internal/ui/|session/)"

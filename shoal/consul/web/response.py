@@ -17,7 +17,7 @@ from shoal.consul.state.reader import Shown
 JSON: Final = "application/json"
 PLAIN: Final = "text/plain; charset=utf-8"
 
-#: Records that are written at once, in less than a millisecond.
+#: The number of records that are encoded in one step, in less than a millisecond.
 LONG: Final = 64
 
 

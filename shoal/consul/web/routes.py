@@ -30,7 +30,7 @@ Endpoint: TypeAlias = "Callable[[Agent, Request], Awaitable[Response]]"
 ROUTES: Final[dict[str, dict[str, Endpoint]]] = {}
 
 
-#: The methods and paths that answer everybody.
+#: The methods and paths that need no permission.
 PUBLIC: Final[set[tuple[str, str]]] = set()
 
 

@@ -54,19 +54,19 @@ Address: TypeAlias = tuple[str, int]
 
 LOGGER = logging.getLogger("shoal.consul.http")
 
-#: Shorter answers are not compressed, even if the client accepts it.
+#: Shorter responses are not compressed, even if the client accepts compression.
 _COMPRESS_FROM: Final = 1400
-#: Bytes beyond which an answer is compressed on a thread of its own.
+#: Responses larger than this many bytes are compressed in a separate thread.
 _LARGE: Final = 1 << 18
 #: Connections that may wait to be accepted; clients try further ones again after a second.
 _BACKLOG: Final = 4096
-#: Connections that are accepted in one turn of the loop: far fewer than the files that are kept.
+#: Connections accepted in one loop iteration: far fewer than the reserved file descriptors.
 _ACCEPTED: Final = 100
-#: The most bytes of a request line or a header.
+#: The maximum number of bytes of a request line or a header.
 _HEADERS_MAX: Final = 1 << 20
-#: The most bytes of a body on paths without their own limit.
+#: The maximum number of bytes of a body on paths without their own limit.
 _BODY_MAX: Final = 8 << 20
-#: The most bytes of a snapshot.
+#: The maximum number of bytes of a snapshot.
 _SNAPSHOT_MAX: Final = 1 << 30
 
 #: What a proxy puts before the path (RFC 9112, 3.2.2).
@@ -150,7 +150,7 @@ class HttpServer:
             await site.start()
             listener.listen(_BACKLOG)
             addresses.append(listener.getsockname()[:2])
-            port = addresses[0][1]  # the same everywhere, if it was a free one
+            port = addresses[0][1]  # reuse a chosen free port on all addresses
         return addresses[0]
 
     def use_tls(self, context: ssl.SSLContext) -> None:
@@ -249,7 +249,7 @@ class HttpServer:
                 headers=incoming.headers,
                 route=route,
             )
-            if (method, route) == ("PUT", "/v1/snapshot"):  # not everybody may send a gigabyte
+            if (method, route) == ("PUT", "/v1/snapshot"):  # a large body needs permission
                 await self._agent.read(ask(), snapshots.allowed)
             request = ask(body=await self._body(incoming, route))
             check_namespace(request)

@@ -49,10 +49,10 @@ STREAMS_MAX: Final = 10_000
 #: The default number of bytes that a client may send on a stream before its messages are read.
 STREAM_WINDOW: Final = 4 << 20
 
-#: Bytes that it may send on the connection before we confirm them, which happens at half of it.
+#: The connection's flow-control window in bytes; it is replenished when half is used.
 CONNECTION_WINDOW: Final = 64 << 20
 
-#: Answers to control frames that may wait for a client that does not read.
+#: The maximum number of control frame responses queued for a client that does not read.
 UNREAD_MAX: Final = 10_000
 
 

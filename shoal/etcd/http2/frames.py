@@ -27,7 +27,7 @@ END_HEADERS: Final = 0x4
 PADDED: Final = 0x8
 HAS_PRIORITY: Final = 0x20
 
-#: The parameters of SETTINGS that we send or obey.
+#: The SETTINGS parameters that the server sends or obeys.
 HEADER_TABLE_SIZE, MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE = 1, 3, 4
 
 NUMBER: Final = Struct(">I")

@@ -27,7 +27,7 @@ from shoal.etcd.http2.frames import (
 #: The largest window that a client may open, in bytes.
 WINDOW_MAX: Final = 2**31 - 1
 
-#: The client's windows until it says otherwise.
+#: The client's initial window sizes, until it changes them.
 FIRST_WINDOW: Final = 65_535
 
 # Frames that are written together.

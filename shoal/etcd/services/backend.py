@@ -38,7 +38,7 @@ QUOTA: Final = 2 << 30
 #: Seconds between two comparisons of the size with the quota.
 QUOTA_INTERVAL: Final = 0.5
 
-#: Requests that are refused when there is no space.
+#: Requests that are rejected when the quota is exceeded.
 _GROWING: Final = ("Put", "Txn", "LeaseGrant", f"{LARGE}Put", f"{LARGE}Txn")
 
 _HEADER_TAG: Final = b"\x0a"

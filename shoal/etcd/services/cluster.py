@@ -23,10 +23,10 @@ from shoal.etcd.web.calls import Caller, Method
 
 LOGGER = logging.getLogger("shoal.etcd")
 
-#: Seconds between two looks for dead servers that were removed.
+#: Seconds between two checks for dead servers that were removed.
 REMOVAL = 1.0
 
-#: Seconds in which a learner that is promoted gets its vote, and between two looks whether it has.
+#: Seconds to wait for a promoted learner to become a voter, and between two checks of that.
 PROMOTION, PAUSE = 3.0, 0.05
 
 #: The part of the leader's log that a learner must have to be promoted; as etcd's.

@@ -18,7 +18,8 @@ from shoal.etcd.web.calls import Caller
 #: Seconds between two compactions that keep a number of revisions.
 INTERVAL: Final = 300.0
 
-#: The most seconds between two that keep a time, and the parts in which it is measured.
+#: For periodic compaction: the maximum seconds between two runs, and the number of steps
+#: into which the retention time is divided.
 INTERVAL_MAX, PARTS = 3600.0, 10
 
 

@@ -19,7 +19,7 @@ from shoal.etcd.web.calls import Caller, Exchange, Method
 #: Bytes of a snapshot in one message.
 SNAPSHOT_PART: Final = 64 << 10
 
-#: Seconds between two looks whether the state is written.
+#: Seconds between two checks of whether the state has been written.
 PAUSE: Final = 0.05
 
 

@@ -21,7 +21,7 @@ from shoal.etcd.state.permissions import READ
 from shoal.etcd.web.calls import Caller, Exchange, Method
 from shoal.etcd_api.translation import key_value
 
-#: Seconds that a lease lasts if the client brings none.
+#: The TTL in seconds of the lease that is granted if the client provides none.
 TTL: Final = 60
 
 _CREATED: Final = {"sort_target": "CREATE"}

@@ -21,7 +21,7 @@ from shoal.etcd.state.replica import CHANGES, READS
 from shoal.etcd.state.users import refused
 from shoal.etcd.web.calls import Caller, Method
 
-#: What bcrypt takes of a password.
+#: The maximum password length that bcrypt uses, in bytes.
 _PASSWORD_BYTES: Final = 72
 
 

@@ -22,7 +22,7 @@ from shoal.etcd.snapshots.bolt_pages import (
     checksum,
 )
 
-#: Where the second copy of the metadata may be, as pages have the size of the machine's.
+#: The possible offsets of the second meta page, because the page size depends on the host.
 _PAGE_SIZES: Final = (4096, 8192, 16_384, 65_536)
 
 #: Levels of a tree: far more than any has.

@@ -30,7 +30,7 @@ NAME: Final = "restore"
 #: Precedes the checksum at the end of the file. Earlier releases wrote neither.
 _TRAILER: Final = b"\nsha256:"
 
-#: Seconds between two looks whether the leader has restored the state.
+#: Seconds between two checks of whether the leader has restored the state.
 PAUSE: Final = 0.05
 
 

@@ -17,7 +17,7 @@ from shoal.etcd.state.users import refused
 
 _ACTIVATE, _DEACTIVATE = 1, 2
 
-#: The version of the cluster, and the one before, to which it might go back.
+#: The cluster version, and the previous version, which is the only downgrade target.
 CLUSTER_VERSION: Final = "3.5.0"
 _EARLIER: Final = re.compile(r"3\.4(\.\d+)?")
 _VERSION: Final = re.compile(r"\d+\.\d+(\.\d+)?")

@@ -146,7 +146,7 @@ CHANGES: Final[Operations] = {
     "LeaseTimeToLive": (pb.LeaseTimeToLiveRequest, rules.lease_time_to_live, _lease_time_to_live),
 }
 
-#: Those that read.
+#: The read-only requests.
 READS: Final[Operations] = {
     "Range": (pb.RangeRequest, rules.range_, _range),
     "ReadTxn": (pb.TxnRequest, rules.txn, _read_txn),

@@ -12,10 +12,10 @@ from attrs import frozen
 
 READ, WRITE, READ_AND_WRITE = range(3)
 
-#: The end of a range that has none.
+#: The range end that means no upper bound.
 NO_END: Final = b"\0"
 
-#: The first key, and the first beyond; None for no end.
+#: The first key, and the exclusive end; None for no upper bound.
 Interval: TypeAlias = tuple[bytes, bytes | None]
 
 

@@ -13,7 +13,7 @@ from kvstore.dialects.etcd.keys import lease_of, to_bytes
 from kvstore.entry import KEY, LOCK_AND_TTL, MOD_REVISION, OWNER, VALUE, Entry, Record
 from shoal.etcd.messages import pb
 
-#: Bytes that are kept at most.
+#: The maximum size of the cache in bytes.
 SIZE_MAX: Final = 16 << 20
 
 # The memory overhead of a cached record, in bytes.

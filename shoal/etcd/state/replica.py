@@ -17,7 +17,7 @@ from shoal.etcd.state.state import Operations, State
 from shoal.frontend.replica import FrontendReplica
 from shoal.node.state.replica import CannotRestore
 
-#: The requests that stand in the log, and those that one server answers.
+#: The requests that go through the log, and the requests that one server serves.
 CHANGES: Final[Operations] = {
     **operations.CHANGES,
     **user_operations.CHANGES,

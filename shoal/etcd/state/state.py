@@ -110,14 +110,15 @@ class State:
         self.etcd.replace_store(store)
 
 
-#: The revision, and the answer without its header, which may be encoded; None if that is all of it.
+#: The revision, and the response without its header (possibly encoded); None for a header
+#: only.
 Outcome: TypeAlias = tuple[int, Any]
 
 #: Runs a request, given the client's message and the time of its entry.
 Operation: TypeAlias = Callable[[State, Any, int], Outcome]
 
-#: Refuses a request to those who may not make it, given the name of the user.
+#: Rejects a request that the named user may not make.
 Rule: TypeAlias = Callable[[State, str, Any], None]
 
-#: By the name of a method: the class of its message, who may call it, and what it does.
+#: By method name: the message class, the authorisation rule, and the operation.
 Operations: TypeAlias = dict[str, tuple[Any, Rule, Operation]]

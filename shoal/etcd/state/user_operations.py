@@ -87,7 +87,7 @@ CHANGES: Final[Operations] = {
     method: (_kind(method), rules.root, _change(change)) for method, change in _CHANGES.items()
 }
 
-#: Those that read.
+#: The read-only requests.
 READS: Final[Operations] = {
     "AuthStatus": (pb.AuthStatusRequest, rules.anybody, _read(_status)),
     "UserGet": (

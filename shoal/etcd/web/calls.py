@@ -204,7 +204,7 @@ class Call:
             self._fail(error)
         elif isinstance(error, ShoalError):  # the server is stopping
             self._fail(EtcdError(Code.UNAVAILABLE, "etcdserver: server stopped"))
-        else:  # a fault of ours ends this call only
+        else:  # a server bug fails this call only
             LOGGER.error("%s failed", self.method.path, exc_info=error)
             self._fail(EtcdError(Code.INTERNAL, "internal error"))
 

@@ -20,7 +20,7 @@ from shoal.etcd.web.calls import Caller, Method
 from shoal.etcd.web.json_requests import parse, split_objects
 from shoal.etcd.web.origins import cors_headers
 
-#: The path of each method, behind that of the version.
+#: The path of each method, after the version prefix.
 _PATHS: Final = """
 kv/range KV/Range
 kv/put KV/Put

@@ -16,7 +16,7 @@ from shoal.etcd.settings import Settings
 from shoal.etcd.web.calls import Calls, Method, Telemetry
 from shoal.etcd.web.keepalive import KeepaliveMonitor
 
-#: Seconds that connections get to end when the server stops.
+#: The grace period in seconds for connections to close when the server stops.
 FAREWELL: Final = 0.2
 
 

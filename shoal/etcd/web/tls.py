@@ -64,6 +64,6 @@ def _build(settings: Settings) -> ssl.SSLContext:
             flag, file = "client-crl-file", settings.client_crl_file
             context.load_verify_locations(file)
             context.verify_flags |= ssl.VerifyFlags.VERIFY_CRL_CHECK_LEAF
-    except OSError as error:  # an `SSLError` is one
+    except OSError as error:  # includes `SSLError`
         raise CannotStart(f"can't use --{flag} {file}: {error.strerror or error}") from error
     return context

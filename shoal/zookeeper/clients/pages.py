@@ -121,7 +121,7 @@ _PAGES: Final[dict[str, Callable[[Figures], dict[str, Any]]]] = {
     "watches_by_path": lambda figures: {"path_to_session_ids": figures.sessions.watchers()},
 }
 
-#: What is answered without a leader, too.
+#: The commands that are also served without a leader.
 _ALWAYS: Final = frozenset({"configuration", "environment", "ruok"})
 
 #: The four letters of some commands.

@@ -30,7 +30,8 @@ from shoal.zookeeper.wire.jute import (
 )
 from shoal.zookeeper.wire.requests import LAST_PART, Op, pack_part, read_parts
 
-#: The most bytes that several reads may answer together: a client may ask for a large node in each.
+#: The maximum total response size of a multi-read: each of its reads may return a large
+#: node.
 ANSWER_MAX: Final = 64 << 20
 
 

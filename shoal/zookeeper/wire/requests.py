@@ -76,7 +76,7 @@ CREATES: Final = frozenset({Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREAT
 CHANGES: Final = CREATES | {Op.DELETE, Op.SET_DATA, Op.SET_ACL, Op.MULTI}
 
 
-#: Reads of one node, for which what is no path is just not there.
+#: Reads of one node, which treat an invalid path as a missing node.
 NODE_READS: Final = frozenset(
     {Op.EXISTS, Op.GET_DATA, Op.GET_CHILDREN, Op.GET_CHILDREN2, Op.GET_ACL}
 )
@@ -93,7 +93,7 @@ class Entry:
 
 Acl: TypeAlias = tuple[Entry, ...]
 
-#: What nodes have that anybody may use.
+#: The open ACL, which grants everything to everyone.
 OPEN: Final[Acl] = (Entry(31, "world", "anyone"),)
 
 
@@ -163,5 +163,5 @@ def pack_part(op: int, answer: bytes | ErrorResult) -> bytes:
     return pack_int(op) + b"\0" + pack_int(0) + answer
 
 
-#: What stands behind several answers.
+#: The marker at the end of a multi response.
 LAST_PART: Final = pack_int(-1) + b"\1" + pack_int(-1)

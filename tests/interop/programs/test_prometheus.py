@@ -151,7 +151,7 @@ SERIES = {
 
 
 @pytest.mark.parametrize("alert", SERIES)
-def test_an_alert_goes_off_for_nodes_and_agents_and_not_without_cause(
+def test_alerts_fire_for_nodes_and_agents_without_false_positives(
     alert: str, tmp_path: Path
 ) -> None:
     promtool = find("promtool", "apt-get install prometheus")

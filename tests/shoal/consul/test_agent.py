@@ -141,7 +141,7 @@ def test_a_reload_leaves_results_maintenance_and_checks_by_http_as_they_are(
 
 
 @pytest.mark.slow
-def test_a_watch_runs_its_command_at_each_change_until_files_say_otherwise(tmp_path: Path) -> None:
+def test_a_watch_runs_its_command_on_each_change_until_it_is_reconfigured(tmp_path: Path) -> None:
     seen = tmp_path / "seen"
     by_shell = {"type": "key", "key": "a", "handler": f"cat >> {seen}; echo $CONSUL_INDEX >&2"}
     directly = {"type": "keyprefix", "prefix": "b", "args": ["cp", "/dev/stdin", f"{seen}2"]}
@@ -233,7 +233,7 @@ def test_a_reload_takes_only_the_tokens_that_the_files_change(tmp_path: Path) ->
     with_agent(read, then)
 
 
-def test_a_file_that_makes_no_sense_changes_nothing(tmp_path: Path) -> None:
+def test_an_invalid_file_changes_nothing(tmp_path: Path) -> None:
     async def then(agent: ServingAgent) -> None:
         configured(tmp_path, services=[{"name": "new"}, {"name": "new2", "check": {"ttl": "-1s"}}])
         with pytest.raises(ConfigurationError):
@@ -293,7 +293,7 @@ def test_a_result_that_comes_while_the_earlier_one_is_written_is_written_as_well
 
 
 @pytest.mark.parametrize("outlives", [True, False])
-def test_a_token_that_is_set_by_http_outlives_a_restart_if_files_say_so(
+def test_a_token_set_over_http_survives_a_restart_with_token_persistence(
     tmp_path: Path, outlives: bool
 ) -> None:
     acl = {"enabled": True, "enable_token_persistence": outlives, "tokens": {"replication": "old"}}
@@ -436,7 +436,7 @@ async def _has(agent: ServingAgent, check_id: str, expected: tuple[str, str]) ->
 
 
 @pytest.mark.slow
-def test_a_member_whose_tags_make_no_sense_is_a_node_like_others(tmp_path: Path) -> None:
+def test_a_member_with_invalid_tags_is_registered_as_an_ordinary_node(tmp_path: Path) -> None:
     tags = {"role": "consul", "dc": "dc1", "port": "what?", "wan_join_port": "what?"}
 
     async def then(agent: ServingAgent) -> None:
@@ -448,7 +448,7 @@ def test_a_member_whose_tags_make_no_sense_is_a_node_like_others(tmp_path: Path)
 
 
 @pytest.mark.slow
-def test_a_member_that_the_catalog_refuses_holds_up_no_others(tmp_path: Path) -> None:
+def test_a_member_that_the_catalog_rejects_does_not_block_others(tmp_path: Path) -> None:
     tags = {"role": "node", "dc": "dc1"}
 
     async def then(agent: ServingAgent) -> None:
@@ -559,7 +559,7 @@ def test_names_and_connections_follow_files_that_are_read_again(tmp_path: Path) 
     with_agent(configured(tmp_path, dns_config={"node_ttl": "5s"}), then)
 
 
-def test_a_service_that_the_catalog_refuses_holds_up_no_others(tmp_path: Path) -> None:
+def test_a_service_that_the_catalog_rejects_does_not_block_others(tmp_path: Path) -> None:
     async def then(agent: ServingAgent) -> None:
         register(agent, Name="x" * 70_000)
         register(agent, Name="web")
@@ -572,7 +572,7 @@ def test_a_service_that_the_catalog_refuses_holds_up_no_others(tmp_path: Path) -
     ("told", "payload"),
     [({"p": b"\xff"}, b"\xff"), ({}, None), ({"p": 7}, "refused"), ({"v": [1]}, "refused")],
 )
-def test_an_event_of_others_is_taken_as_it_was_meant_or_not_at_all(
+def test_a_foreign_event_is_decoded_correctly_or_dropped(
     told: dict[str, Any], payload: bytes | str | None
 ) -> None:
     data = msgpack.packb({"ID": "1", "n": "deploy"} | told, use_bin_type=False)

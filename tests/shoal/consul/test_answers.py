@@ -151,9 +151,7 @@ def test_deregistration_accepts_the_obsolete_address_field(ask: Client) -> None:
     ],
     ids=str,
 )
-def test_weights_that_dns_cannot_have_are_one(
-    ask: Client, given: Any, kept: tuple[int, int]
-) -> None:
+def test_invalid_dns_weights_default_to_one(ask: Client, given: Any, kept: tuple[int, int]) -> None:
     ask("PUT", "/v1/catalog/register", NODE | {"Service": {"Service": "w", "Weights": given}})
     _, (found,) = ask("GET", "/v1/catalog/service/w")
 
@@ -184,7 +182,7 @@ def test_a_service_has_the_same_limits_in_the_catalog_and_at_an_agent(
     assert (status, "Couldn't load metadata pair" in told) == (400, True)
 
 
-def test_what_is_not_there_cannot_be_deleted_at_an_index(ask: Client) -> None:
+def test_a_missing_record_cannot_be_deleted_with_cas(ask: Client) -> None:
     operation = {"Node": {"Verb": "delete-cas", "Node": {"Node": "none"}}}
 
     status, told = ask("PUT", "/v1/txn", [operation])
@@ -234,7 +232,7 @@ def test_names_of_queries_differ_by_more_than_case(ask: Client) -> None:
     assert (status, "aliases an existing query name" in told) == (500, True)
 
 
-def test_a_template_has_to_end_what_it_begins(ask: Client) -> None:
+def test_an_unterminated_template_is_rejected(ask: Client) -> None:
     query = {"Name": "open-", "Template": {"Type": "name_prefix_match"}}
 
     status, told = ask("POST", "/v1/query", query | {"Service": {"Service": "${name.full"}})
@@ -312,7 +310,7 @@ def test_service_mesh_configuration_writes_are_rejected(ask: Client, path: str) 
     assert ask("PUT", path, {"Kind": "service-defaults", "Name": "web"})[0] in {401, 404}
 
 
-def test_a_wait_of_less_than_nothing_is_as_long_as_any() -> None:
+def test_a_negative_wait_uses_the_default() -> None:
     reading = request.Request(method="GET", path="", options={"wait": ["-1s"]}).reading()
     assert reading.wait == request.WAIT
 

@@ -105,7 +105,7 @@ def test_tags_and_meta_narrow_what_is_found() -> None:
     assert found([], {"rack": "2"}) == ["n2"]
 
 
-def test_a_node_takes_all_that_it_has_along() -> None:
+def test_deleting_a_node_deletes_its_dependent_records() -> None:
     state = State()
     register(state, "n1", **web())
     begin(state)
@@ -185,7 +185,7 @@ def test_a_plain_write_on_a_locked_key_forgets_how_often_it_was_locked() -> None
     assert entry["ModifyIndex"] > before["ModifyIndex"]
 
 
-def test_what_gossip_says_is_a_check_of_the_node() -> None:
+def test_gossip_status_is_recorded_as_a_node_check() -> None:
     state = State()
     node: dict[str, Any] = {"ID": "", "Node": "n1", "Address": "1.1.1.1", "Datacenter": "dc1"}
     node |= {"TaggedAddresses": None, "Meta": None}

@@ -77,7 +77,7 @@ def reply(status: str, body: bytes = b"", *headers: str) -> bytes:
 # --- rules
 
 
-def test_the_first_result_counts_and_later_ones_have_to_come_in_a_row() -> None:
+def test_the_first_result_applies_immediately_and_later_changes_need_a_streak() -> None:
     streak = Streak(successes_needed=2, failures_needed=3)
 
     statuses = ["critical", "passing", "passing", "critical", "critical", "passing", "critical"]
@@ -95,7 +95,7 @@ def test_of_a_long_output_the_end_is_kept() -> None:
     assert tail.report == "Captured 4 of 7 bytes\n...\ndefg"
 
 
-def test_an_alias_is_as_well_as_the_worst_of_what_it_stands_for() -> None:
+def test_an_alias_has_the_worst_status_of_its_target_checks() -> None:
     fine = {"Name": "a", "Status": "passing", "Output": ""}
     worse = {"Name": "b", "Status": "warning", "Output": "hot"}
 
@@ -138,7 +138,7 @@ def test_the_status_of_http_is_the_state(status: str, state: str) -> None:
     run(_http(status, state))
 
 
-def test_a_request_has_what_its_definition_wants() -> None:
+def test_an_http_check_request_matches_its_definition() -> None:
     heard = []
 
     def respond(line: str, rest: bytes) -> bytes:
@@ -228,7 +228,7 @@ def test_only_the_server_that_a_check_names_gets_its_credentials() -> None:
 
 
 @pytest.mark.parametrize(("answer", "told"), [(b"", "EOF"), (b"garbage\r\n\r\n", "status line")])
-def test_no_answer_is_critical_and_says_why(answer: bytes, told: str) -> None:
+def test_no_response_is_critical_with_the_reason(answer: bytes, told: str) -> None:
     async def test() -> None:
         async with serving(lambda *_: answer) as place:
             result = await http.run({"HTTP": f"http://{place}/"})
@@ -247,7 +247,7 @@ def test_a_check_that_times_out_is_critical() -> None:
     assert "deadline exceeded" in result.output
 
 
-def test_what_speaks_another_protocol_from_now_on_has_answered() -> None:
+def test_a_protocol_switch_counts_as_a_response() -> None:
     answer = b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\nConnection: upgrade\r\n\r\n"
 
     async def test() -> None:
@@ -294,7 +294,7 @@ def health() -> Iterator[str]:
         ("/missing", "critical", "rpc error: code = NotFound desc = no sérvice"),
     ],
 )
-def test_a_service_is_asked_by_grpc_how_it_is(
+def test_a_grpc_check_queries_the_health_of_a_service(
     health: str, service: str, status: str, output: str
 ) -> None:
     asked = health + service

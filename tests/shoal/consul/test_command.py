@@ -107,7 +107,7 @@ def test_a_binary_value_is_returned_unchanged(shell: Shell, tmp_path: Path) -> N
     assert shell._capture.readouterr().out == value + b"\n"
 
 
-def test_a_write_on_a_condition_that_fails_ends_with_one(shell: Shell) -> None:
+def test_a_failed_conditional_write_exits_with_code_one(shell: Shell) -> None:
     shell("kv", "put", "once", "1")
 
     code, _, told = shell("kv", "put", "-cas", "-modify-index=0", "once", "2")
@@ -300,7 +300,7 @@ def test_a_command_runs_on_the_nodes_that_allow_it(shell: Shell) -> None:
     assert shell("kv", "get", "-keys", "_rexec")[1] == ""
 
 
-def test_a_watch_without_a_command_prints_what_there_is(shell: Shell) -> None:
+def test_a_watch_without_a_command_prints_the_current_state(shell: Shell) -> None:
     assert shell("watch", "-type=services")[1] == '{\n    "consul": []\n}\n'
     assert shell("watch", "-type=odd") == (1, "", "Unsupported watch type: odd\n")
 
@@ -364,7 +364,7 @@ def test_an_agent_that_is_not_there_is_named(shell: Shell) -> None:
     assert told.endswith("dial tcp 127.0.0.1:1: connect: connection refused\n")
 
 
-def test_an_unknown_command_or_option_says_what_there_is(shell: Shell) -> None:
+def test_an_unknown_command_or_option_lists_the_valid_ones(shell: Shell) -> None:
     code, _, told = shell("nonsense")
     assert (code, "    kv " in told) == (127, True)
     code, _, told = shell("kv", "put", "-odd", "a", "b")

@@ -27,7 +27,7 @@ def read(tmp_path: Path, *files: tuple[str, str], options: str = "") -> Settings
     return read_command_line(["-data-dir", "d", "-config-dir", str(directory), *options.split()])
 
 
-def test_both_languages_say_the_same(tmp_path: Path) -> None:
+def test_hcl_and_json_give_the_same_settings(tmp_path: Path) -> None:
     as_json = '{"ports": {"http": 1}, "node_name": "n", "service": {"name": "a", "port": 2}}'
     as_hcl = 'ports { http = 1 } node_name = "n" service { name = "a" port = 2 }'
     (tmp_path / "1").mkdir()
@@ -94,7 +94,7 @@ def test_a_check_within_a_service_may_say_whose_it_is(tmp_path: Path) -> None:
     assert check.keys() == {"TTL"}  # the service's own count
 
 
-def test_a_single_server_may_say_so_twice(tmp_path: Path) -> None:
+def test_bootstrap_may_be_combined_with_bootstrap_expect_one(tmp_path: Path) -> None:
     text = "server = true bootstrap = true bootstrap_expect = 1"
 
     assert read(tmp_path, ("a.hcl", text)).bootstrap_expect == 1
@@ -104,7 +104,7 @@ def test_an_empty_join_address_from_an_unset_variable_is_ignored(tmp_path: Path)
     assert read(tmp_path, ("a.json", '{"retry_join": ["", "b"]}')).retry_join == ("b",)
 
 
-def test_access_is_controlled_as_it_was_written_before(tmp_path: Path) -> None:
+def test_legacy_acl_settings_are_supported(tmp_path: Path) -> None:
     old = '{"acl_datacenter": "dc1", "acl_default_policy": "deny", "acl_master_token": "m"}'
 
     settings = read(tmp_path, ("a.json", old), ("b.json", '{"acl_token": "t"}'))
@@ -251,7 +251,9 @@ def assert_counts(tmp_path: Path, name: str, content: dict[str, Any], *flags: st
 
 
 @pytest.mark.parametrize("promise", ["auto_encrypt.tls", "auto_config.enabled"])
-def test_a_promise_is_refused_unless_something_else_keeps_it(tmp_path: Path, promise: str) -> None:
+def test_a_security_setting_is_rejected_unless_its_protection_is_provided(
+    tmp_path: Path, promise: str
+) -> None:
     group, _, field = promise.partition(".")
     file = tmp_path / "a.json"
     file.write_text(json.dumps({group: {field: True}}))
@@ -288,7 +290,7 @@ def test_the_limit_of_values_holds_in_transactions_too(
     assert (settings.kv_max_value_size, settings.request_size_max) == expected
 
 
-def test_limits_beyond_what_servers_exchange_are_named(tmp_path: Path) -> None:
+def test_limits_above_the_frame_size_between_servers_are_reported(tmp_path: Path) -> None:
     settings = read(tmp_path, ("a.json", '{"limits": {"txn_max_req_len": 90000000}}'))
 
     assert settings.without_effect == ("limits.txn_max_req_len beyond 32,000,000 bytes",)

@@ -111,7 +111,7 @@ def test_a_client_asks_other_datacenters_through_its_servers(
         ["keys", "", "x", b"", True],
     ],
 )
-def test_a_server_refuses_to_pass_on_what_makes_no_sense(
+def test_a_server_does_not_relay_malformed_requests(
     pair: tuple[Server, Server], asked: object
 ) -> None:
     relay = pair[0].agent.node.relay

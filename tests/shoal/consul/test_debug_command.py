@@ -22,7 +22,7 @@ def address() -> Iterator[str]:
         yield f"{consul.host}:{consul.port}"
 
 
-def test_an_archive_has_what_the_agent_tells(
+def test_a_debug_archive_contains_the_agents_reports(
     address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(debug, "DURATION_MIN", 0)

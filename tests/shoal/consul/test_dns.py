@@ -67,7 +67,7 @@ def instance(node: str, address: str, **service: Any) -> dict[str, Any]:
         ("", Target(Kind.FOREIGN)),
     ],
 )
-def test_a_name_says_what_is_looked_for(name: str, target: Target) -> None:
+def test_a_dns_name_is_parsed_into_its_target(name: str, target: Target) -> None:
     assert read_name(name, ["consul."], is_srv=False) == target
 
 
@@ -167,7 +167,7 @@ def test_an_address_in_a_name_answers_where_its_kind_is_asked_for() -> None:
 # --- configuration
 
 
-def test_the_longest_pattern_says_how_long_an_answer_holds() -> None:
+def test_the_longest_matching_pattern_sets_the_ttl() -> None:
     config = read_dns_config("consul", {"service_ttl": {"*": "5s", "we*": "9s", "web": "1m"}})
 
     assert [config.ttl_of(name) for name in ("web", "weather", "db")] == [60, 9, 5]
@@ -209,7 +209,9 @@ MANY = Answer(
 
 
 @pytest.mark.parametrize(("edns", "least", "most"), [(None, 3, 3), (1232, 10, 30)])
-def test_an_answer_is_cut_to_what_the_asker_takes(edns: int | None, least: int, most: int) -> None:
+def test_an_answer_is_truncated_to_the_clients_size_limit(
+    edns: int | None, least: int, most: int
+) -> None:
     message = written(MANY, edns=edns)
 
     told = [record for rrset in message.answer for record in rrset]
@@ -232,7 +234,7 @@ def test_a_stream_takes_everything() -> None:
     assert sum(map(len, message.answer)) == len(message.additional) == 100
 
 
-def test_a_failure_of_other_servers_keeps_to_edns() -> None:
+def test_a_recursor_failure_response_keeps_edns() -> None:
     question = read_question(dns.message.make_query("a.example.", "A", use_edns=0).to_wire())
     assert question is not None
     failed = Answer(code="SERVFAIL", is_ours=False)
@@ -242,7 +244,7 @@ def test_a_failure_of_other_servers_keeps_to_edns() -> None:
     assert dns.message.from_wire(told).edns == 0
 
 
-def test_a_name_that_dns_has_no_room_for_is_left_out() -> None:
+def test_a_name_too_long_for_dns_is_omitted() -> None:
     answer = Answer(
         records=[Record("s.service.consul.", "SRV", 0, (1, 1, 1, f"{'x' * 64}.consul."))]
     )

@@ -131,7 +131,7 @@ def test_an_agent_whose_certificates_are_missing_does_not_start(tmp_path: Path) 
         certificates(gone, FILES | BY_KEY)
 
 
-def test_plain_connections_are_taken_where_nothing_protects(files: dict[str, Any]) -> None:
+def test_plain_connections_are_accepted_without_encryption_settings(files: dict[str, Any]) -> None:
     assert certificates(files, {}) is None
     only_https = certificates(files, FILES)
     assert only_https is not None

@@ -35,5 +35,5 @@ def test_an_error_message_cannot_forge_log_lines() -> None:
     assert all(line.startswith("  ") and line.isprintable() for line in rest)
 
 
-def test_nor_does_it_reach_a_terminal() -> None:
+def test_untrusted_text_is_escaped_for_a_terminal() -> None:
     assert columns([("Node", "ID"), (FORGED, "1")]).splitlines()[1] == f"{ESCAPED}  1"

@@ -407,7 +407,7 @@ def test_logins_do_not_flood_an_issuer_that_fails(consul: Server) -> None:
     assert asked == ["/keys"]
 
 
-def test_kubernetes_says_whose_token_it_is(
+def test_kubernetes_identifies_the_owner_of_a_token(
     consul: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

@@ -252,7 +252,7 @@ def test_gossip_does_not_listen_where_it_was_not_to() -> None:
         pytest.fail("it has started")
 
 
-def test_members_of_other_networks_take_no_part_in_gossip() -> None:
+def test_members_outside_the_allowed_networks_are_excluded_from_gossip() -> None:
     with server(node_name="a", serf_lan_allowed=("10.0.0.0/8",)) as closed, server() as other:
         host, port = closed.agent.node.address
 

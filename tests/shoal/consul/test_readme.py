@@ -30,7 +30,7 @@ def block(language: str) -> str:
     return found[1]
 
 
-def test_the_fixture_works_with_a_client_of_others(tmp_path: Path) -> None:
+def test_the_fixture_works_with_a_third_party_client(tmp_path: Path) -> None:
     (tmp_path / "test_manual.py").write_text(block("python"))
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_manual.py"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)

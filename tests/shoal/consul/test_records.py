@@ -111,7 +111,7 @@ def test_all_keys_are_the_users(state: State) -> None:
     assert state.replica.secret == SERVERS
 
 
-def test_what_is_read_stays_what_it_was_while_it_is_sent(state: State) -> None:
+def test_a_read_result_does_not_change_while_it_is_sent(state: State) -> None:
     state.write(keys.put, "a", b"1", 0, None, None, None)
 
     shown, saved = state.read(keys.tree, "").value, state.read(snapshots.save).value
@@ -124,7 +124,7 @@ def test_what_is_read_stays_what_it_was_while_it_is_sent(state: State) -> None:
     assert [(row[KEY], row[VALUE]) for row in reader.finish().records()] == [("a", b"1")]
 
 
-def test_an_agent_without_a_copy_gets_the_whole_of_what_it_reads(state: State) -> None:
+def test_an_agent_without_a_replica_receives_the_complete_result(state: State) -> None:
     state.write(keys.put, "a", b"1", 0, None, None, None)
 
     def told(name: str, *arguments: Any) -> Any:
@@ -233,7 +233,7 @@ def test_registering_a_service_requires_only_service_permission(db: State) -> No
     assert db.write(catalog.deregister, "Db1", "db", "") is True
 
 
-def test_a_name_in_other_letters_is_the_same_record(db: State) -> None:
+def test_record_names_are_case_insensitive(db: State) -> None:
     db.write(coordinates.update, "Db1", "", {"Vec": [0.0] * 8})
     allow(
         db,
@@ -307,7 +307,7 @@ def test_an_upgraded_server_lets_nothing_forbidden_into_the_log() -> None:
     assert state.replica.store.applied_index == 1
 
 
-def test_only_a_server_says_that_an_operator_allows_another_first_token(state: State) -> None:
+def test_only_a_server_can_submit_the_bootstrap_reset_index(state: State) -> None:
     state.token = ""
     state.write(tokens.bootstrap, next(_IDS), next(_IDS), 0)
     with pytest.raises(ConsulError, match="reset index: 2"):

@@ -90,7 +90,7 @@ def areas(name: str) -> list[str]:
     return sorted({each["area"] for each in scenarios if each["env"] == name})
 
 
-def test_what_may_differ_are_two_of_a_hundred_exchanges_at_most() -> None:
+def test_at_most_two_percent_of_exchanges_may_differ() -> None:
     scenarios = recording("consul")["scenarios"]
     exchanges = sum(count_exchanges(each["steps"]) for each in scenarios)
 
@@ -137,7 +137,7 @@ def older_client(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 @pytest.mark.parametrize("name", ["plain", "acl"])
 @pytest.mark.parametrize("is_older", [False, True], ids=["py-consul", "python-consul2"])
-def test_a_client_of_others_finds_all_that_it_calls(
+def test_a_third_party_client_finds_every_endpoint_it_calls(
     name: str, is_older: bool, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
     first = [request.getfixturevalue("older_client")] if is_older else []

@@ -127,7 +127,9 @@ def test_a_registration_cannot_replace_the_records_of_others(ask: Ask, web: str,
     ],
     ids=str,
 )
-def test_nor_in_a_transaction(ask: Ask, web: str, operation: Any) -> None:
+def test_a_transaction_cannot_replace_the_records_of_others(
+    ask: Ask, web: str, operation: Any
+) -> None:
     status, told = ask("PUT", "/v1/txn", [operation], web)
 
     assert (status, json.loads(told)["Errors"][0]["What"]) == (409, "Permission denied")
@@ -141,7 +143,9 @@ def test_nor_in_a_transaction(ask: Ask, web: str, operation: Any) -> None:
         ("service", {"Name": "web", "ID": "db"}),
     ],
 )
-def test_nor_at_an_agent(ask: Ask, web: str, what: str, body: Any) -> None:
+def test_an_agent_registration_cannot_replace_the_records_of_others(
+    ask: Ask, web: str, what: str, body: Any
+) -> None:
     assert ask("PUT", f"/v1/agent/{what}/register", body, web)[0] == 403
 
     assert ask("GET", "/v1/agent/checks")[1]["service:db"]["ServiceName"] == "db"
@@ -237,7 +241,7 @@ def test_an_unnamed_query_is_accessible_to_any_client_with_its_id(ask: Ask) -> N
     assert codes == [200, 200, 200]
 
 
-def test_a_token_expires_when_it_was_said(ask: Ask) -> None:
+def test_a_token_expires_at_its_expiration_time(ask: Ask) -> None:
     def made(**wanted: Any) -> Any:
         return ask("PUT", "/v1/acl/token", wanted)[1]
 
@@ -259,7 +263,7 @@ def test_a_token_for_one_datacenter_stands_for_no_service_elsewhere(ask: Ask) ->
     assert "cannot specify a list of datacenters" in told
 
 
-def test_no_token_comes_from_a_login(ask: Ask) -> None:
+def test_listing_tokens_by_an_unused_auth_method_returns_none(ask: Ask) -> None:
     assert ask("GET", "/v1/acl/tokens?authmethod=ldap") == (200, [])
 
 
@@ -297,7 +301,7 @@ def test_a_blocking_query_reveals_nothing_after_its_token_is_deleted(
     waiting.close()
 
 
-def test_nor_does_he_read_on_in_the_log(consul: Server, ask: Ask) -> None:
+def test_the_log_stream_stops_when_its_token_is_deleted(consul: Server, ask: Ask) -> None:
     accessor, secret = token(ask, 'agent_prefix "" { policy = "read" }')
     reading = HTTPConnection(consul.host, consul.port, timeout=60)
     reading.request("GET", "/v1/agent/monitor", headers={"X-Consul-Token": secret})

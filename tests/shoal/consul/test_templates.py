@@ -24,7 +24,7 @@ pytestmark = pytest.mark.real_time
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples" / "templates"
 
 
-def test_a_template_says_what_it_needs_until_it_is_known() -> None:
+def test_a_template_reports_missing_data_until_it_is_fetched() -> None:
     template = Template("{{ key('a') }}{% for each in tree('b') %}{{ each.key }}{% endfor %}", "t")
 
     first = template.render({}, {})
@@ -149,7 +149,7 @@ def test_any_service_name_works_and_the_target_file_keeps_its_mode(
     assert (target.read_text(), modes) == ("8003", [0o664])
 
 
-def test_an_answer_that_makes_no_sense_is_asked_for_again(
+def test_a_malformed_response_is_retried(
     consul: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As from a proxy that says in HTML how sorry it is."""

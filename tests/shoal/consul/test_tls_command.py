@@ -46,7 +46,7 @@ def test_an_agent_and_its_clients_trust_each_other(folder: Path) -> None:
         assert Client(target).get("/v1/status/leader")
 
 
-def test_a_certificate_has_the_names_that_it_is_asked_for(folder: Path) -> None:
+def test_a_certificate_has_the_requested_names(folder: Path) -> None:
     asked = ["-node=n1", "-dc=dc2", "-additional-dnsname=a.b", "-additional-ipaddress=10.0.0.1"]
     assert run(["tls", "cert", "create", "-server", *asked]) == 0
 

@@ -78,7 +78,7 @@ def test_garbage_ends_its_own_connection_only(consul: Server, garbage: bytes) ->
         ("/v1/agent/services?filter=Port==" + "9" * 5000, None, b"Failed to coerce value"),
     ],
 )
-def test_a_number_that_nothing_holds_is_refused_by_name(
+def test_an_out_of_range_number_is_rejected_by_name(
     consul: Server, path: str, body: bytes | None, told: bytes
 ) -> None:
     with pytest.raises(HTTPError) as refusal:
@@ -88,7 +88,7 @@ def test_a_number_that_nothing_holds_is_refused_by_name(
 
 
 @pytest.mark.slow
-def test_a_long_filter_takes_as_long_as_it_is(consul: Server) -> None:
+def test_filter_time_is_proportional_to_its_length(consul: Server) -> None:
     """A hundred thousand words: looking at the rest after each would take minutes."""
     began = time.process_time()
     with pytest.raises(HTTPError, match="HTTP Error"):
@@ -115,7 +115,7 @@ def said(consul: Server, *parts: bytes) -> bytes:
         (b"tea", 3, b"HTTP/1.1 417 Expectation Failed"),
     ],
 )
-def test_a_client_is_asked_for_the_body_that_it_holds_back(
+def test_expect_100_continue_is_honoured(
     consul: Server, expects: bytes, size: int, answers: bytes
 ) -> None:
     head = b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nExpect: %s\r\nContent-Length: %d\r\n\r\n"

@@ -52,7 +52,7 @@ def test_a_promotion_that_came_too_early_is_taken_back() -> None:
     assert not replica.may_vote("n4.1", replaces=False)
 
 
-def test_a_learner_stays_one_with_a_new_disk() -> None:
+def test_a_learner_remains_a_learner_with_a_new_disk() -> None:
     replica = with_learner()
     for raft_id in ("n4.1", "n4.2"):
         change(replica, "Enter", raftID=raft_id, peerURLs=[URL])
@@ -61,7 +61,7 @@ def test_a_learner_stays_one_with_a_new_disk() -> None:
     assert not replica.may_vote("n4.2", replaces=False)
 
 
-def test_other_servers_get_their_votes_beside_a_learner() -> None:
+def test_other_servers_become_voters_while_there_is_a_learner() -> None:
     replica = with_learner()
     change(replica, "Await", ID=5, peerURLs=["http://10.0.0.5:2380"])
     change(replica, "Enter", raftID="n5.1", peerURLs=["http://10.0.0.5:2380"])

@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 MANUAL = (Path(__file__).parents[3] / "docs/servers/etcd.md").read_text()
 
 
-def test_the_fixture_works_with_clients_of_others(tmp_path: Path) -> None:
+def test_the_fixture_works_with_third_party_clients(tmp_path: Path) -> None:
     found = re.search(r"```python\n(.*?)```", MANUAL, re.DOTALL)
     assert found is not None
     (tmp_path / "test_manual.py").write_text(found[1])

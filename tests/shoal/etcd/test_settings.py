@@ -48,7 +48,7 @@ def test_the_line_of_a_kubeadm_manifest_is_understood() -> None:
     assert found.progress_interval == 5
 
 
-def test_a_server_of_three_meets_the_two_others() -> None:
+def test_a_server_joins_the_two_other_initial_members() -> None:
     found = settings("-name b -initial-cluster a=http://h1:1,b=http://h2:2,c=http://h3:3")
 
     assert (found.peers, found.founders) == (["h1:1", "h3:3"], 3)
@@ -99,7 +99,7 @@ cipher-suites: [
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_file_counts_however_it_was_saved(tmp_path: Path, encoding: str) -> None:
+def test_a_configuration_file_is_read_however_it_was_saved(tmp_path: Path, encoding: str) -> None:
     file = tmp_path / "etcd.conf.yml"
     file.write_bytes(FILE.replace("\n", "\r\n").encode(encoding))
 
@@ -114,7 +114,7 @@ def test_an_empty_variable_is_not_set() -> None:
     assert settings(ETCD_INITIAL_CLUSTER_STATE="", ETCD_SNAPSHOT_COUNT="").is_new
 
 
-def test_variables_that_mean_nothing_are_found() -> None:
+def test_unknown_environment_variables_are_reported() -> None:
     environment = {
         "ETCD_NAME": "n1",
         "ETCD_CONFIG_FILE": "etcd.yml",
@@ -131,7 +131,7 @@ def test_variables_that_mean_nothing_are_found() -> None:
     "switch",
     ["--experimental-initial-corrupt-check", "--pre-vote", "--experimental-enable-v2v3 /v2"],
 )
-def test_a_switch_stands_alone_and_others_take_the_next_word(switch: str) -> None:
+def test_a_boolean_flag_takes_no_value_and_other_flags_take_the_next_word(switch: str) -> None:
     assert settings(f"{switch} --name n1").name == "n1"
 
 

@@ -22,7 +22,7 @@ from tests.shoal.etcd.client import Client
 pytestmark = pytest.mark.real_time
 
 
-def test_beyond_the_quota_only_what_makes_room_is_allowed() -> None:
+def test_beyond_the_quota_only_requests_that_free_space_are_allowed() -> None:
     with shoal.etcd.server(quota_backend_bytes=100_000) as etcd:
         client = Client(etcd)
         client("KV/Put", key=b"a", value=b"." * 90_000)

@@ -150,7 +150,7 @@ def test_shrinking_the_faults_of_a_long_test_is_bounded(
 
 
 @pytest.mark.slow
-def test_each_run_of_a_test_has_faults_of_its_own() -> None:
+def test_each_run_of_a_test_has_different_faults() -> None:
     async def program() -> None:
         """Do nothing."""
 

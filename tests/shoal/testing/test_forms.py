@@ -49,7 +49,7 @@ async def test_the_first_parameter_is_the_cluster_if_none_has_its_name(
 
 @pytest.mark.slow
 @faults(seeds=12)  # some of them side by side
-async def test_each_run_has_an_own_folder(cluster: Cluster, tmp_path: Path) -> None:
+async def test_each_run_has_its_own_directory(cluster: Cluster, tmp_path: Path) -> None:
     await cluster.run(program, virtual_minutes=0.1)
     (tmp_path / "left").mkdir()
 

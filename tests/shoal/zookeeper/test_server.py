@@ -113,7 +113,7 @@ def test_an_event_comes_before_the_change_that_caused_it_is_seen(connect: Client
         wait_for(lambda number=number: len(events) == number)
 
 
-def test_what_belongs_to_a_session_ends_with_it_or_with_its_time(
+def test_ephemeral_and_ttl_nodes_expire_with_their_session_or_ttl(
     server: RunningServer, connect: Clients
 ) -> None:
     client, other = connect(), connect()
@@ -163,7 +163,7 @@ def test_acls_deny_what_they_do_not_allow(connect: Clients) -> None:
         stranger.create("/other", acl=[make_acl("auth", "", all=True)])
 
 
-def test_a_list_goes_with_its_node(connect: Clients) -> None:
+def test_an_acl_is_deleted_with_its_node(connect: Clients) -> None:
     owner, stranger = connect(auth_data=[("digest", "owner:secret")]), connect()
     owner.create("/again", acl=[make_digest_acl("owner", "secret", all=True)])
     owner.delete("/again")

@@ -22,7 +22,8 @@ from shoal.consul.command.line import Line
 
 Run: TypeAlias = Callable[[Line], int]
 
-#: For each kind, how one record is printed, one of a list, and what stands between these.
+#: For each kind: the formatter for one record, the formatter for a list item, and the
+#: separator.
 _DESCRIBE: Final[dict[str, tuple[Describe, Describe, str]]] = {
     "auth-method": (describe_method, listed(describe_method), "\n"),
     "binding-rule": (describe_rule, listed(describe_rule), "\n"),
