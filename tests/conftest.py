@@ -1,7 +1,7 @@
-"""What every test may ask for: hypothesis profiles, seeds, rewriting of transcripts.
+"""Shared test options and fixtures: Hypothesis profiles, seeds, rewriting of transcripts.
 
-Hypothesis loads a profile of its own named `ci` where `CI` is set; ours replaces it, because
-this file is read later. `--hypothesis-profile` on the command line wins over both.
+Hypothesis loads a built-in profile named `ci` where `CI` is set; ours replaces it, because this
+file is read later. `--hypothesis-profile` on the command line wins over both.
 """
 
 import argparse
@@ -123,13 +123,13 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 
 def is_short(config: pytest.Config) -> bool:
-    """Whether nobody said which tests to run: then those that take long are left out."""
+    """Whether no tests were selected explicitly, in which case slow tests are left out."""
     chosen = config.option.markexpr or config.option.keyword or config.getoption("--all")
     return not chosen and config.args_source is pytest.Config.ArgsSource.TESTPATHS
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Try claims about any input with few where nobody said which tests to run."""
+    """Use few Hypothesis examples when no tests were selected explicitly."""
     if is_short(config):
         settings.load_profile("few")
 
@@ -147,7 +147,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave out what takes long, unless it is asked for."""
+    """Deselect slow tests, unless they were requested."""
     if is_short(config):
         items[:] = [item for item in items if is_default(item)]
 
@@ -188,5 +188,5 @@ def repeat_command(nodeid: str, seed: int) -> str:
 
 @pytest.fixture
 def rewrite(request: pytest.FixtureRequest) -> bool:
-    """Whether transcripts are to be written anew (`--rewrite`)."""
+    """Whether transcripts are to be regenerated (`--rewrite`)."""
     return bool(request.config.getoption("--rewrite"))

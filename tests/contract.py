@@ -1,4 +1,4 @@
-"""The contract as executable rules: one battery for every machine.
+"""The state machine contract as executable checks, shared by all state machines.
 
 What it owns: the `Machine` protocol, logs of inputs (`Call`), their replay (`Battery.trace`), one
 checker for each rule that can be seen from outside, and the run under several hash seeds.
@@ -152,8 +152,8 @@ class Battery:
         queries: Arguments for the queries that need some, by name. Queries without arguments and
             properties are found without help.
         misuse: Calls that are refused at any time, in any state.
-        ending: The command that ends the machine, at once or after some timeouts (C17).
-        revives: Commands that are legal after the end and begin anew.
+        ending: The command that ends the state machine, immediately or after some timeouts (C17).
+        revives: Commands that are legal after the end and restart the state machine.
         outputs_max: Most outputs that one input may cause (C15).
         renders: Whether outputs are built when they are popped, from the state of that moment
             ("Batching under C2"); late polls may then see fewer.
@@ -223,7 +223,7 @@ class Run:
             self.expire()
 
     def expire(self) -> None:
-        """Let the next deadline come: on the dot (C6), or at once where it has passed (C7)."""
+        """Advance exactly to the next deadline (C6), or fire it now if it has passed (C7)."""
         at = self.deadline()
         assert at is not None
         if at < self.clock:
@@ -360,7 +360,7 @@ def check_shape(battery: Battery) -> None:
 
 
 def check_queries_are_pure(battery: Battery, log: Sequence[Call], expected: list[Step]) -> None:
-    """C1: queries draw no randomness, change nothing and can be asked twice."""
+    """C1: queries use no randomness, change nothing and can be repeated."""
     run = Run(battery)
     for each in log:
         run.step(each)
@@ -375,7 +375,7 @@ def check_queries_are_pure(battery: Battery, log: Sequence[Call], expected: list
 
 
 def check_polls_only_pop(battery: Battery, log: Sequence[Call], expected: list[Step]) -> None:
-    """C2, C3: whether outputs are polled at once, one by one or at the end does not matter."""
+    """C2, C3: whether outputs are polled immediately, one by one or at the end does not matter."""
     eager = Run(battery)
     eager.replay(log)
     eager.fire(ROUNDS)
@@ -550,7 +550,7 @@ def takes_now(method: Callable[..., object]) -> bool:
 
 
 def queries(battery: Battery, machine: Machine) -> Iterator[tuple[str, Callable[[], object]]]:
-    """Yield every query of a machine, ready to be asked."""
+    """Yield every query of a state machine, ready to be called."""
     for name, method in public_methods(machine):
         if not takes_now(method):
             yield name, functools.partial(method, *battery.queries.get(name, ()))
@@ -561,7 +561,7 @@ def queries(battery: Battery, machine: Machine) -> Iterator[tuple[str, Callable[
 
 
 def answer(ask: Callable[[], object], battery: Battery) -> str:
-    """Ask a query and describe its answer, without the addresses of objects."""
+    """Call a query and describe its result, without object addresses."""
     refusals: tuple[type[Exception], ...] = (LookupError, ValueError, *battery.refusals)
     try:
         result = ask()

@@ -1,4 +1,4 @@
-"""The options that every test shares do what they say; each is tried on a suite of its own."""
+"""The shared test options work; each is tested on a separate small suite."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The battery catches each broken rule: toy machines with one planted fault each.
+"""The contract checks detect each broken rule: toy state machines with one planted fault each.
 
 `Beacon` keeps the contract: it beats to its peers with jitter, answers pings, forgets silent
 peers and can be stopped. Each `Broken...` machine differs from it in one place.
@@ -280,7 +280,7 @@ class PollRaises(Beacon):
 
 
 class PollDecides(Beacon):
-    """A peer counts as heard when the answer to it is fetched."""
+    """A peer counts as active only when the response to it is polled."""
 
     def poll(self) -> Output | None:
         output = super().poll()
@@ -563,7 +563,7 @@ class BeginsAnew(Beacon):
         return super().watch(peer, now, eager=eager)
 
 
-def test_a_command_may_begin_anew_after_the_end_if_the_battery_is_told() -> None:
+def test_a_command_may_begin_again_after_the_end_if_the_battery_is_told() -> None:
     Battery(
         make=BeginsAnew,
         queries={"silence": ("a",)},

@@ -1,4 +1,4 @@
-"""Packages load what they offer when it is first used, and nothing shows that."""
+"""Packages import their names lazily, with no visible difference."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Text as people save it, in both packages that read it."""
+"""Text files with byte-order marks and other encodings, in both packages that read them."""
 
 from __future__ import annotations
 

@@ -85,7 +85,7 @@ class SerialStale(_OfCommand):
 
 @attrs.frozen
 class SerialAhead(_OfCommand):
-    """A command too far ahead of those that are unanswered; it may be proposed again later."""
+    """The serial is too far ahead of the oldest pending one; the command may be retried later."""
 
 
 @attrs.frozen

@@ -29,7 +29,7 @@ from raft.testing.disk import Disk
 
 #: Outputs that one drain may have, in addition to one for each entry delivered and each member.
 OUTPUTS_MAX = 4096
-#: One of so many messages is checked for later changes, and so many are checked at a time.
+#: Sampling interval for the check that sent messages are not modified, and its batch size.
 WATCH_EVERY = 16
 WATCHED_MAX = 64
 #: After how many steps machines check their own invariants, and leaders' views are checked.
@@ -86,16 +86,16 @@ class Invariants:
     | `log-matching` | logs with the same term at an index are the same up to there |
     | `leader-completeness` | a new leader has every entry that was ever committed |
     | `state-machine-safety` | every server applies the same entries, each once, without gaps |
-    | `monotonic` | term, commit and applied index never fall, nor the term in a crash |
+    | `monotonic` | term, commit and applied index never decrease; a crash keeps the term |
     | `committed-is-durable` | a leader commits entries of its term that a quorum has on disk |
     | `configuration-safety` | one change at a time; old and new quorums always share a server |
     | `outcomes` | an entry that was reported as lost is never committed |
-    | `reads` | a read shows all that any client knew of when it began |
-    | `progress` | a leader never believes that a follower has more than it has on disk |
-    | `outbox` | what a message claims is durable when it leaves |
-    | `mutation` | a message does not change once it has left |
+    | `reads` | a read sees every entry that a client knew of when it began |
+    | `progress` | a leader's match index never exceeds the follower's durable log |
+    | `outbox` | the state that a message reports is durable when it is sent |
+    | `mutation` | a message is not modified after it is sent |
     | `busy` | after a timeout the next deadline is later |
-    | `bounded` | no step has outputs without end |
+    | `bounded` | every step has a bounded number of outputs |
     """
 
     def __init__(self, *, every: int = EVERY) -> None:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 #: Election timeouts (their greatest values) after which a healed cluster has one leader and one
 #: log. The time for followers to catch up, a round trip and a sync for each message, is added.
 LIVENESS_TIMEOUTS = 20
-#: The most seconds that this may take in a healed cluster.
+#: The maximum time, in seconds, that this may take in a healed cluster.
 ROUND_TRIP = 0.05
 
 

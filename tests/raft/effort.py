@@ -1,4 +1,4 @@
-"""What work costs, in numbers that are the same on every machine."""
+"""Measures the cost of work in counts that are the same on every host."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads the data-driven test files of etcd-io/raft, which stay where they are.
+"""Reads the data-driven test files of etcd-io/raft, which are not part of this repository.
 
 A file is a list of cases: a line `command key=value key=(v1,v2)`, lines of input, `----`, and the
 expected output until the next blank line; `#` starts a comment.
@@ -37,7 +37,7 @@ class Case:
 
 
 def cases(folder: str, name: str) -> list[Case]:
-    """Return the cases of one file; skips the test that asks if the file is not there."""
+    """Return the cases of one file; skip the calling test if the file is absent."""
     path = FOLDER / folder / f"{name}.txt"
     if not path.exists():
         source = f"{folder}/testdata/{name}.txt of https://github.com/etcd-io/raft"

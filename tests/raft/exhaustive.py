@@ -1,12 +1,12 @@
-"""Every order of events of a small cluster: messages, disks, crashes, campaigns, each way.
+"""A model checker: every interleaving of messages, writes and crashes in a small cluster.
 
-Owns the search: breadth first, so that what it finds is as short as can be. A scope says where the
-servers begin and how much may happen; what is sent and never delivered is what is lost. Knows
-Raft's safety rules and nothing of how they are kept.
+The search is breadth-first, so counterexamples are as short as possible. A scope sets the initial
+state and bounds the events. Message loss is modelled as a message that is never delivered. The
+search checks Raft's safety properties.
 
-It is cheap because machines are deterministic: what an input does to a machine in some state is
-computed once, however many states of the whole have it there. A state of a machine is told from
-another by all that it remembers except times: nothing in a scope depends on them.
+The servers are deterministic, so the effect of an input on a server state is computed once and
+shared by all cluster states that contain it. Server states are compared on everything except times,
+on which no scope depends.
 """
 
 from __future__ import annotations
@@ -53,12 +53,12 @@ class Scope:
     Attributes:
         disks: What each server starts with, by name.
         campaigns: How often each campaigns, by name.
-        crashes: How often each crashes, by name; it comes back at once.
+        crashes: How often each server crashes, by name; it restarts immediately.
         proposals: How many commands are proposed, each to a leader.
         heartbeats: How often a leader sends a round of heartbeats.
         reads: How many reads a leader begins, at most one.
         copies: How many messages arrive twice.
-        slow: Servers whose disks take their time; the others' sync at once.
+        slow: Servers whose disk syncs are separate steps; other disks sync immediately.
         lost: Kinds of messages that never arrive.
         cut: Pairs of servers, sender first, between whom nothing arrives.
         forgetful: Whether what is of a term before its receiver's durable one never arrives
@@ -131,8 +131,8 @@ class Step:
         machine: Number of the machine's next state.
         messages: Numbers of what it sends.
         writes: Numbers of what it has written.
-        applied: The entries that it hands out.
-        reads: Indexes at which reads may go on.
+        applied: The entries that it delivers.
+        reads: Indexes at which reads may proceed.
         role: What it does then.
         term: Its term then.
         commit: Its commit index then.
@@ -268,7 +268,7 @@ def _value(found: Any, seen: dict[int, int]) -> Any:
 
 
 def _make_relative(values: dict[str, Any]) -> None:
-    """Count writes from the last one that was handed out."""
+    """Count writes from the last one that was polled."""
     last = values["_seq"]
     for name in _NUMBERS:
         number = values[name]
@@ -296,9 +296,9 @@ class State:
         writes: Of each server, what is on its way to the disk, oldest first.
         network: What was sent and not delivered, in order of numbers.
         left: What may still happen: campaigns and crashes of each, and the counts of the scope.
-        leaders: Who led each term, so far.
+        leaders: The leader of each term so far.
         committed: What was ever committed: the term of each index.
-        floor: The least index at which the read may go on; -1 if none was begun.
+        floor: The minimum valid read index; -1 if no read has begun.
     """
 
     machines: tuple[int, ...]
@@ -390,7 +390,7 @@ class Search:
                 yield from self._lead(state, at)
 
     def _deliveries(self, state: State) -> Iterator[tuple[str, State]]:
-        """Deliver each message that is under way, to be gone or to come again."""
+        """Deliver each in-flight message, with and without leaving a duplicate."""
         copies, before = len(state.left) - 1, -1
         for position, number in enumerate(state.network):
             if number == before:
@@ -428,7 +428,7 @@ class Search:
         yield self._doing, self._after(spent, at, step)
 
     def _sync(self, state: State, at: int) -> Iterator[tuple[str, State]]:
-        """Make all that a server has written durable, and tell it."""
+        """Make all that a server has written durable, and report that to it."""
         self._doing = f"{self._names[at]} syncs"
         yield self._doing, self._synced(state, at)
 
@@ -446,7 +446,7 @@ class Search:
         return disk
 
     def _crash(self, state: State, at: int) -> Iterator[tuple[str, State]]:
-        """Crash a server: any first part of its writes is kept. It starts again at once."""
+        """Crash a server, keeping any prefix of its writes, and restart it immediately."""
         name = self._names[at]
         for count in range(len(state.writes[at]) + 1):
             self._doing = f"{name} crashes, {count} of {len(state.writes[at])} writes are kept"
@@ -490,7 +490,7 @@ class Search:
         return after if is_slow or not after.writes[at] else self._synced(after, at)
 
     def _network(self, state: State, step: Step) -> tuple[int, ...]:
-        """Return what is under way after a step."""
+        """Return the messages in flight after a step."""
         scope, machines = self._scope, self._machines
         network, found = state.network, machines.messages.values
         if step.messages:

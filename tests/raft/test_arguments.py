@@ -1,4 +1,4 @@
-"""What a program gets wrong at first: each is refused by name, with what to do, before anything."""
+"""Common mistakes raise an error that names the argument and the remedy, and change nothing."""
 
 from __future__ import annotations
 
@@ -174,7 +174,7 @@ def test_a_wrong_type_is_refused_by_the_name_of_the_argument(mistake: str) -> No
         make()
 
 
-def test_who_founds_a_cluster_of_others_is_refused() -> None:
+def test_bootstrap_without_the_server_itself_is_rejected() -> None:
     server = fresh()
 
     with pytest.raises(ValueError, match="configuration must have n1 itself"):
@@ -206,7 +206,7 @@ def test_a_server_reads_as_what_it_does() -> None:
     assert repr(servers["b"]) == "<Raft b: follower of a in term 2>"
 
 
-def test_who_founds_a_cluster_twice_is_told_what_to_do_instead() -> None:
+def test_a_second_bootstrap_raises_an_error_with_the_remedy() -> None:
     server = fresh()
     server.bootstrap(voters("n1"), 0.0)
 
@@ -214,7 +214,7 @@ def test_who_founds_a_cluster_twice_is_told_what_to_do_instead() -> None:
         server.bootstrap(voters("n1"), 0.0)
 
 
-def test_who_does_not_lead_says_where_to_go() -> None:
+def test_not_leader_names_the_leader() -> None:
     servers = Servers(*THREE)
     with pytest.raises(NotLeader, match="no leader is known: wait for LeaderChanged"):
         servers["b"].propose(b"x", servers.now)

@@ -1,4 +1,4 @@
-"""What hostile or broken peers and careless callers may try: nothing raises, grows or is believed.
+"""Malicious or faulty peers and careless callers cause no crash, growth or corruption.
 
 Each test is a message or a call that was once taken wrongly.
 """
@@ -148,7 +148,7 @@ def test_recovery_leaves_a_term_to_be_elected_in() -> None:
     assert (server.role, server.term) == (Role.LEADER, TERM_MAX)
 
 
-def test_votes_of_strangers_are_rejected_and_not_kept() -> None:
+def test_votes_of_non_members_are_rejected_and_not_kept() -> None:
     server = machine(config=Config(pre_vote=False))
     server.campaign(0.0)
     persist_all(server)
@@ -216,7 +216,7 @@ def test_a_snapshot_of_an_earlier_term_than_what_is_committed_is_not_taken() -> 
     assert rejections(server) == ["unsound snapshot"]
 
 
-def test_a_snapshot_behind_which_no_entry_can_stand_is_not_taken() -> None:
+def test_a_snapshot_after_which_no_entry_can_stand_is_not_taken() -> None:
     server = machine()
     drain(server)
 

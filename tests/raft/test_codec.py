@@ -1,4 +1,4 @@
-"""Messages and entries as bytes: everything survives, nothing hostile does harm."""
+"""The codec: every value survives a round trip, and malicious input does no harm."""
 
 from __future__ import annotations
 
@@ -350,7 +350,7 @@ def test_every_term_and_index_travels(count: int) -> None:
 
 
 def peak_of(data: bytes) -> int:
-    """Return the most bytes that decoding took while it went on."""
+    """Return the peak memory use of decoding, in bytes."""
     tracemalloc.start()
     try:
         with pytest.raises(DecodeError):

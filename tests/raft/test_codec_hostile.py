@@ -1,4 +1,4 @@
-"""What peers may send instead of messages: it is refused, or harmless, and never dear."""
+"""Invalid bytes from peers are rejected or harmless, and never expensive."""
 
 from __future__ import annotations
 
@@ -122,7 +122,7 @@ def test_a_machine_takes_all_that_the_codec_lets_through(stream: list[bytes], le
 
 
 def append(lengths: bytes, blob: bytes, *marks: bytes, runs: bytes = pack_numbers((1, 1))) -> bytes:
-    """Return an encoded AppendEntries of columns that nobody packed."""
+    """Return an encoded AppendEntries with arbitrary columns."""
     kind = KINDS.index(AppendEntries)
     marks = marks or (b"",) * 4
     return bytes(msgpack.packb((1, kind, "a", "b", 1, 0, 0, 1, runs, lengths, blob, *marks, 0)))

@@ -1,4 +1,4 @@
-"""What is configured is usable, or refused with the field's name."""
+"""A `Config` is valid, or is rejected with an error that names the field."""
 
 from __future__ import annotations
 

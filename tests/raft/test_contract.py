@@ -1,4 +1,4 @@
-"""The machine under the contract's battery: absurd messages, wrong calls, odd times."""
+"""`Raft` under the contract checks: invalid messages, wrong calls, unusual times."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """etcd-raft's own cases for quorums and configuration changes, byte for byte.
 
-Their files are read where they are kept beside the repository; where they are not, these tests
-skip and say so. The cross-checks are those of etcd's runner, which prints a line only where two
-ways to compute one answer differ, so that no file shows them.
+Their files are read from outside the repository; without them, these tests are skipped with a
+reason. The cross-checks come from etcd's runner, which prints a line only when two computations
+disagree, so they do not appear in the files.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def as_numbers(text: str) -> str:
 
 
 def answers(case: Case, key: str) -> dict[str, str | None]:
-    """Return each voter's answer, in the order of the case: first half first, None if unknown."""
+    """Return each voter's vote, in the order of the case: first half first, None if unknown."""
     voters = [server(number) for number in case.arguments.get("cfg", [])]
     other = case.arguments.get("cfgj", [])
     outgoing = [] if other == ["zero"] else [server(number) for number in other]
@@ -77,7 +77,7 @@ def two_halves(case: Case) -> tuple[list[str], list[str]]:
 
 
 def other_way(match: Mapping[str, int], voters: list[str]) -> int:
-    """Return the committed index by counting, for each index, who has reached it."""
+    """Return the committed index by counting, for each index, the voters that reached it."""
     reached = [
         index
         for index in match.values()
@@ -87,7 +87,7 @@ def other_way(match: Mapping[str, int], voters: list[str]) -> int:
 
 
 def drawn(match: Mapping[str, int], voters: list[str], outgoing: list[str]) -> str:
-    """Return etcd's table of voters: each with a bar as long as the number of those behind it."""
+    """Return etcd's table of voters, each with a bar for the number of voters behind it."""
     ids = sorted({*voters, *outgoing})
     if not ids:
         return "<empty majority quorum>"

@@ -1,4 +1,4 @@
-"""Whatever happens in small clusters is safe, and the search would see it if it were not."""
+"""Exhaustive search finds small clusters safe, and detects planted violations."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_a_search_is_the_same_each_time() -> None:
     assert (first.states, first.steps) == (second.states, second.steps)
 
 
-def test_what_a_machine_is_told_twice_is_computed_once() -> None:
+def test_a_repeated_input_is_computed_once() -> None:
     scope = Scope(disks=new("a"), campaigns={"a": 1})
     machines = Machines(scope.config)
     disk = machines.disks.number((1, None, 1, False, tuple(new("a")["a"].entries)))

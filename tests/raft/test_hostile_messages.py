@@ -1,7 +1,7 @@
-"""Bytes of peers, through the codec into servers: refused there, or taken without harm.
+"""Peer bytes, decoded and passed to servers, are rejected by the codec or handled safely.
 
-What decodes has fields of the right types, and any values at all. Whatever they are, `receive`
-does not raise, breaks no invariant, and answers with a bounded number of messages.
+A decoded message has fields of the right types but arbitrary values. For any values, `receive` does
+not raise, breaks no invariant, and sends a bounded number of messages.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ def of_kind(kind: Any, *fields: st.SearchStrategy[Any]) -> st.SearchStrategy[Mes
 
 @st.composite
 def appends(draw: st.DrawFn) -> Message:
-    """Draw entries that mostly follow what they say that they follow."""
+    """Generate entries that are usually consistent with their previous index and term."""
     new = draw(some_entries())
     prev = draw(st.one_of(st.just(new.first_index - 1), numbers))
     fields = draw(terms), prev, draw(terms), new, draw(numbers)

@@ -1,4 +1,4 @@
-"""Messages, outputs and hard states are values: compared and printed by what they say."""
+"""Messages, outputs and hard states are values: compared and printed by their fields."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Servers on write-ahead logs and bytes: what a machine, its log and its codec do together.
+"""`Raft`, the write-ahead log and the codec working together.
 
 Every message goes through the codec, every `Persist` through a log on a simulated disk; servers
 are killed and cut from power after any operation of their disks.
@@ -54,7 +54,7 @@ class Server:
         self.start(now)
 
     def pump(self, now: float) -> list[bytes]:
-        """Do what the machine asks for; return messages as bytes."""
+        """Carry out the server's outputs; return its messages as bytes."""
         messages: list[bytes] = []
         persists: list[Persist] = []
         while True:
@@ -123,7 +123,7 @@ class Cluster:
                 server.crash(self.now)
 
     def propose(self, server: Server) -> None:
-        """Propose a command on a server that believes to lead."""
+        """Propose a command on a server that considers itself the leader."""
         try:
             server.machine.propose(b"command %d" % self.proposed, self.now)
         except ProposalDropped:

@@ -1,4 +1,4 @@
-"""Entries as columns: what goes in comes out, and nothing else is taken for entries."""
+"""Entries as columns: valid entries survive a round trip, and anything else is rejected."""
 
 from __future__ import annotations
 

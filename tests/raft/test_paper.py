@@ -43,7 +43,7 @@ FIVE = ("a", "b", "c", "d", "e")
 
 
 def follower(**options: object) -> Raft:
-    """Return a server of three, plain, which heard of leader b."""
+    """Return a plain server of a three-server cluster that follows leader b."""
     made = machine("a", config=PLAIN, **options)  # type: ignore[arg-type]
     made.receive(Heartbeat("a", "b", made.term), 0.0)
     drain(made)
@@ -114,7 +114,7 @@ def test_5_2_a_leader_sends_heartbeats_to_everyone() -> None:
 
 
 @pytest.mark.parametrize("make", [follower, candidate])
-def test_5_2_who_hears_no_leader_begins_a_term_votes_for_itself_and_asks(make: type) -> None:
+def test_5_2_a_follower_that_times_out_starts_a_term_and_requests_votes(make: type) -> None:
     server = make()
     term = server.term
     at = server.next_timeout()
@@ -198,7 +198,7 @@ def test_5_2_a_candidate_ignores_a_leader_of_an_earlier_term() -> None:
 
 
 @pytest.mark.parametrize("make", [follower, candidate])
-def test_5_2_timeouts_are_drawn_anew_from_the_whole_range(make: type, seed: int) -> None:
+def test_5_2_timeouts_are_drawn_again_from_the_whole_range(make: type, seed: int) -> None:
     rng = random.Random(seed)
     begin = 8.0 if make is candidate else 0.0
     drawn = []

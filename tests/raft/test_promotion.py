@@ -15,7 +15,7 @@ TIMEOUT = 1.0
 def status(
     match: int, last: int, *, leader: str = "n1", term: int = 2, silent: float = 0
 ) -> Status:
-    """Return what a leader with `last` entries says, whose learner has `match`."""
+    """Return the status of a leader with `last` entries whose learner is at `match`."""
     peer = PeerStatus("n2", match, match + 1, ProgressState.REPLICATE, 0, 0, silent, True, "")
     return Status(
         id=leader,
@@ -63,7 +63,7 @@ def test_a_round_that_lasts_too_long_is_followed_by_another() -> None:
     assert catch_up.observe(status(150, 160), 1.9) is Readiness.READY
 
 
-def test_a_learner_that_never_keeps_up_is_too_slow_for_good() -> None:
+def test_a_learner_that_never_keeps_up_is_too_slow_permanently() -> None:
     catch_up = CatchUp("n2", TIMEOUT, rounds_max=3)
     seen = [catch_up.observe(status(10 * at, 10 * at + 10), 2.0 * at) for at in range(4)]
 
@@ -82,7 +82,7 @@ def test_ten_rounds_are_what_a_learner_has() -> None:
 
 
 @pytest.mark.parametrize("later", [{"leader": "n3"}, {"term": 3}])
-def test_another_leadership_begins_anew(later: dict[str, str | int]) -> None:
+def test_another_leadership_starts_over(later: dict[str, str | int]) -> None:
     catch_up = CatchUp("n2", TIMEOUT, rounds_max=1)
     catch_up.observe(status(0, 10), 0.0)
     assert catch_up.observe(status(10, 20), 2.0) is Readiness.TOO_SLOW

@@ -1,4 +1,4 @@
-"""The machine's inputs and queries: arguments, bootstrap, compaction, recovery, odd messages."""
+"""`Raft`'s inputs and queries: arguments, bootstrap, compaction, recovery, odd messages."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def new(name: str = "a", now: float = 0.0) -> Raft:
 # --- bootstrap
 
 
-def test_a_cluster_is_founded_by_one_of_its_voters() -> None:
+def test_a_cluster_is_bootstrapped_by_one_of_its_voters() -> None:
     servers = Servers(*THREE, configuration=voters("x", "y"))
     assert {server.configuration for server in servers.machines.values()} == {Configuration()}
 
@@ -68,7 +68,7 @@ def test_a_cluster_is_founded_by_one_of_its_voters() -> None:
     assert servers.leaders() == ["a"]
 
 
-def test_a_cluster_is_founded_by_all_of_its_voters_alike() -> None:
+def test_a_cluster_is_bootstrapped_by_all_of_its_voters_alike() -> None:
     servers = Servers(*THREE, configuration=voters("x", "y"))
     for name in THREE:
         servers[name].bootstrap(voters(*THREE), servers.now)
@@ -81,7 +81,7 @@ def test_a_cluster_is_founded_by_all_of_its_voters_alike() -> None:
     assert [len(applied) for applied in servers.applied.values()] == [1, 1, 1]
 
 
-def test_founding_is_the_first_entry_of_the_log() -> None:
+def test_bootstrap_is_the_first_entry_of_the_log() -> None:
     server = new()
 
     server.bootstrap(voters("a"), 0.0)
@@ -114,7 +114,7 @@ def applied_to(index: int, **limits: int) -> Raft:
     return machine("a", terms=[1] * (index - 1), commit=index, config=config)
 
 
-def test_a_snapshot_replaces_the_log_behind_it() -> None:
+def test_a_snapshot_replaces_the_log_after_it() -> None:
     server = applied_to(9, trailing_entries=3)
 
     server.compact(7, b"state", 0.0)
@@ -377,7 +377,7 @@ def test_an_id_must_be_one() -> None:
 # --- queries
 
 
-def test_a_server_tells_about_itself() -> None:
+def test_status_describes_the_server() -> None:
     server = machine("a", terms=[1, 1], commit=2)
 
     assert (server.id, server.config, server.voted_for) == ("a", Config(), None)
@@ -388,7 +388,7 @@ def test_a_server_tells_about_itself() -> None:
     assert (status.durable_index, status.snapshot_index, status.peers) == (3, 0, ())
 
 
-def test_a_leader_tells_about_everyone() -> None:
+def test_a_leaders_status_describes_every_member() -> None:
     servers = Servers(
         "a", "b", "c", configuration=Configuration(voters=("a", "b"), learners=("c",))
     )

@@ -1,4 +1,4 @@
-"""The page of the package names every refusal there is; pytest runs its examples as they stand."""
+"""The package's README names every rejection; pytest runs its examples unchanged."""
 
 from __future__ import annotations
 

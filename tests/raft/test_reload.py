@@ -1,4 +1,4 @@
-"""Other timings, limits and switches while a server runs: `Raft.reload`."""
+"""Changing timings, limits and options of a running server with `Raft.reload`."""
 
 from __future__ import annotations
 
@@ -120,7 +120,7 @@ def test_a_leader_sends_heartbeats_in_the_new_interval() -> None:
 
 
 @pytest.mark.parametrize("heard", [True, False])
-def test_a_leader_can_be_told_to_look_for_its_quorum(heard: bool) -> None:
+def test_check_quorum_can_be_enabled_on_a_running_leader(heard: bool) -> None:
     """raft-rs: check_quorum is switched at run time."""
     server = leader(PLAIN)
     if heard:
@@ -132,7 +132,7 @@ def test_a_leader_can_be_told_to_look_for_its_quorum(heard: bool) -> None:
     assert server.role is (Role.LEADER if heard else Role.FOLLOWER)
 
 
-def test_a_leader_is_as_patient_with_its_quorum_as_it_is_told_to_be() -> None:
+def test_check_quorum_uses_the_reloaded_timeout() -> None:
     server = leader(attrs.evolve(PLAIN, check_quorum=True, election_timeout=10.0))
 
     server.reload(attrs.evolve(PLAIN, check_quorum=True, election_timeout=1.0), 0.5)
@@ -177,10 +177,10 @@ def test_a_wider_window_is_used_at_once() -> None:
     "narrow",
     [{"inflight_messages_max": 1}, {"inflight_size_max": 10, "append_size_max": 10}],
 )
-def test_who_has_more_under_way_than_may_be_is_probed_from_what_it_has(
+def test_a_follower_above_the_new_inflight_limit_is_probed(
     narrow: dict[str, Any],
 ) -> None:
-    """raft-rs: adjust_max_inflight_msgs below what is under way."""
+    """raft-rs: adjust_max_inflight_msgs below the number in flight."""
     server = leader(PLAIN)
     match = server.last_index
     for payload in (b"1234567", b"7654321"):

@@ -1,4 +1,4 @@
-"""Rows of peers' checklists that no other file tells: etcd-io/raft, raft-rs, hashicorp/raft."""
+"""Test cases of etcd-io/raft, raft-rs and hashicorp/raft that no other file covers."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ MIXED = {"b": Config(pre_vote=False), "c": Config(pre_vote=False)}
 
 
 @pytest.mark.parametrize("name", THREE)
-def test_a_cluster_in_which_not_all_ask_first_elects_whoever_asks(name: str) -> None:
+def test_a_cluster_with_mixed_pre_vote_settings_elects_any_candidate(name: str) -> None:
     """hashicorp/raft TestRaft_PreVoteMixedCluster, etcd-io/raft newPreVoteMigrationCluster."""
     servers = Servers(*THREE, configs=MIXED)
 
@@ -43,7 +43,7 @@ def test_a_cluster_in_which_not_all_ask_first_elects_whoever_asks(name: str) -> 
 
 
 def test_the_log_of_the_latest_term_loses_legally_to_a_majority_that_lacks_it() -> None:
-    """etcd-io/raft TestLeaderElectionOverwriteNewerLogs: nobody committed what c has alone."""
+    """etcd-io/raft TestLeaderElectionOverwriteNewerLogs: entries only on c are uncommitted."""
     servers = Servers(*FIVE, config=PLAIN)
     servers.start("a", on_disk(FIVE, 1, term=1))
     servers.start("b", on_disk(FIVE, 1, term=1))
@@ -63,7 +63,7 @@ def test_the_log_of_the_latest_term_loses_legally_to_a_majority_that_lacks_it() 
 
 
 def test_a_first_election_needs_no_wait() -> None:
-    """etcd-io/raft TestLeaderElectionWithCheckQuorum: nobody heard a leader, so all vote."""
+    """etcd-io/raft TestLeaderElectionWithCheckQuorum: there is no leader yet, so all vote."""
     servers = Servers(*THREE)
 
     servers["a"].campaign(servers.now)
@@ -76,7 +76,7 @@ def test_a_first_election_needs_no_wait() -> None:
 
 
 def test_a_new_member_that_is_silent_does_not_depose_the_leader_at_once() -> None:
-    """etcd-io/raft TestAddNodeCheckQuorum: it counts as heard when it is added."""
+    """etcd-io/raft TestAddNodeCheckQuorum: it counts as active when it is added."""
     servers = led("a", configuration=Configuration(voters=["a"]))
     servers.advance(5.5)  # the quorum is looked at each second: next in half a one
 
@@ -89,7 +89,7 @@ def test_a_new_member_that_is_silent_does_not_depose_the_leader_at_once() -> Non
     assert servers.leaders() == []
 
 
-def test_the_removal_of_who_is_no_member_changes_nothing() -> None:
+def test_removing_a_non_member_changes_nothing() -> None:
     """hashicorp/raft TestRaft_RemoveUnknownPeer."""
     servers = led()
     before = servers["a"].configuration
@@ -219,7 +219,7 @@ def test_a_transfer_that_was_given_up_does_not_hold_up_the_next_leadership() -> 
 
 @pytest.mark.parametrize("kind", ["acknowledgement", "rejection"])
 def test_what_is_said_in_a_term_to_come_ends_a_leadership(kind: str) -> None:
-    """etcd-io/raft TestDisruptiveFollower: an answer alone tells the leader of a later term."""
+    """etcd-io/raft TestDisruptiveFollower: a response alone reveals a later term."""
     server = machine(terms=[1])
     server.campaign(0.0)
     persist_all(server)

@@ -1,4 +1,4 @@
-"""What other implementations test, as stories of ours: etcd-io/raft, raft-rs, hashicorp/raft."""
+"""Scenarios adapted from the tests of etcd-io/raft, raft-rs and hashicorp/raft."""
 
 from __future__ import annotations
 

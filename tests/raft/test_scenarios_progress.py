@@ -1,4 +1,4 @@
-"""What must always happen in the end, as stories: nobody waits for ever."""
+"""Liveness scenarios: no server or request waits forever."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_a_leader_without_a_quorum_ends() -> None:
 
 
 def test_an_earlier_term_with_the_longer_log_is_elected_in_the_end() -> None:
-    """Else nobody is: the others are in a later term, and their logs are too short."""
+    """Otherwise no server is: the others are in a later term, but their logs are too short."""
     servers = Servers(*THREE)
     servers.start("a", on_disk(THREE, 2, 2, term=2))
     servers.start("b", on_disk(THREE, term=5))
@@ -184,7 +184,7 @@ def test_who_is_not_the_leader_says_who_is() -> None:
 
 
 def test_who_is_removed_and_has_everything_is_told_so_at_once() -> None:
-    """It would else campaign, for ever, as nobody sends it anything any more."""
+    """Otherwise it would campaign forever, because it receives no more messages."""
     servers = led()
     servers.isolate("b")
     servers["a"].change([RemoveMember("c")], servers.now)

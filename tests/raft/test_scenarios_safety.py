@@ -1,4 +1,4 @@
-"""What must never happen, as stories: each ends badly in a server with one well-known bug.
+"""Safety scenarios: each fails on a server that has one well-known bug.
 
 The bugs are planted, one by one, by `python -m tests.raft.planted`.
 """
@@ -54,7 +54,7 @@ FIVE = ("a", "b", "c", "d", "e")
 
 
 def on_disk(names: tuple[str, ...], *terms: int, term: int) -> Stored:
-    """Return a disk with a log of the given terms behind the founding entry."""
+    """Return a disk with a log of the given terms after the bootstrap entry."""
     log = [founding(voters(*names)), *entries(*terms, first=2)]
     return Stored(hard_state=HardState(term, None, 1), entries=Entries.of(log), applied=1)
 
@@ -137,7 +137,7 @@ def test_a_message_without_entries_takes_nothing_back() -> None:
 
 
 def test_a_heartbeat_does_not_commit_what_conflicts() -> None:
-    """A follower with as many entries as the leader, but others, is told nothing of them."""
+    """A follower with as many entries as the leader, but different ones, does not commit them."""
     leader = elected(machine("a", terms=[2, 2], config=PLAIN), "b")
     leader.receive(AppendEntriesResponse("a", "b", leader.term, False, leader.last_index), 0.0)
     assert leader.commit_index == 4
@@ -150,7 +150,7 @@ def test_a_heartbeat_does_not_commit_what_conflicts() -> None:
 
 
 def test_a_follower_commits_nothing_of_its_own_tail() -> None:
-    """A short message with a high commit index proves nothing of what is behind it."""
+    """A short message with a high commit index proves nothing about later entries."""
     server = machine("a", terms=[2, 2, 2])
 
     server.receive(AppendEntries("a", "b", 3, 1, 1, entries(2, first=2), commit=9), 0.0)
@@ -380,7 +380,7 @@ def test_learners_confirm_no_read() -> None:
 
 
 def test_an_answer_to_a_round_of_an_earlier_term_confirms_no_read() -> None:
-    """Rounds are counted anew in each term, so the numbers come again."""
+    """Round numbers restart in each term, so they repeat."""
     servers = led()
     server = servers["a"]
     servers.advance(0.5)
@@ -399,7 +399,7 @@ def test_an_answer_to_a_round_of_an_earlier_term_confirms_no_read() -> None:
 
 
 def test_a_read_that_waits_does_not_outlive_its_leaders_term() -> None:
-    """What was committed when it began is not all that was committed when it is answered."""
+    """A later leader may commit more entries before the read is served."""
     servers = led(config=PLAIN)
     servers["a"].receive(ReadIndex("a", "c", 0, 7), servers.now)
     servers.pump("a")

@@ -40,7 +40,7 @@ def founded(count: int = 3, **options: Any) -> Cluster:
 
 
 def follower(cluster: Cluster) -> str:
-    """Return a server that does not lead."""
+    """Return a server that is not the leader."""
     return next(name for name in cluster.machines if name != cluster.leader)
 
 
@@ -68,7 +68,7 @@ def test_a_server_that_is_named_is_elected() -> None:
     assert [cluster.elect(name) for name in ("n3", "n1", "n2")] == ["n3", "n1", "n2"]
 
 
-def test_a_leader_that_can_not_be_had_is_told() -> None:
+def test_failure_to_elect_a_leader_is_reported() -> None:
     cluster = founded()
     cluster.partition(["n1"], ["n2"], ["n3"])
     cluster.run(3.0)
@@ -77,7 +77,7 @@ def test_a_leader_that_can_not_be_had_is_told() -> None:
         cluster.elect(within=5.0)
 
 
-def test_who_is_down_or_follows_does_not_lead() -> None:
+def test_a_crashed_server_or_a_follower_is_not_the_leader() -> None:
     cluster = founded()
     leader = cluster.elect()
     assert [name for name in cluster.names if cluster.leads(name)] == [leader]
@@ -108,7 +108,7 @@ def test_a_server_joins_by_a_change() -> None:
     assert cluster.agreed(["n4"])
 
 
-def test_a_cluster_can_be_founded_on_one_of_its_servers() -> None:
+def test_a_cluster_can_be_bootstrapped_on_one_of_its_servers() -> None:
     cluster = Cluster(seed=1)
     for name in ("n1", "n2", "n3"):
         cluster.add(name)
@@ -117,7 +117,7 @@ def test_a_cluster_can_be_founded_on_one_of_its_servers() -> None:
     assert cluster.elect() == "n1"
 
 
-def test_founders_may_be_learners_witnesses_and_behave_differently() -> None:
+def test_initial_members_may_be_learners_witnesses_and_behave_differently() -> None:
     cluster = Cluster(seed=1)
     cluster.start(
         4, learners=["n4"], witnesses=["n3"], configs={"n2": Config(election_timeout=0.5)}
@@ -160,7 +160,7 @@ def test_reads_are_in_the_trace() -> None:
     assert len(cluster.events(ReadFailed)) == 1
 
 
-def test_an_input_of_who_is_paused_waits_for_it() -> None:
+def test_an_input_waits_for_a_paused_server() -> None:
     cluster = founded()
     cluster.pause("n1")
 
@@ -275,7 +275,7 @@ def test_a_fast_clock_campaigns_first() -> None:
     cluster.restart("n3")
 
 
-def test_a_paused_server_goes_on_where_it_was() -> None:
+def test_a_paused_server_continues_where_it_was() -> None:
     cluster = founded()
     leader = cluster.elect()
     name = follower(cluster)
@@ -411,7 +411,7 @@ def test_a_witness_gets_a_snapshot_without_contents() -> None:
     assert cluster.agreed()
 
 
-def test_an_application_whose_own_state_is_durable_goes_on_from_there() -> None:
+def test_an_application_whose_own_state_is_durable_continues_from_there() -> None:
     cluster = founded()
     name = follower(cluster)
     cluster.propose(b"x")
@@ -449,7 +449,7 @@ def test_a_disk_survives_crashes_in_the_middle_of_everything(make_disk: Any) -> 
     assert cluster.run_until(cluster.agreed, 20.0)
 
 
-def test_a_disk_that_breaks_its_word_is_told_and_bars_its_server() -> None:
+def test_loss_of_synced_data_is_reported_and_bars_the_server_from_voting() -> None:
     cluster = founded()
     name = follower(cluster)
     cluster.propose(b"x", b"y")
@@ -651,7 +651,7 @@ def test_an_unknown_name_is_refused_with_the_nearest(use: Callable[[Cluster], ob
         use(founded())
 
 
-def test_who_is_down_is_refused_with_what_to_do() -> None:
+def test_a_call_to_a_crashed_server_raises_an_error_with_the_remedy() -> None:
     cluster = founded()
     cluster.crash("n2")
 

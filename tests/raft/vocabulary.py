@@ -1,4 +1,4 @@
-"""Words for tests of raft: a small cluster whose messages move when told to, and disks that obey.
+"""Helpers for raft tests: a small cluster with manual message delivery and disk syncs.
 
 Not a simulator: no faults happen by themselves. `Servers` holds machines and what they put out.
 """
@@ -50,7 +50,7 @@ def of(kind: type[Wanted], items: Iterable[object]) -> list[Wanted]:
 
 
 def answer(messages: Iterable[Message]) -> tuple[int, bool, Refusal]:
-    """Return the term, the grant and the refusal of the only answer to a candidate."""
+    """Return the term, the grant and the refusal of the only response to a candidate."""
     [found] = [
         (message.term, message.granted, message.refusal)
         for message in messages
@@ -71,7 +71,7 @@ def voters(*names: str) -> Configuration:
 
 
 def founding(configuration: Configuration) -> Entry:
-    """Return the entry that founds a cluster."""
+    """Return the entry that bootstraps a cluster."""
     return Entry(1, 1, b"", EntryKind.CONFIGURATION, configuration)
 
 
@@ -110,7 +110,7 @@ class Servers:
     Attributes:
         now: The time of all servers, seconds.
         network: Messages on their way, oldest first.
-        events: What each server put out beside messages and writes.
+        events: Each server's outputs other than messages and writes.
         applied: The commands that each server was handed, with their indexes.
         cut: Pairs (from, to) between which messages are lost.
         slow: Servers whose disks don't report until `sync`.
@@ -167,7 +167,7 @@ class Servers:
         self.pump(name)
 
     def restart(self, name: str) -> Raft:
-        """Crash a server and start it with what is durable; its application begins anew."""
+        """Crash a server and restart it from its durable state, with an empty application."""
         return self.start(name, self.disks[name].stored())
 
     # --- outputs
@@ -198,7 +198,7 @@ class Servers:
                 self.events[name].append(output)
 
     def sync(self, name: str) -> None:
-        """Have the disk of a server write everything and report it."""
+        """Make all of a server's writes durable, and report that to the server."""
         while waiting := self.waiting[name]:
             for persist in waiting:
                 self.disks[name].write(persist)
@@ -223,7 +223,7 @@ class Servers:
         raise AssertionError("the servers never fall silent")
 
     def advance(self, seconds: float, *, deliver: bool = True) -> None:
-        """Let time pass; timers fire and messages arrive at once."""
+        """Let time pass; timers fire and messages arrive immediately."""
         end = self.now + seconds
         self.pump()
         while True:
@@ -243,7 +243,7 @@ class Servers:
         self.now = end
 
     def elect(self, name: str) -> Raft:
-        """Have a server elected, whatever others think of their leader."""
+        """Elect a server, even if the others are in contact with a leader."""
         for machine in self.machines.values():
             if machine.leader is not None and machine.role is Role.FOLLOWER:
                 machine.forget_leader(self.now)
@@ -281,7 +281,7 @@ class Servers:
 
 
 def founded(configuration: Configuration) -> Stored:
-    """Return the disk of a server of a cluster that was founded and knows it."""
+    """Return the disk of a server that knows that its cluster is bootstrapped."""
     return Stored(
         hard_state=HardState(1, None, 1), entries=Entries.of([founding(configuration)]), applied=1
     )
@@ -301,7 +301,7 @@ def machine(
     config: Config | None = None,
     **options: Any,
 ) -> Raft:
-    """Return one server of a cluster of `names`, with a log of the given terms behind the first.
+    """Return one server of a cluster of `names`, with a log of the given terms after the first.
 
     Its log begins with the configuration at index 1, term 1.
     """
@@ -347,7 +347,7 @@ def persist_all(machine: Raft, now: float = 0.0) -> list[Output]:
 
 
 def led(*names: str, **options: object) -> Servers:
-    """Return servers of which a leads."""
+    """Return servers whose leader is a."""
     servers = Servers(*(names or THREE), **options)  # type: ignore[arg-type]
     servers.elect("a")
     return servers

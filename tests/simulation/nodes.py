@@ -1,7 +1,7 @@
-"""Whole nodes in virtual time: gossip, Raft and the store, on disks that forget.
+"""Whole nodes in virtual time: gossip, Raft and the store, on disks that lose data.
 
-Owns what `StoreServer` owns for real: links between servers, and disks. `memberlist.testing`
-runs the machines; everything that decides is the code that ships.
+This module simulates what `StoreServer` provides in production: links between servers, and disks.
+`memberlist.testing` runs the state machines; all protocol logic is production code.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Nodes:
 
     Attributes:
         cluster: The simulator: its clock, its faults.
-        on_answer: Hears what a node's store answered.
+        on_answer: Called with each response of a node's store.
         options: Further fields of each node's `ServerOptions`.
         log: What was committed at each index, by cluster: the same at every node.
     """
@@ -135,7 +135,7 @@ class Nodes:
         return sorted(self.cluster.machines)
 
     def leader(self) -> str | None:
-        """Return who leads with a quorum that follows, if that is one of those that run."""
+        """Return the running leader that a quorum follows, if there is one."""
         found = []
         for name in self.running:
             store = self.node(name).store
@@ -144,7 +144,7 @@ class Nodes:
         return max(found)[1] if found else None
 
     def ask(self, name: str, method: str, data: bytes, note: Callable[[int], None]) -> None:
-        """Give a node's store a request; `on_answer` hears the answer, by the number to `note`."""
+        """Submit a request to a node's store; `on_answer` gets the response (see `note`)."""
         machine = self.node(name)
         assert machine.store is not None
         note(getattr(machine.store, method)(data, self.cluster.now))

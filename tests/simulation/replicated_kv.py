@@ -1,7 +1,7 @@
-"""Raft, sessions and the key-value store in the simulator, with clients that check what they hear.
+"""Raft, sessions and the key-value store in the simulator, with clients that check responses.
 
-Owns the simulated clients and the faults. Each seed draws its own; a run ends when all is healed,
-every client has its answers, and one store that does one thing at a time could have given them.
+This module simulates the clients and the faults, which are generated from the seed. A run passes
+when all faults are healed, every client has its responses, and the history is linearizable.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def make_store(
 
 @frozen
 class _Request:
-    """What a client is about: sent again until it is answered."""
+    """A client's current request, which is retried until it has a response."""
 
     method: str
     data: bytes
@@ -71,9 +71,9 @@ class _Request:
 
 
 class SimulatedClient:
-    """One client that does one thing after the other, and tells a recorder.
+    """A client that performs one operation at a time, and reports each to a recorder.
 
-    Its session numbers commands; what it doesn't hear of in time it asks again, somewhere else.
+    Its session numbers the commands. After a timeout, it retries at another server.
     """
 
     def __init__(self, run: Run, number: int) -> None:
@@ -91,7 +91,7 @@ class SimulatedClient:
         self._attempt = 0
 
     def begin(self) -> None:
-        """Begin the next thing, unless the run is over."""
+        """Begin the next operation, unless the run has ended."""
         if self._run.is_over:
             self.request = None
             return
@@ -137,7 +137,7 @@ class SimulatedClient:
             self._ask()
 
     def hear(self, request: _Request, answer: Answer) -> None:
-        """Take an answer, unless it is to something that is over."""
+        """Handle a response, unless its request has already finished."""
         if request is not self.request:
             return
         match answer:
@@ -158,7 +158,7 @@ class SimulatedClient:
         self._run.later(self._rng.expovariate(20), lambda _: self.begin(), 0)
 
     def _finish(self, request: _Request, result: Result) -> None:
-        """Write down what was answered."""
+        """Record the response."""
         match result:
             case GetOk():
                 entry = result.entry
@@ -182,9 +182,9 @@ class Run:
     Attributes:
         cluster: The servers.
         recorder: The history of all clients.
-        answered: Operations that were answered.
-        repeated: How often clients asked again.
-        faults: What was done to the servers, for whoever has to find out.
+        answered: Operations that got a response.
+        repeated: How often clients retried.
+        faults: The injected faults, for debugging.
     """
 
     def __init__(
@@ -258,7 +258,7 @@ class Run:
         self.cluster.at(self.cluster.now + seconds, lambda _, what, __: action(what), "", argument)
 
     def _heard(self, name: str, output: Any) -> None:
-        """Let a client hear an answer, once the server is through with what it does."""
+        """Deliver a response to a client after the server's current step."""
         if isinstance(output, Answered):
             key = (name, self.cluster.machines[name].life, output.request)
             lag = self.rng.uniform(0.0, 0.01)

@@ -1,7 +1,7 @@
 """What can happen to a cluster: each scenario is a function of a seed that asserts the outcome.
 
-Every step of every run is held against the invariants of memberlist.testing. Bounds on time are
-those of the protocol at this size (suspicion 4 to 24 seconds with ten members), not tuned ones.
+Every step of every run is checked against the invariants of memberlist.testing. Time bounds are the
+protocol's own at this size (suspicion 4 to 24 seconds with ten members), not tuned ones.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def world(seed: int, n: int = 10, **changes: Any) -> Cluster:
 
 
 def calm(cluster: Cluster, within: float = 60.0) -> None:
-    """Demand that everybody agrees in time, and that nothing was tampered with."""
+    """Assert that all members converge in time, and that nothing was tampered with."""
     cluster.run_until(cluster.converged, within, every=0.5)
     cluster.check_convergence()
     assert cluster.invariants is not None
@@ -88,7 +88,7 @@ def a_crash_under_loss_is_detected_and_nobody_else_is_blamed(seed: int) -> None:
 
 @scenario
 def loss_of_30_percent_kills_hardly_anybody(seed: int) -> None:
-    """Who loses all copies of a refutation errs: about once in an hour of such a network."""
+    """A member that misses every copy of a refutation is wrong: about once per hour here."""
     cluster = world(seed)
     cluster.conditions(loss=0.3)
     cluster.run(120.0)

@@ -1,4 +1,4 @@
-"""The project's own composites in `raft.testing.Chaos`, with their clients' calls.
+"""The project's combined state machines in `raft.testing.Chaos`, with client calls.
 
 Gossip between nodes is what `tests.simulation.test_nodes` has; here each node is alone with it.
 """
@@ -31,7 +31,7 @@ class Clients:
     """What the clients of a store do: open sessions, write in them, read anywhere.
 
     Attributes:
-        written: How many writes were answered.
+        written: How many writes were acknowledged.
     """
 
     def __init__(self) -> None:
@@ -73,7 +73,7 @@ def chaos(seed: int, theme: str, clients: Clients, **options: Any) -> Chaos:
 
 
 @pytest.mark.parametrize("theme", sorted(THEMES))
-def test_the_store_lives_through_any_theme(theme: str, seed: int) -> None:
+def test_the_store_survives_any_theme(theme: str, seed: int) -> None:
     run = chaos(seed, theme, Clients(), application=Replica)
     run.play()
 
@@ -81,7 +81,7 @@ def test_the_store_lives_through_any_theme(theme: str, seed: int) -> None:
 
 
 class LoneNode(NodeMachine):
-    """A node in a cluster that somebody else has founded; clients reach its store."""
+    """A node in a cluster that is already bootstrapped; clients reach its store."""
 
     def __init__(self, birth: Birth) -> None:
         keeping = ServerOptions(
@@ -117,7 +117,7 @@ class LoneNode(NodeMachine):
 
 
 @pytest.mark.parametrize("theme", sorted(THEMES))
-def test_a_node_lives_through_any_theme(theme: str, seed: int) -> None:
+def test_a_node_survives_any_theme(theme: str, seed: int) -> None:
     clients = Clients()
     run = chaos(
         seed, theme, clients, make=LoneNode, view=lambda node: node.store.raft, application=Replica
@@ -137,7 +137,7 @@ def test_clients_are_answered_and_servers_make_snapshots() -> None:
 
 
 class Drifting(Replica):
-    """Answers by how long its process has run: another server, or another life, says otherwise."""
+    """Returns results that depend on process uptime, so servers and restarts disagree."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""Whole nodes in virtual time: one cluster is founded, whatever crashes; the dead are replaced."""
+"""Whole nodes in virtual time: one cluster forms despite crashes; dead servers are replaced."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ HEALED = 30.0
 
 
 def founded(*names: str, replica: type[Replica] = Replica) -> Nodes:
-    """Return nodes that have founded a cluster."""
+    """Return nodes that have bootstrapped a cluster."""
     nodes = Nodes(seed=1, replica=replica)
     for name in names:
         nodes.start(name, len(names), *names)
@@ -27,7 +27,7 @@ def founded(*names: str, replica: type[Replica] = Replica) -> Nodes:
 
 
 def voters(nodes: Nodes) -> list[str]:
-    """Return who votes, by the one who leads."""
+    """Return the voters, according to the leader."""
     leader = nodes.leader()
     if leader is None:
         return []
@@ -36,7 +36,7 @@ def voters(nodes: Nodes) -> list[str]:
     return [id_.rpartition(".")[0] for id_ in store.raft.configuration.voters]
 
 
-def test_servers_found_a_cluster_once_all_have_met() -> None:
+def test_servers_bootstrap_a_cluster_once_all_have_met() -> None:
     nodes = Nodes(seed=1)
     nodes.start("n1", 3)
     nodes.start("n2", 3, "n1")
@@ -119,7 +119,7 @@ def test_a_fourth_voter_that_dies_is_removed() -> None:
 
 
 def ids(nodes: Nodes) -> list[str]:
-    """Return the ids of the disks that vote, by the one who leads."""
+    """Return the disk IDs of the voters, according to the leader."""
     leader = nodes.leader()
     store = None if leader is None else nodes.node(leader).store
     return [] if store is None else list(store.raft.configuration.voters)
@@ -215,7 +215,7 @@ def test_members_that_lost_each_other_meet_again_once_their_servers_connect(
 
 
 def parting(nodes: Nodes) -> list[str]:
-    """Return the names of the servers that take part in the store."""
+    """Return the names of the servers that participate in the store."""
     return [name for name in nodes.running if nodes.node(name).takes_part]
 
 
@@ -252,7 +252,7 @@ def test_a_disk_may_move_to_a_member_of_another_name() -> None:
 
 
 @pytest.mark.simulation
-def test_there_is_one_cluster_whatever_happens_while_it_is_founded(seed: int) -> None:
+def test_there_is_one_cluster_whatever_happens_while_it_is_bootstrapped(seed: int) -> None:
     rng, nodes = Random(seed), Nodes(seed)
     names = [f"n{number}" for number in range(1, rng.randint(3, 5) + 1)]
     for name in names:

@@ -40,7 +40,7 @@ def test_the_load_of_a_member_does_not_grow_with_the_size() -> None:
     assert loads[28][1] > 0.95
 
 
-def test_news_needs_about_log_n_periods_on_probes_and_a_few_rounds_of_gossip() -> None:
+def test_an_update_needs_about_log_n_periods_on_probes_and_a_few_rounds_of_gossip() -> None:
     """SWIM, section 4.1: infection-style dissemination."""
     for n in (8, 32, 128, 512):
         by_probes = papers.spread(n, seed=1, gossip=False)

@@ -88,7 +88,7 @@ def test_the_command_runs_as_many_seeds_as_asked_for(capsys: pytest.CaptureFixtu
     assert "nothing was wrong" in capsys.readouterr().out
 
 
-def test_a_failing_seed_is_told_and_can_be_repeated(
+def test_a_failing_seed_is_reported_and_can_be_repeated(
     capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     assert main(["--seeds", "200", "--theme", "tiny"], make=Forgetful) == 1

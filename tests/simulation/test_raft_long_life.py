@@ -1,4 +1,4 @@
-"""A cluster that lives long: nothing in it grows with its age."""
+"""A long-running cluster: no state grows with its age."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class Life:
             cluster.propose(*[b"%d" % number for number in range(rng.randint(1, 9))])
 
     def settle(self) -> None:
-        """Let all servers be up, and fall silent but for heartbeats."""
+        """Start all servers, and run until they send only heartbeats."""
         cluster = self.cluster
         cluster.conditions(loss=0.0)
         if self._down is not None:
@@ -83,7 +83,7 @@ class Life:
 
 
 @pytest.mark.parametrize("calm", [True, False])
-def test_a_server_takes_no_more_room_the_longer_it_lives(seed: int, calm: bool) -> None:
+def test_a_servers_memory_does_not_grow_with_its_age(seed: int, calm: bool) -> None:
     life = Life(seed, calm=calm)
     sizes = []
     for _ in range(4):

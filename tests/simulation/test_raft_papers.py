@@ -145,7 +145,7 @@ def test_a_little_randomness_in_timeouts_avoids_most_of_the_downtime() -> None:
 
 
 def test_a_lease_from_the_sending_ends_in_time_and_one_from_the_receipt_does_not() -> None:
-    """Dissertation, section 6.4.1: the counterexample to leases that begin with the answers."""
+    """Dissertation, section 6.4.1: the counterexample to leases that begin with the responses."""
     found = [figures.lease(seed) for seed in range(10)]
 
     assert all(each.last_read < each.elected for each in found)

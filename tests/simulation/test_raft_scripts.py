@@ -1,12 +1,12 @@
 """Transcripts that teach Raft: a command, a line of dashes, and everything that happened.
 
-They are documentation that is checked. `--rewrite` writes them anew: commit the difference only
-if you understand what caused it.
+They are documentation that is checked. `--rewrite` regenerates them: commit the difference only if
+you understand what caused it.
 
-Every message takes 10 ms and every sync of a disk 1 ms unless a script says otherwise. A line
-shows when, who and what was put out; of a message when it was sent, from whom to whom. A message
-to someone who can't be reached, or who is down, ends in `(lost)`. `persisted` is the one input
-that is shown: what waited for the disk comes right after it. The commands:
+Every message takes 10 ms and every sync of a disk 1 ms unless a script says otherwise. A line shows
+the time, the server and the output; for a message, the send time, the sender and the receiver. A
+message to a server that is unreachable or down ends in `(lost)`. `persisted` is the one input that
+is shown: what waited for the disk comes right after it. The commands:
 
     servers N seed=S [latency=(L,H)] [sync=(L,H)] [field=value ...]   found a cluster of N
     add NAME                                 start one that belongs to no cluster yet
@@ -46,7 +46,7 @@ CHANGES: dict[str, type[AddVoter | AddLearner | RemoveMember]] = {
 
 
 def values(words: list[str]) -> dict[str, Any]:
-    """Return what `field=value ...` says."""
+    """Parse `field=value ...`."""
     fields = dict(word.split("=") for word in words)
     return {name: ast.literal_eval(value) for name, value in fields.items()}
 

@@ -1,4 +1,4 @@
-"""Raft and kvstore together under faults: what clients are told is linearizable.
+"""Raft and kvstore together under faults: client histories are linearizable.
 
 `--seeds N` runs more, `--seed S` repeats one. Planted bugs show that the check can fail.
 """
@@ -56,7 +56,7 @@ def test_the_same_seed_is_the_same_run() -> None:
 
 
 def verdicts(make: Make) -> set[Verdict]:
-    """Return what is found with some seeds, until one run is illegal."""
+    """Return the verdicts of several seeds, up to the first non-linearizable run."""
     found = set()
     for seed in range(SEEDS):
         found.add(Run(seed, make=make, check=False).play().verdict)
@@ -66,7 +66,7 @@ def verdicts(make: Make) -> set[Verdict]:
 
 
 class AskingNobody(ReplicatedStore):
-    """Answers reads from its own state at once."""
+    """Serves reads from its local state without confirming leadership."""
 
     def query(self, command: bytes, now: float) -> int:
         number = self._number()
@@ -76,7 +76,7 @@ class AskingNobody(ReplicatedStore):
 
 
 class Forgetful(Replica):
-    """Does not keep what it answered: a command that stands in the log twice is executed twice."""
+    """Keeps no responses, so a command that is in the log twice is executed twice."""
 
     def apply(self, index: int, payload: bytes) -> Answer | None:
         for record in self.sessions._records.values():
@@ -94,12 +94,12 @@ def make_forgetful(birth: Birth) -> ReplicatedStore:
 
 
 @pytest.mark.parametrize("make", [make_asking_nobody, make_forgetful])
-def test_a_store_with_a_bug_is_found_out(make: Make) -> None:
+def test_a_store_with_a_bug_is_detected(make: Make) -> None:
     assert Verdict.ILLEGAL in verdicts(make)
 
 
 class Hasty(ReplicatedStore):
-    """Says that everything is durable at once."""
+    """Reports every write as durable immediately."""
 
     def poll(self) -> ReplicatedOutput | None:
         output = super().poll()
@@ -113,6 +113,6 @@ def play_hastily() -> None:
         Run(seed, make=lambda birth: make_store(birth, Hasty)).play()
 
 
-def test_a_driver_that_does_not_wait_for_its_disk_is_found_out() -> None:
+def test_a_driver_that_does_not_wait_for_its_disk_is_detected() -> None:
     with pytest.raises(InvariantBroken):
         play_hastily()

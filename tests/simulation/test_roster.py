@@ -1,4 +1,4 @@
-"""Clusters in which the operator decides who votes."""
+"""Clusters in which the operator chooses the voters."""
 
 from __future__ import annotations
 

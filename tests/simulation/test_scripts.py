@@ -1,7 +1,7 @@
 """Transcripts: a command, a line of dashes, and everything that happened.
 
-They are documentation that is checked. `--rewrite` writes them anew: commit the difference only
-if you understand what caused it. Addresses are shown as names. The commands:
+They are documentation that is checked. `--rewrite` regenerates them: commit the difference only if
+you understand what caused it. Addresses are shown as names. The commands:
 
     members N seed=S [field=value ...]   start N members that know each other
     run SECONDS [all|events|quiet]       let time pass; show effects and events, or less

@@ -1,9 +1,9 @@
-"""User events and queries over a medium that loses, repeats and delays: what is promised of them.
+"""Guarantees of user events and queries on a network that loses, duplicates and delays.
 
-- Every live member is told of every event exactly once; `Cluster.missing` says who is live.
-- The order is that of Lamport times. An event is newer than all that its origin fired or was told
-  of before, so whoever sorts by Lamport time has the order of each origin, and causes before
-  effects. Gossip itself overtakes; what is replayed comes in this order.
+- Every live member receives every event exactly once; `Cluster.missing` defines "live".
+- Events are ordered by Lamport time. An event is newer than every event that its origin fired or
+  received earlier, so sorting by Lamport time preserves per-origin and causal order. Gossip may
+  reorder events; replayed events arrive in this order.
 - Clocks never go back, in a life and from a snapshot to the next.
 - Every query ends, in time, and with what was counted.
 
@@ -41,7 +41,7 @@ def world(seed: int, members: int = 8, **options: Any) -> Cluster:
 
 
 def told(made: Cluster, name: str) -> list[tuple[int, str]]:
-    """Return Lamport times and names of what a member was told of, in the order of delivery."""
+    """Return the Lamport times and names of a member's events, in order of delivery."""
     return [(event.ltime, event.name) for event in made.events(UserEventReceived, at=name)]
 
 
@@ -54,7 +54,7 @@ def fires(made: Cluster, count: int, *, among: list[str] | None = None, every: f
 
 
 def answers(made: Cluster) -> None:
-    """Have everybody answer what they are asked."""
+    """Make every member respond to the queries that it receives."""
 
     def answer(name: str, event: Any) -> None:
         if type(event) is QueryReceived:
@@ -66,7 +66,7 @@ def answers(made: Cluster) -> None:
 # --- events
 
 
-def test_everybody_is_told_of_every_event_once(seed: int) -> None:
+def test_every_member_receives_every_event_once(seed: int) -> None:
     made = world(seed)
 
     fires(made, 60)
@@ -89,7 +89,7 @@ def test_what_a_partition_kept_apart_comes_together(seed: int) -> None:
     assert made.run_until(made.delivered, within=300.0)
 
 
-def test_who_was_stopped_is_told_of_what_it_missed(seed: int) -> None:
+def test_a_stopped_member_receives_the_events_that_it_missed(seed: int) -> None:
     made = world(seed, buffer=4)
     made.pause("n2")
     fires(made, 40, among=["n1", "n3", "n4"])
@@ -135,7 +135,7 @@ def test_what_is_replayed_comes_in_the_order_of_lamport_times(seed: int) -> None
     assert replayed == sorted(replayed)
 
 
-def test_who_joins_without_replay_is_told_of_what_comes_after(seed: int) -> None:
+def test_a_member_that_joins_without_replay_receives_later_events(seed: int) -> None:
     made = world(seed)
     fires(made, 20)
     made.run(60.0)
@@ -148,7 +148,7 @@ def test_who_joins_without_replay_is_told_of_what_comes_after(seed: int) -> None
     assert len(told(made, "n9")) == 20
 
 
-def test_who_crashes_is_told_again_of_nothing_that_its_snapshot_had(seed: int) -> None:
+def test_events_in_the_snapshot_are_not_redelivered_after_a_crash(seed: int) -> None:
     made = world(seed)
     for _ in range(5):
         fires(made, 8, among=["n1", "n2", "n3"])
@@ -174,7 +174,7 @@ def test_events_of_two_origins_that_are_the_same_in_everything_are_one(seed: int
     assert [len(told(made, name)) for name in made.machines] == [1] * 8
 
 
-def test_who_was_away_for_longer_than_the_buffer_is_told_of_the_rest_once(seed: int) -> None:
+def test_a_member_absent_longer_than_the_buffer_receives_the_rest_once(seed: int) -> None:
     made = world(seed, config=Config(event_buffer=16))
     made.partition(["n8"])
     fires(made, 60, among=["n1", "n2"], every=1.5)  # slowly enough for the small buffer
@@ -237,7 +237,7 @@ def test_a_query_ends_as_soon_as_everybody_has_answered(seed: int) -> None:
     }
 
 
-def test_a_query_does_not_wait_for_who_failed_or_left_meanwhile(seed: int) -> None:
+def test_a_query_does_not_wait_for_members_that_failed_or_left(seed: int) -> None:
     made = Cluster(seed=seed, news=(0.0, 0.1), gossip_nodes=5)
     made.start(6)
     answers(made)
@@ -253,7 +253,7 @@ def test_a_query_does_not_wait_for_who_failed_or_left_meanwhile(seed: int) -> No
     assert (finished.expected, finished.responses, finished.complete) == (4, 4, True)
 
 
-def test_the_queries_of_who_leaves_end_with_it(seed: int) -> None:
+def test_the_queries_of_a_member_end_when_it_leaves(seed: int) -> None:
     made = world(seed)
     made.ask("n1", "load", b"", timeout=60.0)
     made.call("n1", "leave")

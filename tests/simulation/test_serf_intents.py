@@ -1,4 +1,4 @@
-"""Who is here, failed, left: what members come to believe, whatever the medium does.
+"""Members converge on which members are alive, failed or left, despite network faults.
 
 Every step of every run is held against serfevents.testing.Invariants. Sources of single scenarios:
 serf/serf_test.go.
@@ -29,7 +29,7 @@ def world(seed: int, members: int = 6, **options: Any) -> Cluster:
 
 
 def calm(made: Cluster, within: float = 120.0) -> None:
-    """Demand that all agree in time, and stay so, and have no intents left to tell."""
+    """Assert that all members converge in time, stay so, and have no intents left to gossip."""
     made.run_until(made.converged, within)
     made.check_convergence()
     made.run(30.0)
@@ -39,7 +39,7 @@ def calm(made: Cluster, within: float = 120.0) -> None:
 
 
 def changes(made: Cluster, at: str, about: str) -> list[Change]:
-    """Return what a member was told of another."""
+    """Return the events that one member received about another."""
     return [
         event.change
         for event in made.events(MembersChanged, at=at)
@@ -71,7 +71,7 @@ def test_a_leave_is_known_though_its_intent_was_lost(seed: int) -> None:
         assert changes(made, name, "n2") == [Change.JOIN, Change.LEAVE]
 
 
-def test_who_crashes_while_leaving_has_left(seed: int) -> None:
+def test_a_member_that_crashes_while_leaving_counts_as_left(seed: int) -> None:
     made = world(seed)
     made.call("n2", "leave")
     others = [name for name in made.machines if name != "n2"]
@@ -103,7 +103,7 @@ def test_a_member_that_leaves_and_rejoins_many_times_is_believed_each_time(seed:
     assert told == [Change.JOIN, *[Change.LEAVE, Change.JOIN] * 4]
 
 
-def test_an_old_leave_is_not_passed_on_for_ever_by_those_who_missed_the_rejoin(seed: int) -> None:
+def test_members_that_missed_a_rejoin_do_not_gossip_the_old_leave_forever(seed: int) -> None:
     """serf/serf_test.go TestSerf_Leave_avoidInfiniteLeaveRebroadcast."""
     # Nothing but the rules of Lamport times tells repeats here.
     made = Cluster(seed=seed, push_pull_interval=5.0, config=Config(recent_payloads_max=0))
@@ -223,7 +223,7 @@ def test_a_living_member_that_others_want_gone_stays(seed: int) -> None:
     assert [changes(made, name, "n2") for name in made.machines] == [[Change.JOIN]] * 6
 
 
-def test_who_is_away_while_a_member_is_forced_to_leave_hears_of_it(seed: int) -> None:
+def test_an_absent_member_learns_of_a_forced_leave(seed: int) -> None:
     made = world(seed)
     made.crash("n2")
     made.notify(Report.FAILED, "n2")
@@ -297,7 +297,7 @@ def believe(made: Cluster, observer: str, subject: str, belief: str, ltime: int)
 def test_intents_converge_from_any_starting_state(
     views: dict[tuple[str, str], tuple[str, int]], fates: tuple[str, ...], seed: int
 ) -> None:
-    """Whatever anybody believes of whom at which Lamport time, once membership tells the truth.
+    """Intents converge from any local views and Lamport times, once membership is accurate.
 
     Gossip of the past is gone: that it was never told to somebody is a part of any state.
     """

@@ -59,7 +59,7 @@ def test_a_configuration_has_room_for_many() -> None:
     assert len(Configuration(servers).voters) == MEMBERS_MAX
 
 
-def test_everyone_who_receives_the_log_is_a_member() -> None:
+def test_every_server_that_receives_the_log_is_a_member() -> None:
     configuration = Configuration(
         voters=("n2", "n3"),
         voters_outgoing=("n1", "n2"),
@@ -539,7 +539,7 @@ def test_a_cut_encoding_is_refused(size: int) -> None:
         Configuration.decode(THREE.encode()[:size])
 
 
-def test_bytes_behind_an_encoding_are_refused() -> None:
+def test_bytes_after_an_encoding_are_refused() -> None:
     with pytest.raises(ValueError, match="not an encoded configuration"):
         Configuration.decode(THREE.encode() + b"\x00")
 

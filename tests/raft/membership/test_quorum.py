@@ -1,4 +1,4 @@
-"""Quorum arithmetic against slow definitions: sets of voters, and every way the rest may answer."""
+"""Quorum arithmetic, compared with brute-force definitions over all voter sets and votes."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def slow_committed(match: Mapping[str, int], *both: tuple[str, ...]) -> int:
 
 
 def slow_vote(votes: Mapping[str, bool], *both: tuple[str, ...]) -> VoteResult:
-    """Return what the election comes to over all the ways in which the rest may answer."""
+    """Return the election's result over all possible votes of the remaining voters."""
     missing = sorted({*both[0], *both[1]} - votes.keys())
     outcomes = set()
     for answers in product((True, False), repeat=len(missing)):
@@ -182,7 +182,7 @@ def test_a_server_without_an_answer_has_stored_nothing() -> None:
     assert committed_index({"n1": 7}, ("n1", "n2")) == 0
 
 
-def test_answers_of_strangers_and_learners_do_not_count() -> None:
+def test_answers_of_non_members_and_learners_do_not_count() -> None:
     votes = {"n1": True, "n8": True, "n9": True}
 
     assert vote_result(votes, ("n1", "n2", "n3")) is PENDING

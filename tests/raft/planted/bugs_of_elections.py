@@ -1,4 +1,4 @@
-"""Bugs of elections, of terms and of what has to be durable for them."""
+"""Bugs in elections, terms, and their persistence."""
 
 from __future__ import annotations
 

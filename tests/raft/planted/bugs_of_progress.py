@@ -1,4 +1,4 @@
-"""Bugs after which nothing is wrong, but something takes for ever or never comes to rest."""
+"""Liveness bugs: safety holds, but an operation never finishes or the cluster never idles."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Bugs of replication, commitment, snapshots and of what has to be durable for them."""
+"""Bugs in replication, commitment, snapshots, and their persistence."""
 
 from __future__ import annotations
 

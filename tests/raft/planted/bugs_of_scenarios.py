@@ -1,4 +1,4 @@
-"""Bugs that are about how servers of a cluster get on with each other over a while."""
+"""Bugs in the interaction of a cluster's servers over time."""
 
 from __future__ import annotations
 

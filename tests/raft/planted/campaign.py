@@ -1,7 +1,7 @@
-"""One bug after the other: who kills it, and how fast.
+"""Plants each bug in turn, and reports what detects it and how quickly.
 
-Owns the three ways to look: the bug's named tests, seeds of the simulator, and the exhaustive
-search. A way that "kills" what has no bug is worth nothing, so each is tried without one first.
+There are three detectors: the bug's named tests, seeds of the simulator, and the exhaustive search.
+Each is first run without a bug, to rule out false positives.
 """
 
 from __future__ import annotations
@@ -48,11 +48,11 @@ STEPS = 2500
 
 @frozen
 class Death:
-    """How a bug was found.
+    """How a bug was detected.
 
     Attributes:
         killer: A test, or a seed and theme, that failed.
-        why: What it says.
+        why: The failure message.
         seconds: How long that took.
     """
 

@@ -1,6 +1,6 @@
-"""Running tests by their names, to see whether they fail; without pytest, so that it takes no time.
+"""Runs tests by name to see whether they fail; without pytest, for speed.
 
-Owns the calls. A test is a function without fixtures; `parametrize` is understood.
+A test is a function without fixtures; `parametrize` is supported.
 """
 
 from __future__ import annotations

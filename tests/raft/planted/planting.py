@@ -1,7 +1,7 @@
-"""Planting a bug: a function of the package gets the code of its own source, one place changed.
+"""Plants a bug by recompiling a function from its source with one edit.
 
-Owns the exchange of code and its undoing. The function object stays what it is, so whoever holds
-it (tables of handlers, bound methods, live machines) runs the changed code from then on.
+The function object keeps its identity and only its code is swapped, so every reference to it
+(handler tables, bound methods, live servers) runs the changed code until the bug is removed.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from attrs import frozen
 
 
 class NotThere(Exception):
-    """The place that an edit changes is not in the source, or more than once: see to the bug."""
+    """The text that an edit replaces is not in the source exactly once; update the bug."""
 
 
 @frozen
@@ -95,7 +95,7 @@ class Bug:
 
     @contextmanager
     def planted(self) -> Iterator[None]:
-        """Have the bug in the package for a while.
+        """Plant the bug for the duration of the block.
 
         Raises:
             NotThere: The source is not what an edit expects.

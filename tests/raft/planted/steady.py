@@ -1,8 +1,7 @@
-"""Random runs about progress: under steady writes a follower falls behind, comes back, catches up.
+"""Randomized liveness runs: under steady writes, a follower lags, returns and catches up.
 
-Owns what "in good time" means, in seconds, snapshots and messages. Nothing that these runs look for
-is ever unsafe, so the checks of `raft.testing.chaos` pass it: there a cluster has all the time
-that it needs.
+This module bounds the catch-up in seconds, snapshots and messages. The faults that it detects do
+not violate safety, so `raft.testing.chaos`, which allows much more time, misses them.
 """
 
 from __future__ import annotations

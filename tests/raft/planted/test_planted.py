@@ -1,4 +1,4 @@
-"""Every bug that can be planted is found by each test that is named for it, and none without it."""
+"""Each planted bug fails every test that is listed for it, and those tests pass without it."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_a_bug_is_gone_when_it_was_looked_for() -> None:
     assert (planted, majority(4)) == (2, 3)
 
 
-def test_a_bug_that_has_no_place_any_more_is_told() -> None:
+def test_a_bug_that_no_longer_matches_the_source_is_reported() -> None:
     edit = Edit("raft.membership.quorum:majority", "// 3", "// 2")
 
     with pytest.raises(NotThere, match="has 0 times"), Bug("gone", "", (edit,), ()).planted():

@@ -71,7 +71,7 @@ def test_one_change_at_a_time() -> None:
 
 
 def test_a_committed_change_is_pending_until_it_is_durable_on_the_leader() -> None:
-    """Only then it is in force there, and the next one can go on from it."""
+    """Only then does it take effect on the leader, and the next change can build on it."""
     servers = led()
     server = servers["a"]
     log_id = server.change([AddLearner("d")], servers.now)

@@ -203,7 +203,7 @@ def test_what_replaces_durable_entries_is_not_durable_yet() -> None:
     assert of(EntriesCommitted, drain(server)) == []
 
 
-def test_our_own_snapshot_leaves_the_log_behind_it_on_disk() -> None:
+def test_our_own_snapshot_leaves_the_log_after_it_on_disk() -> None:
     server = machine("a", terms=[1, 1], commit=3, config=PLAIN)
 
     server.compact(2, b"state", 0.0)

@@ -1,4 +1,4 @@
-"""Messages that overtake each other: kept until their turn, never for long, never many."""
+"""Reordered messages are buffered, within limits on their age and number."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def append(first: int, *, term: int = 2) -> AppendEntries:
 
 
 def answers(server: Raft, now: float = 0.0) -> list[tuple[bool, int]]:
-    """Return what a server answers: whether it refuses, and the index."""
+    """Return a server's responses: whether each is a rejection, and its index."""
     found = of(AppendEntriesResponse, sent(persist_all(server, now)))
     return [(message.rejected, message.index) for message in found]
 
@@ -96,7 +96,7 @@ def test_a_new_leader_learns_at_once_where_the_logs_agree() -> None:
     [PLAIN, Config(inflight_size_max=9, append_size_max=9)],
     ids=["messages", "bytes"],
 )
-def test_no_more_is_kept_than_a_leader_may_have_under_way(config: Config) -> None:
+def test_no_more_is_kept_than_a_leader_may_have_in_flight(config: Config) -> None:
     server = follower(config)
 
     for first in (4, 5, 6, 6, 7):
@@ -137,7 +137,7 @@ def test_what_a_former_leader_sent_early_is_forgotten() -> None:
     assert server.last_index == 3
 
 
-def test_who_is_asked_to_take_over_waits_for_entries_that_were_overtaken() -> None:
+def test_a_transferee_waits_for_entries_that_were_overtaken() -> None:
     server = follower()
 
     server.receive(TimeoutNow("a", "b", 2, 4), 0.0)

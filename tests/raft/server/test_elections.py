@@ -1,4 +1,4 @@
-"""Who leads: pre-vote, priorities, learners, commit indexes in votes."""
+"""Leader election: pre-vote, priorities, learners, commit indexes in votes."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ FIVE = ("a", "b", "c", "d", "e")
 
 
 def test_a_new_term_begins_with_a_new_time_to_wait() -> None:
-    """Also if the candidate that told of it gets no vote, as in etcd-io/raft becomeFollower."""
+    """Even if the candidate with that term gets no vote, as in etcd-io/raft becomeFollower."""
     server = machine("a", terms=[1, 1], config=PLAIN)
     before = server.next_timeout()
 
@@ -64,7 +64,7 @@ def test_a_new_term_begins_with_a_new_time_to_wait() -> None:
 
 
 @pytest.mark.parametrize("config", [PLAIN, Config(check_quorum=False)])
-def test_who_campaigns_follows_nobody(config: Config) -> None:
+def test_a_candidate_has_no_leader(config: Config) -> None:
     server = machine("a", config=config)
     server.receive(Heartbeat("a", "b", 1), 0.0)
     drain(server)
@@ -75,7 +75,7 @@ def test_who_campaigns_follows_nobody(config: Config) -> None:
     assert [changed.leader for changed in of(LeaderChanged, drain(server))] == [None]
 
 
-def test_a_role_that_stays_is_no_news() -> None:
+def test_an_unchanged_role_is_not_reported() -> None:
     server = machine("a")
 
     for term in (2, 3):
@@ -84,7 +84,7 @@ def test_a_role_that_stays_is_no_news() -> None:
     assert of(RoleChanged, drain(server)) == []
 
 
-def test_who_begins_to_follow_a_leader_keeps_the_time_that_it_drew() -> None:
+def test_a_new_follower_keeps_its_randomized_timeout() -> None:
     server = machine("a")
     due = server.next_timeout() or 0.0
 
@@ -185,7 +185,7 @@ def test_a_refused_pre_vote_is_no_refused_vote() -> None:
 
 
 def test_a_pre_vote_is_not_enough_while_a_committed_configuration_is_not_in_force() -> None:
-    """By the one before it this server might be elected beside another (etcd issue 12133)."""
+    """Under the previous configuration, two leaders could be elected (etcd issue 12133)."""
     server = machine("a")
     new = Entry(1, 2, b"", EntryKind.CONFIGURATION, Configuration(("a", "b", "c", "d")))
     server.receive(AppendEntries("a", "b", 1, 1, 1, Entries.of([new]), 1), 0.0)
@@ -256,7 +256,7 @@ def test_a_pre_vote_is_granted_in_a_later_term_whoever_had_our_vote() -> None:
 
 
 def test_a_pre_candidate_of_an_earlier_term_learns_ours() -> None:
-    """Else one of a lower term with a longer log and one the other way round wait for ever."""
+    """Otherwise a lower term with a longer log and a higher term with a shorter log deadlock."""
     server = machine("a", term=5)
 
     server.receive(RequestPreVote("a", "b", 3, 9, 2), 0.0)
@@ -329,7 +329,7 @@ def test_a_lost_election_leaves_the_vote_as_it_is() -> None:
     assert (server.role, server.term, server.voted_for) == (Role.FOLLOWER, 2, "a")
 
 
-def test_a_campaign_without_an_answer_is_told_and_repeated() -> None:
+def test_a_campaign_without_responses_is_reported_and_repeated() -> None:
     server = machine("a", config=PLAIN)
     server.campaign(0.0)
     persist_all(server)
@@ -397,7 +397,7 @@ def test_a_leader_does_not_campaign() -> None:
 
 
 def test_nobody_campaigns_by_a_configuration_that_is_known_to_be_replaced() -> None:
-    """Its majority and that of the new one need not meet (etcd issue 12133)."""
+    """Majorities of the old and the new configuration may not overlap (etcd issue 12133)."""
     server = machine("a")
     new = Entry(1, 2, b"", EntryKind.CONFIGURATION, Configuration(voters=FIVE))
     server.receive(AppendEntries("a", "b", 1, 1, 1, Entries.of([new]), 2), 0.0)
@@ -418,7 +418,7 @@ def test_nobody_campaigns_by_a_configuration_that_is_known_to_be_replaced() -> N
     assert server.status().role is Role.PRE_CANDIDATE
 
 
-def test_commands_that_are_not_applied_hinder_nobody() -> None:
+def test_unapplied_commands_do_not_prevent_a_campaign() -> None:
     server = machine("a", terms=[1, 1], commit=3)
 
     server.campaign(0.0)
@@ -511,7 +511,7 @@ def test_a_leader_that_hears_no_quorum_steps_down() -> None:
     assert (changed.role, changed.cause) == (Role.FOLLOWER, Cause.QUORUM_LOST)
 
 
-def test_a_leader_that_hears_a_quorum_goes_on() -> None:
+def test_a_leader_that_hears_a_quorum_continues() -> None:
     servers = Servers(*FIVE)
     servers.elect("a")
     for name in ("d", "e"):
@@ -522,7 +522,7 @@ def test_a_leader_that_hears_a_quorum_goes_on() -> None:
     assert servers.leaders() == ["a"]
 
 
-def test_without_check_quorum_a_leader_goes_on_alone() -> None:
+def test_without_check_quorum_a_leader_continues_alone() -> None:
     servers = Servers(*THREE, config=Config(check_quorum=False))
     servers.elect("a")
     servers.isolate("a")
@@ -584,7 +584,7 @@ def test_a_forgotten_leader_can_be_replaced_at_once() -> None:
     assert servers["b"].leader == "b"
 
 
-def test_forgetting_a_leader_does_not_end_the_patience_it_was_given() -> None:
+def test_forgetting_a_leader_does_not_reset_the_election_timeout() -> None:
     server = machine("a")
     server.receive(Heartbeat("a", "b", 1), 5.0)
     due = server.next_timeout()
@@ -596,7 +596,7 @@ def test_forgetting_a_leader_does_not_end_the_patience_it_was_given() -> None:
     assert due > 5.1
 
 
-def test_changes_of_the_leader_are_told_once_each() -> None:
+def test_each_leader_change_is_reported_once() -> None:
     servers = Servers(*THREE)
     servers.elect("a")
     servers.advance(3.0)

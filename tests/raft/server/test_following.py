@@ -1,4 +1,4 @@
-"""The follower's side: what it takes, refuses, commits; a log that lost its tail."""
+"""The follower's side: what it accepts, rejects and commits; a log that lost its tail."""
 
 from __future__ import annotations
 
@@ -114,7 +114,7 @@ def test_what_is_committed_is_acknowledged_without_a_look() -> None:
 
 
 def test_a_follower_commits_no_more_than_the_message_proves() -> None:
-    """What it has behind the new entries may be another leader's."""
+    """Its entries after the new ones may be from another leader."""
     server = machine("a", terms=[1, 1, 1], term=2)
 
     server.receive(AppendEntries("a", "b", 2, 2, 1, commit=4), 0.0)
@@ -311,7 +311,7 @@ def test_a_log_that_is_shorter_than_its_commit_index_is_noticed_at_the_start() -
 
 
 def regressed() -> Raft:
-    """Return a server that has just learned from a, who leads term 2, what it lost."""
+    """Return a server that has just learned from a, the leader of term 2, what it lost."""
     server = machine("c", term=2)
     server.receive(Heartbeat("c", "a", 2, commit=1, match=4), 0.0)
     return server
@@ -323,7 +323,7 @@ def test_what_was_acknowledged_is_lost_even_if_it_is_not_committed() -> None:
     assert of(LogRegression, outputs) == [LogRegression(1, 4)]
 
 
-def test_a_loss_is_told_only_once_it_is_on_disk() -> None:
+def test_a_loss_is_reported_only_once_it_is_on_disk() -> None:
     server = regressed()
 
     outputs = drain(server)
@@ -346,8 +346,8 @@ def readmitted(configuration: Configuration) -> Raft:
     return server
 
 
-def test_who_lost_a_vote_gives_none_again_in_its_term() -> None:
-    """It may have voted for whoever led then, or for another: the leader's is as good as any."""
+def test_a_server_that_lost_its_vote_does_not_vote_again_in_that_term() -> None:
+    """It may have voted for any candidate, so it assumes that it voted for the leader."""
     server = readmitted(Configuration(voters=("a", "b"), learners=("c",)))
     assert not server.status().regressed
     server.forget_leader(0.0)
@@ -364,7 +364,9 @@ def test_who_lost_a_vote_gives_none_again_in_its_term() -> None:
 @pytest.mark.parametrize(
     ("vote", "forgets", "expected"), [("b", False, "b"), (None, False, "a"), (None, True, "c")]
 )
-def test_who_lost_a_vote_takes_it_for_given(vote: str | None, forgets: bool, expected: str) -> None:
+def test_a_server_that_lost_its_vote_assumes_that_it_voted(
+    vote: str | None, forgets: bool, expected: str
+) -> None:
     """For whom does not matter: but one that it does remember is never another."""
     server = machine("c", term=2, vote=vote)
     server.receive(Heartbeat("c", "a", 2, commit=1, match=4), 0.0)
@@ -380,7 +382,7 @@ def test_who_lost_a_vote_takes_it_for_given(vote: str | None, forgets: bool, exp
     assert server.voted_for == expected
 
 
-def test_who_stays_a_voter_is_not_trusted_again() -> None:
+def test_a_regressed_server_that_stays_a_voter_is_not_trusted_again() -> None:
     server = readmitted(Configuration(voters=("a", "c")))
 
     assert server.status().regressed

@@ -19,7 +19,7 @@ def led(config: Config = OPEN, **options: object) -> Servers:
 
 
 @pytest.mark.parametrize("name", THREE)
-def test_a_forwarded_batch_is_committed_and_told_so(name: str) -> None:
+def test_a_forwarded_batch_is_committed_and_reported(name: str) -> None:
     servers = led()
 
     request = servers[name].forward([b"x", b"y"], servers.now)
@@ -77,7 +77,7 @@ def test_what_the_leader_does_not_take_is_dropped_with_its_reason(
     assert finished == ForwardFinished(request, Outcome.DROPPED, None, reason, "a")
 
 
-def test_who_does_not_lead_says_so() -> None:
+def test_a_server_that_is_not_the_leader_says_so() -> None:
     servers = led()
 
     servers["b"].receive(Propose("b", "c", 0, 7, (b"x",)), servers.now)
@@ -119,7 +119,7 @@ def test_answers_that_come_twice_or_from_others_change_nothing() -> None:
 
 
 def accepted_in_part(servers: Servers, terms: tuple[int, ...]) -> list[ForwardFinished]:
-    """Have b's batch of three at index 3, and then commit entries of these terms there."""
+    """Put b's batch of three at index 3, and then commit entries of these terms there."""
     servers["b"].forward([b"x", b"y", b"z"], servers.now)
     servers.deliver(keep=lambda m: not isinstance(m, (AppendEntries, AppendEntriesResponse)))
     new = entries(*terms, first=3)

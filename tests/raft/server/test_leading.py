@@ -1,4 +1,4 @@
-"""A leader's heartbeats, a leader alone, and the end of leading."""
+"""A leader's heartbeats, a single-server leader, and stepping down."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_a_heartbeat_tells_only_what_its_receiver_has() -> None:
     assert {m.to: (m.commit, m.match) for m in messages} == {"b": (3, 3), "c": (2, 2)}
 
 
-def test_answers_of_strangers_and_to_rounds_never_begun_are_rejected() -> None:
+def test_answers_of_non_members_and_to_rounds_never_begun_are_rejected() -> None:
     servers = led()
 
     servers["a"].receive(HeartbeatResponse("a", "x", 2, 1), servers.now)
@@ -76,7 +76,7 @@ def test_a_cluster_grows_from_one() -> None:
     assert {server.configuration for server in servers.machines.values()} == {voters(*THREE)}
 
 
-def test_who_steps_down_sends_the_next_leader_the_last_entry_first() -> None:
+def test_a_resigning_leader_first_sends_its_successor_the_last_entry() -> None:
     servers = led()
     servers["a"].propose(b"x", servers.now)
 
@@ -90,7 +90,9 @@ def test_who_steps_down_sends_the_next_leader_the_last_entry_first() -> None:
 
 
 @pytest.mark.parametrize(("behind", "heir"), [("b", "c"), ("c", "b")])
-def test_who_steps_down_asks_the_follower_with_the_longest_log(behind: str, heir: str) -> None:
+def test_a_resigning_leader_chooses_the_follower_with_the_longest_log(
+    behind: str, heir: str
+) -> None:
     servers = led()
     servers.isolate(behind)
     servers["a"].propose(b"x", servers.now)
@@ -102,7 +104,7 @@ def test_who_steps_down_asks_the_follower_with_the_longest_log(behind: str, heir
     assert [request.to for request in of(TimeoutNow, sent(drain(servers["a"])))] == [heir]
 
 
-def test_who_steps_down_with_more_under_way_than_fits_sends_the_rest_to_nobody() -> None:
+def test_a_resigning_leader_with_a_full_window_does_not_send_the_rest() -> None:
     servers = led(config=Config(inflight_messages_max=1, append_entries_max=1))
     for payload in (b"x", b"y", b"z"):
         servers["a"].propose(payload, servers.now)

@@ -1,4 +1,4 @@
-"""Reads by lease: answered at once, and never while another server can lead."""
+"""Lease reads: served immediately, and never while another server can be the leader."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_leases_have_to_be_switched_on() -> None:
 
 
 def test_a_lease_ends_before_anyone_else_can_lead() -> None:
-    """Etcd's rule lets a leader that was cut off answer for up to another election timeout."""
+    """etcd's rule lets a partitioned leader serve reads for up to another election timeout."""
     servers = led(config=LEASES)
     servers.isolate("a")
     confirmed = servers.now
@@ -100,7 +100,7 @@ def test_without_a_lease_the_read_goes_the_long_way() -> None:
 
 
 def test_there_is_no_lease_in_a_term_in_which_leadership_was_transferred() -> None:
-    """The transferee is bound by no patience, and what told it to campaign may be late."""
+    """The transferee bypasses leader stickiness, and its `TimeoutNow` may be delayed."""
     servers = led(config=LEASES)
     servers["a"].transfer("b", servers.now)
     late: list[Message] = []

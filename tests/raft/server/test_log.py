@@ -56,7 +56,7 @@ def test_one_slice_is_shared_by_all_who_want_it() -> None:
     assert made.entries(3, 2) == NO_ENTRIES
 
 
-def test_a_slice_of_entries_that_were_replaced_is_made_anew() -> None:
+def test_a_slice_of_entries_that_were_replaced_is_made_again() -> None:
     made = log(1)
     assert made.entries(1, 1).runs == ((1, 1),)
 
@@ -114,7 +114,7 @@ TERMS = st.lists(st.integers(1, 4), max_size=12).map(sorted)
 
 
 @given(TERMS, TERMS.filter(bool), st.integers(0, 12))
-def test_the_first_missing_is_that_of_a_comparison_one_by_one(
+def test_first_missing_agrees_with_a_linear_comparison(
     ours: list[int], theirs: list[int], start: int
 ) -> None:
     start = min(start, len(ours), len(theirs) - 1)
@@ -132,7 +132,7 @@ def test_the_first_missing_is_that_of_a_comparison_one_by_one(
 
 
 @given(TERMS, st.integers(0, 15), st.integers(0, 5))
-def test_the_last_not_above_a_term_is_that_of_a_search_one_by_one(
+def test_last_not_above_agrees_with_a_linear_search(
     terms: list[int], index: int, term: int
 ) -> None:
     made = log(*terms)
@@ -188,7 +188,7 @@ def test_compacting_keeps_the_term_of_the_base() -> None:
     assert (made.base_index, made.base_term, made.last_term) == (4, 2, 2)
 
 
-def test_a_log_begins_behind_a_snapshot() -> None:
+def test_a_log_begins_after_a_snapshot() -> None:
     made = Log(9, 4)
     made.check_invariants()
 

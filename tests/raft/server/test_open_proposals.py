@@ -1,4 +1,4 @@
-"""What becomes of a former leader's entries: decided once their places are, never before."""
+"""The outcome of a former leader's entries is reported once it is decided, never earlier."""
 
 from __future__ import annotations
 
@@ -120,7 +120,7 @@ def test_a_snapshot_decides_what_its_last_term_tells(
 
 
 def test_a_leader_that_is_removed_tells_what_it_can_not_know() -> None:
-    """Nobody sends it entries any more: without this its callers would wait for ever."""
+    """It receives no more entries, so its callers would otherwise wait forever."""
     servers = Servers(*THREE)
     servers.elect("a")
     servers["a"].change([RemoveMember("a")], servers.now)

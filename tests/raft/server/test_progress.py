@@ -33,7 +33,7 @@ def test_an_acknowledgement_moves_match_and_next() -> None:
     assert (peer.match, peer.next) == (5, 6)
 
 
-def test_messages_under_way_are_counted_until_they_are_acknowledged() -> None:
+def test_messages_in_flight_are_counted_until_they_are_acknowledged() -> None:
     peer = replicating()
     for last, size in ((4, 10), (6, 20), (7, 30)):
         peer.sent(last, size)
@@ -89,7 +89,7 @@ def test_a_snapshot_is_sent_from_where_it_ends() -> None:
     assert (peer.state, peer.next, peer.sending) == (PROBE, 4, None)
 
 
-def test_each_state_begins_behind_what_the_follower_has() -> None:
+def test_each_state_begins_after_what_the_follower_has() -> None:
     peer = probing()
     peer.send_snapshot("a snapshot", 20)
     peer.acknowledged(8)

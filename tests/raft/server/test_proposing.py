@@ -1,4 +1,4 @@
-"""What a leader takes of its application, and when it refuses."""
+"""Which proposals a leader accepts, and which it rejects."""
 
 from __future__ import annotations
 
@@ -126,7 +126,7 @@ def test_a_leader_takes_no_more_than_its_own_disk_can_follow() -> None:
 @pytest.mark.parametrize(
     "config", [Config(uncommitted_size_max=3), Config(uncommitted_entries_max=3)]
 )
-def test_who_was_refused_is_told_when_there_is_room(config: Config) -> None:
+def test_backlog_drained_is_reported_after_a_rejected_proposal(config: Config) -> None:
     servers = led(config=config)
     servers["a"].propose_many([b"x"] * 3, servers.now)
     servers.deliver()

@@ -1,4 +1,4 @@
-"""Linearizable reads: rounds that a quorum answers, and followers' reads."""
+"""Linearizable reads: rounds that a quorum acknowledges, and followers' reads."""
 
 from __future__ import annotations
 
@@ -290,7 +290,7 @@ def test_only_the_leaders_answer_confirms_a_read() -> None:
     assert found == [[], [read]]
 
 
-def test_an_answer_to_a_question_of_a_former_life_confirms_nothing() -> None:
+def test_a_response_to_a_request_from_before_a_restart_confirms_nothing() -> None:
     servers = led()
     servers["b"].read(servers.now)
     servers.deliver(keep=lambda m: not isinstance(m, ReadIndexResponse))
@@ -429,7 +429,7 @@ def test_a_question_about_reads_that_expired_is_not_asked_again() -> None:
     assert of(ReadIndex, sent(drain(server))) == []
 
 
-def test_a_question_that_nobody_waits_for_is_not_sent() -> None:
+def test_a_read_request_without_pending_reads_is_not_sent() -> None:
     servers = led()
     servers["b"].read(servers.now)
 

@@ -1,4 +1,4 @@
-"""The leader's side: probes, windows, conflicts, snapshots when they are due, commit news."""
+"""The leader's side: probes, windows, conflicts, snapshots when they are due, commit updates."""
 
 from __future__ import annotations
 
@@ -205,7 +205,7 @@ def test_a_full_window_lets_only_a_message_without_entries_through() -> None:
 
 
 @pytest.mark.parametrize("compacted", [4, 5])
-def test_a_full_window_behind_a_compaction_ends_in_a_snapshot(compacted: int) -> None:
+def test_a_full_window_after_a_compaction_ends_in_a_snapshot(compacted: int) -> None:
     """Nothing else could ever tell the follower what it lacks (etcd raft issue 31)."""
     config = Config(pre_vote=False, check_quorum=False, inflight_messages_max=1, trailing_entries=0)
     server = leader(config=config)
@@ -296,7 +296,7 @@ def test_nothing_holds_up_a_follower_that_has_everything() -> None:
 # --- commit news
 
 
-def test_who_has_an_entry_is_told_that_it_is_committed() -> None:
+def test_a_follower_with_an_entry_is_notified_of_its_commit() -> None:
     server = leader()
     server.propose(b"x", 0.0)
     persist_all(server)
@@ -318,7 +318,7 @@ def test_a_heartbeat_commits_nothing_that_only_its_receiver_has() -> None:
     assert (heartbeat.commit, heartbeat.match) == (2, 3)
 
 
-def test_who_lacks_an_entry_hears_that_it_is_committed_when_it_has_it() -> None:
+def test_a_follower_learns_of_a_commit_once_it_has_the_entry() -> None:
     server = leader()
     accept(server, 2, "c")
     server.propose(b"x", 0.0)
@@ -331,7 +331,7 @@ def test_who_lacks_an_entry_hears_that_it_is_committed_when_it_has_it() -> None:
     assert to("c", server) == [Heartbeat("c", "a", 2, 3, 3)]
 
 
-def test_commit_news_travel_with_entries_if_there_are_any() -> None:
+def test_commit_updates_travel_with_entries_if_there_are_any() -> None:
     server = leader()
     server.propose(b"x", 0.0)
     persist_all(server)
@@ -471,7 +471,7 @@ def test_what_follows_a_snapshot_under_way_is_kept_within_a_bound(
     assert batches(messages) == entries
 
 
-def test_what_follows_a_snapshot_under_way_is_kept_though_some_entries_trail_each_snapshot() -> (
+def test_what_follows_a_snapshot_in_flight_is_kept_though_some_entries_trail_each_snapshot() -> (
     None
 ):
     server = behind_the_log(trailing_entries=1)

@@ -1,4 +1,4 @@
-"""Beginning a new life with what is on disk."""
+"""Restarting a server from its stored state."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_a_new_server_has_nothing() -> None:
     assert server.next_timeout() is None
 
 
-def test_term_vote_and_log_are_those_of_the_former_life() -> None:
+def test_term_vote_and_log_survive_a_restart() -> None:
     stored = Stored(hard_state=HardState(4, "b", 2), entries=entries(1, 3))
 
     server = Raft("a", Config(), rng=random.Random(1), now=0.0, stored=stored)
@@ -61,7 +61,7 @@ def test_term_vote_and_log_are_those_of_the_former_life() -> None:
     assert server.entries(1, 2) == entries(1, 3)
 
 
-def test_what_is_committed_behind_the_applied_index_is_handed_out() -> None:
+def test_committed_entries_after_the_applied_index_are_delivered() -> None:
     server = start(log=entries(1, 1, 1, 1), commit=3, applied=1)
 
     [committed] = of(EntriesCommitted, drain(server))
@@ -76,7 +76,7 @@ def test_what_was_applied_is_committed_whatever_the_hard_state_says() -> None:
     assert drain(server) == []
 
 
-def test_the_configuration_is_that_of_the_applied_index() -> None:
+def test_the_configuration_is_restored_as_of_the_applied_index() -> None:
     later = Entry(1, 3, b"", EntryKind.CONFIGURATION, voters("a"))
     log = Entries.of([founding(voters(*THREE)), *entries(1, first=2), later])
 
@@ -97,7 +97,7 @@ def test_the_configuration_of_a_snapshot_is_in_force() -> None:
     assert server.snapshot == SNAPSHOT
 
 
-def test_an_applied_configuration_behind_the_snapshot_is_in_force_instead() -> None:
+def test_an_applied_configuration_after_the_snapshot_is_in_force_instead() -> None:
     later = Entry(2, 6, b"", EntryKind.CONFIGURATION, voters("a"))
 
     server = start(snapshot=SNAPSHOT, log=Entries.of([later]), applied=6)
@@ -169,7 +169,7 @@ def test_entries_that_a_snapshot_replaced_are_dropped(log: Entries, last: int) -
     assert (server.first_index, server.last_index) == (6, last)
 
 
-def test_a_gap_behind_the_snapshot_is_refused() -> None:
+def test_a_gap_after_the_snapshot_is_refused() -> None:
     with pytest.raises(StoredInvalid, match="is missing"):
         start(snapshot=SNAPSHOT, log=entries(3, first=7))
 
@@ -185,7 +185,7 @@ def test_entries_of_a_later_term_than_the_hard_states_are_refused() -> None:
 
 
 @pytest.mark.parametrize(("commit", "applied"), [(5, 0), (0, 5)])
-def test_a_log_that_lost_its_tail_is_told(commit: int, applied: int) -> None:
+def test_a_log_that_lost_its_tail_is_reported(commit: int, applied: int) -> None:
     server = start(log=entries(1, 1), commit=commit, applied=applied)
 
     assert of(LogRegression, drain(server)) == [LogRegression(2, 5)]

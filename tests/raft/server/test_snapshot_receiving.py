@@ -1,4 +1,4 @@
-"""Receiving a snapshot: chunks in order, resumed, checked, durable before it is told."""
+"""Receiving a snapshot: chunks are ordered, resumed, verified, and durable before the report."""
 
 from __future__ import annotations
 
@@ -64,13 +64,13 @@ def chunk(start: int, count: int, /, **changes: Any) -> InstallSnapshot:
 
 
 def give(server: Raft, message: InstallSnapshot) -> list[tuple[int, bool]]:
-    """Give a chunk; return the offsets that are told, and whether they refuse."""
+    """Deliver a chunk; return the offsets in the responses, and whether each is a rejection."""
     server.receive(message, 0.0)
     answers = of(InstallSnapshotResponse, sent(drain(server)))
     return [(answer.offset, answer.refused) for answer in answers]
 
 
-def test_a_write_from_before_a_snapshot_counts_for_nothing_behind_it() -> None:
+def test_a_write_from_before_a_snapshot_counts_for_nothing_after_it() -> None:
     server = machine("a", config=PLAIN)
     server.receive(AppendEntries("a", "b", 2, 1, 1, entries(*[2] * 11, first=2)), 0.0)
     [early] = of(Persist, drain(server))
@@ -82,7 +82,7 @@ def test_a_write_from_before_a_snapshot_counts_for_nothing_behind_it() -> None:
     server.check_invariants()
 
 
-def test_chunks_are_put_together_and_told_once_they_are_durable() -> None:
+def test_chunks_are_assembled_and_reported_once_they_are_durable() -> None:
     server = machine("a")
     assert give(server, chunk(0, 10)) == [(10, False)]
     server.receive(chunk(10, 10), 0.0)
@@ -124,7 +124,7 @@ def test_an_installed_snapshot_is_the_last_one() -> None:
     assert server.status().snapshot_index == 9
 
 
-def test_who_sends_chunks_is_the_leader_and_alive() -> None:
+def test_the_sender_of_chunks_counts_as_a_live_leader() -> None:
     server = machine("a")
     server.campaign(0.5)
 
@@ -222,7 +222,7 @@ def test_a_chunk_that_came_early_and_was_cut_otherwise_is_dropped() -> None:
     ],
     ids=["chunks", "bytes"],
 )
-def test_as_many_chunks_are_kept_as_a_leader_may_have_under_way(config: Config) -> None:
+def test_as_many_chunks_are_kept_as_a_leader_may_have_in_flight(config: Config) -> None:
     server = machine("a", config=config)
     for offset in (2, 4, 6):
         give(server, chunk(offset, 2))
@@ -230,21 +230,21 @@ def test_as_many_chunks_are_kept_as_a_leader_may_have_under_way(config: Config) 
     assert give(server, chunk(0, 2)) == [(6, False)]
 
 
-def test_another_leader_goes_on_with_the_same_snapshot() -> None:
+def test_another_leader_continues_with_the_same_snapshot() -> None:
     server = machine("a")
     give(server, chunk(0, 10))
 
     assert give(server, chunk(0, 10, term=4, source="c")) == [(10, False)]
 
 
-def test_another_snapshot_begins_anew() -> None:
+def test_another_snapshot_starts_over() -> None:
     server = machine("a")
     give(server, chunk(0, 10))
 
     assert give(server, chunk(0, 4, checksum=1)) == [(4, False)]
 
 
-def test_a_crash_in_the_middle_begins_anew() -> None:
+def test_a_crash_in_the_middle_starts_over() -> None:
     servers = Servers(*THREE, config=Config(trailing_entries=0, snapshot_chunk_size=4))
     servers.elect("a")
     servers.isolate("c")
@@ -287,7 +287,7 @@ def test_a_snapshot_that_can_not_be_one_is_refused(unsound: InstallSnapshot) -> 
     assert server.stats.rejected == {"unsound snapshot": 1}
 
 
-def test_a_damaged_snapshot_is_refused_and_begins_anew() -> None:
+def test_a_damaged_snapshot_is_refused_and_starts_over() -> None:
     server = machine("a")
     give(server, chunk(0, 10))
 
@@ -406,7 +406,7 @@ def test_a_part_that_is_no_longer_needed_is_dropped() -> None:
     assert server.applied_index == 9
 
 
-def test_own_proposals_behind_a_snapshot_are_lost_and_those_in_it_unknown() -> None:
+def test_own_proposals_after_a_snapshot_are_lost_and_those_in_it_unknown() -> None:
     server = machine("a", config=PLAIN)
     server.campaign(0.0)
     persist_all(server)

@@ -33,7 +33,7 @@ def test_the_first_chunk_goes_alone_and_then_a_few_at_a_time() -> None:
     assert offsets(state) == [40, 50]
 
 
-def test_it_goes_on_where_the_receiver_stands() -> None:
+def test_sending_resumes_at_the_receivers_offset() -> None:
     state = sending()
     offsets(state)
 
@@ -85,7 +85,7 @@ def test_answers_that_overtake_each_other_do_not_multiply_chunks() -> None:
     assert offsets(state) == [20, 30, 40]
 
 
-def test_a_receiver_that_crashed_begins_anew() -> None:
+def test_a_receiver_that_crashed_starts_over() -> None:
     state = sending()
     offsets(state)
     state.acknowledged(50, 0.0)

@@ -1,4 +1,4 @@
-"""Leader stickiness: no votes against a leader that is heard, or that may have a lease."""
+"""Leader stickiness: no votes against a leader that is active, or that may have a lease."""
 
 from __future__ import annotations
 
@@ -136,7 +136,7 @@ def test_a_server_that_was_cut_off_does_not_depose_the_leader() -> None:
     assert (servers.leaders(), servers["c"].term) == (["a"], 2)
 
 
-def test_without_pre_vote_a_leader_learns_of_a_later_term_and_begins_anew() -> None:
+def test_without_pre_vote_a_leader_learns_of_a_later_term_and_starts_over() -> None:
     """A stuck candidate would else neither vote nor be reached (etcd issue 8501)."""
     servers = Servers(*THREE, config=Config(pre_vote=False))
     servers.elect("a")
@@ -185,7 +185,7 @@ def test_a_restarted_server_votes_for_nobody_for_a_while() -> None:
     assert answer(sent(persist_all(server))) == (2, True, Refusal.NONE)
 
 
-def test_a_server_in_its_first_life_has_promised_nothing() -> None:
+def test_a_new_server_is_not_bound_by_a_lease() -> None:
     server = Raft("a", LEASES, rng=random.Random(1), now=0.0)
 
     server.receive(RequestVote("a", "b", 2, 1, 1), 0.1)

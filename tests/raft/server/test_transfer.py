@@ -1,4 +1,4 @@
-"""Handing leadership over to a member that was named."""
+"""Leadership transfer to a named member."""
 
 from __future__ import annotations
 
@@ -140,7 +140,7 @@ def test_a_transfer_ends_with_any_other_leader() -> None:
 
 
 @pytest.mark.parametrize(("to", "why"), [("a", "already"), ("x", "not a voter")])
-def test_a_transfer_to_who_can_not_take_over_is_refused(to: str, why: str) -> None:
+def test_a_transfer_to_an_ineligible_server_is_rejected(to: str, why: str) -> None:
     servers = led()
 
     with pytest.raises(TransferRefused, match=why):

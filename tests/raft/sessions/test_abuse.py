@@ -45,7 +45,7 @@ REQUESTS = st.one_of(
 
 
 class Model:
-    """Keeps for ever what was executed, and answers by it."""
+    """Records every execution forever, and responds from that record."""
 
     def __init__(self) -> None:
         self.executed: dict[tuple[int, int], bytes] = {}
@@ -131,7 +131,7 @@ def test_a_serial_used_again_for_another_command_is_answered_as_before() -> None
     assert outcome == Duplicate(1, 1, b"now 1")
 
 
-def test_who_claims_answers_it_never_had_only_harms_itself() -> None:
+def test_a_client_that_acknowledges_unseen_responses_harms_only_itself() -> None:
     sessions = Sessions()
     sessions.apply(1, encode_request(Register()))
     sessions.apply(2, encode_request(Register()))

@@ -1,4 +1,4 @@
-"""A client's end of a session: what it proposes, and when again."""
+"""The client side of a session: what it proposes, and when it retries."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from raft.sessions import Command, Session, SessionFull, decode_request
 
 
-def test_a_client_may_have_commands_under_way_together() -> None:
+def test_a_client_may_have_commands_in_flight_together() -> None:
     session = Session(5)
     serials = [session.command(b"x")[0] for _ in range(3)]
 
@@ -43,7 +43,7 @@ def test_a_client_waits_for_the_oldest_command() -> None:
     assert session.command(b"z")[0] == 3
 
 
-def test_only_what_is_under_way_is_proposed_again() -> None:
+def test_only_what_is_in_flight_is_proposed_again() -> None:
     with pytest.raises(ValueError, match="command 1 is not in flight"):
         Session(5).again(1)
 
@@ -54,7 +54,7 @@ def test_a_session_has_an_id_and_a_limit(id_: int, limit: int) -> None:
         Session(id_, outstanding_max=limit)
 
 
-def test_a_session_may_have_one_command_under_way() -> None:
+def test_a_session_may_have_one_command_in_flight() -> None:
     session = Session(1, outstanding_max=1)
     session.command(b"x")
 

@@ -1,4 +1,4 @@
-"""Requests as bytes: what is none is refused, whoever wrote it."""
+"""The encoding of requests: invalid bytes are always rejected."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ STRANGE = {
 
 @pytest.mark.parametrize("data", STRANGE.values(), ids=STRANGE)
 def test_every_malformed_request_is_refused_by_the_same_text(data: bytes) -> None:
-    """It is the answer to an entry: were it made of the bytes, replicas could differ."""
+    """The text is an entry's result, so replicas could differ if it depended on the bytes."""
     with pytest.raises(ValueError, match=r"^not a request of version 1$"):
         decode_request(data)
 

@@ -1,4 +1,4 @@
-"""Sessions: copies are answered, not executed, whatever the log holds and in what order."""
+"""Sessions: duplicates get a response but are not executed, in any order of the log."""
 
 from __future__ import annotations
 
@@ -168,7 +168,7 @@ def test_one_session_too_many_makes_the_longest_unused_expire() -> None:
     assert [session for session in range(9) if session in replica.sessions] == [1, 2, 7]
 
 
-def test_what_a_session_has_under_way_is_bounded() -> None:
+def test_what_a_session_has_in_flight_is_bounded() -> None:
     replica = Replica(outstanding_max=2)
     session = replica.register()
 
@@ -271,7 +271,7 @@ def test_any_bytes_are_a_request_or_malformed(data: bytes) -> None:
 # --- snapshots
 
 
-def test_a_restored_table_goes_on_as_the_first_would() -> None:
+def test_a_restored_table_continues_as_the_first_would() -> None:
     replica = Replica(sessions_max=2, outstanding_max=3)
     replica.register(2)
     replica.apply(Command(1, 1, 1, b"x"))

@@ -1,4 +1,4 @@
-"""What applications answer is the same on every server, or the run fails."""
+"""A run fails unless applications return the same results on every server."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_a_snapshot_that_forgets_is_found_by_the_next_answer() -> None:
 
 
 class Silent(Forgetful):
-    """Returns nothing, but says what its state comes to."""
+    """Returns no results, but exposes a digest of its state."""
 
     @property
     def digest(self) -> int:
@@ -106,7 +106,7 @@ def test_objects_that_equal_only_themselves_are_not_compared() -> None:
 
 
 class Composite:
-    """A counter with its own Raft; its snapshots are nobody else's business."""
+    """A counter with its own Raft and a private snapshot format."""
 
     def __init__(self, birth: Birth) -> None:
         self.raft = Raft(

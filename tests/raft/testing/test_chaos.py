@@ -1,4 +1,4 @@
-"""Random runs: what they draw, how they are told, and that each way to be stuck is noticed."""
+"""Randomized runs: their parameters, their reports, and the detection of each kind of stall."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_clocks_stay_within_the_drift_that_leases_allow() -> None:
         assert fastest / slowest <= 1 + mix.config.clock_drift_bound
 
 
-def test_a_run_is_told_with_what_was_done_and_what_came_of_it() -> None:
+def test_a_scenario_lists_the_steps_and_their_results() -> None:
     run = Chaos(1, steps=300, tell=True)
     run.play()
 
@@ -43,7 +43,7 @@ def test_a_run_is_told_with_what_was_done_and_what_came_of_it() -> None:
     assert "SendMessage" in told
 
 
-def test_events_are_told_only_if_asked_for() -> None:
+def test_events_are_recorded_only_on_request() -> None:
     run = Chaos(1, steps=300)
     run.play()
 
@@ -52,7 +52,7 @@ def test_events_are_told_only_if_asked_for() -> None:
 
 
 class Tally:
-    """A composite with one input of its own, and only those of `Raft` that it can't do without."""
+    """A wrapper with one custom input, and only the required inputs of `Raft`."""
 
     def __init__(self, birth: Birth) -> None:
         self.raft = raft(birth)
@@ -98,7 +98,7 @@ class Deaf(Raft):
 
 
 class Secretive(Raft):
-    """A server that keeps the answers to reads for itself."""
+    """A server that withholds the results of reads."""
 
     def poll(self) -> Output | None:
         while isinstance(output := super().poll(), ReadReady | ReadFailed):
@@ -151,7 +151,7 @@ def test_every_theme_plays_to_its_end(theme: str) -> None:
 
 
 @pytest.mark.slow
-def test_who_was_removed_is_shut_down_where_leaders_watch_no_quorum() -> None:
+def test_a_removed_server_is_shut_down_without_check_quorum() -> None:
     removed = []
     for seed in range(25):
         run = Chaos(seed, theme="members")

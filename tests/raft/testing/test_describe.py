@@ -1,4 +1,4 @@
-"""How outputs read: one stable line each, with what counts in it."""
+"""Descriptions of outputs: one stable line each, with the relevant fields."""
 
 from __future__ import annotations
 

@@ -74,7 +74,7 @@ def test_a_crash_leaves_some_first_part_of_what_was_not_synced() -> None:
     assert left == {1, 2, 3, 4}
 
 
-def test_an_own_snapshot_forgets_what_is_behind_the_trailing_entries() -> None:
+def test_an_own_snapshot_discards_all_but_the_trailing_entries() -> None:
     found = disk(
         persist(1, entries(1, 1, 1, 1)),
         persist(2, snapshot=Snapshot(3, 1, ABC, 1, b"")),

@@ -1,4 +1,4 @@
-"""Each rule of `raft.testing.invariants` can fail: a machine that says what it must not is caught.
+"""Each rule of `raft.testing.invariants` detects a server that violates it.
 
 The machines here are no machines: they claim what a test has them claim.
 """
@@ -27,7 +27,7 @@ ABC = voters("a", "b", "c")
 
 
 class Claims:
-    """What looks like a server, and says what it is told to say."""
+    """A fake server whose attributes the test sets."""
 
     def __init__(self, **claims: Any) -> None:
         self.role = Role.FOLLOWER
@@ -57,7 +57,7 @@ class Claims:
         return SimpleNamespace(peers=self.peers, last_index=self.last_index)
 
     def check_invariants(self) -> None:
-        """Count that we were asked."""
+        """Count the calls."""
         self.checked += 1
 
 
@@ -109,7 +109,7 @@ class World:
         self.checks.sent(name, self.machines[name], message)
 
     def commit(self, *terms: int, term: int = 1) -> None:
-        """Have entries of these terms on all disks, and committed by `a`."""
+        """Put entries of these terms on all disks, and commit them at `a`."""
         for name in "abc":
             self.write(name, entries(*terms), term=term)
         self.step("a", role=Role.LEADER, term=term)
@@ -667,7 +667,7 @@ def test_writes_that_are_not_numbered_one_by_one_are_found(world: World) -> None
         world.write("a")
 
 
-def test_a_life_begins_with_what_the_disk_has(world: World) -> None:
+def test_a_server_starts_from_the_state_on_its_disk(world: World) -> None:
     world.write("a", entries(1, 1))
     world.disks["a"].crash(Random(1))
     world.born("a")

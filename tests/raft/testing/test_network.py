@@ -1,4 +1,4 @@
-"""The network kernel's edges, which chaos with Raft does not reach by itself."""
+"""Edge cases of the network kernel that randomized Raft runs do not reach."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ def test_a_stopped_machine_does_not_hear_its_timer() -> None:
     assert found.machines["c"].given == [1.0]
 
 
-def test_who_is_gone_is_given_nothing() -> None:
+def test_a_removed_node_receives_nothing() -> None:
     found = network()
     found.remove("b")
 
@@ -103,7 +103,7 @@ def test_who_is_gone_is_given_nothing() -> None:
     assert found.give("b", "hear", ()) is None
 
 
-def test_packets_are_lost_doubled_and_slowed() -> None:
+def test_packets_are_lost_duplicated_and_slowed() -> None:
     found = network()
     found.conditions(loss=1.0)
     found.send("a", "b", "hear", ())

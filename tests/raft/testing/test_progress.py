@@ -1,4 +1,4 @@
-"""Progress is an invariant: who never catches up, or never sleeps, fails a run."""
+"""Liveness checks: a run fails if a server never catches up or a group never sleeps."""
 
 from __future__ import annotations
 

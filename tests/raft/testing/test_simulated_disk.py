@@ -1,4 +1,4 @@
-"""The simulated disk: what is synced stays, what is not may go, tear or come back."""
+"""The simulated disk: synced data survives; unsynced changes may be lost or torn."""
 
 from __future__ import annotations
 

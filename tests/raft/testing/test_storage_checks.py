@@ -28,7 +28,7 @@ LOG = bytes(16)
 
 
 class Memory:
-    """What a place holds.
+    """The contents of one storage location.
 
     Attributes:
         stored: What is there.
@@ -39,7 +39,7 @@ class Memory:
 
 
 class MemoryStorage:
-    """The simplest right storage: it keeps its place's state in memory.
+    """The simplest correct storage: it keeps its state in memory.
 
     Faulty ones override one method each.
     """
@@ -167,7 +167,7 @@ FAULTS = [
 
 
 def opener(kind: type[MemoryStorage]) -> Open:
-    """Return a function that opens a new place in memory."""
+    """Return a function that opens a new in-memory storage."""
     memory = Memory()
     return lambda: kind(memory)
 
@@ -188,7 +188,7 @@ def test_the_simplest_right_storage_passes(check: Callable[[Open], None]) -> Non
 
 @pytest.mark.slow
 @pytest.mark.parametrize("check", STORAGE_CHECKS, ids=lambda check: str(check.__name__))
-def test_a_place_that_is_locked_while_it_is_open_can_be_checked(
+def test_a_storage_that_is_locked_while_it_is_open_can_be_checked(
     check: Callable[[Open], None],
 ) -> None:
     memory = Memory()
@@ -342,7 +342,7 @@ def test_a_model_knows_its_prefixes() -> None:
     assert model.prefix(Stored(hard_state=HardState(7))) == -1
 
 
-def test_entries_behind_the_snapshot_do_not_matter() -> None:
+def test_entries_after_the_snapshot_do_not_matter() -> None:
     snapshot = Snapshot(2, 1, Configuration(("n1",)), 1, b"")
     log = Entries.of([Entry(1, index) for index in (1, 2, 3)])
 

@@ -44,7 +44,7 @@ USES = (proposals(st.sampled_from([b"guest", b"staff"])), calls("read"))
 @pytest.mark.slow
 @FEW
 @given(scenarios(*USES))
-def test_a_sound_application_lives_through_any_scenario(scenario: Any) -> None:
+def test_a_sound_application_survives_any_scenario(scenario: Any) -> None:
     play(scenario, Cluster(seed=1, application=Counter))
 
 
@@ -114,7 +114,7 @@ class Answer:
         self.request, self.answer = request, "yes"
 
 
-def test_answers_find_their_calls_unless_a_new_life_began() -> None:
+def test_responses_are_matched_to_calls_except_across_a_restart() -> None:
     cluster = Cluster(seed=1)
     cluster.start(3)
     cluster.elect("n1")

@@ -112,7 +112,7 @@ def test_a_run_shows_every_event_there_is() -> None:
     assert {event["name"] for event in busy().events} == NAMES
 
 
-def test_a_founded_server_begins_and_learns_its_configuration() -> None:
+def test_a_bootstrapped_server_begins_and_learns_its_configuration() -> None:
     traced = Traced()
     traced.cluster.run(0.1)
 
@@ -123,7 +123,7 @@ def test_a_founded_server_begins_and_learns_its_configuration() -> None:
     assert applied[0]["prop"] == {"cc": {"newconf": ["1", "2", "3"]}}
 
 
-def test_an_election_is_told_in_the_order_of_the_specification() -> None:
+def test_an_election_is_traced_in_the_order_of_the_specification() -> None:
     traced = Traced()
     leader = traced.cluster.elect("n2")
 
@@ -303,7 +303,7 @@ def test_a_leader_that_is_removed_leads_until_it_is_shown_to_step_down() -> None
     assert own[down]["role"] == "StateFollower"
 
 
-def test_a_change_is_told_in_the_words_of_etcd() -> None:
+def test_a_change_is_traced_in_etcds_terms() -> None:
     traced = Traced()
     cluster = traced.cluster
     cluster.elect("n1")
@@ -347,7 +347,7 @@ def test_a_new_member_that_does_not_run_has_no_beginning() -> None:
     assert traced.names("4") == []
 
 
-def test_lines_keep_their_order_when_they_are_sorted_behind_their_second_colon() -> None:
+def test_lines_keep_their_order_when_they_are_sorted_after_their_second_colon() -> None:
     lines = busy().lines
 
     assert sorted(lines, key=lambda line: line.split(":", 2)[2]) == lines

@@ -1,4 +1,4 @@
-"""A damaged log is refused, or what it says was once so; noise is no log."""
+"""A damaged log is rejected or yields a state that once existed; noise is rejected."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ class History:
 
 
 def recover(segments: Segments, step: int = 0) -> Recovered:
-    """Return what segments say, fed whole or in pieces of `step` bytes."""
+    """Return the recovered contents of segments, fed whole or in pieces of `step` bytes."""
     recovery = Recovery()
     for number, content in sorted(segments.items()):
         recovery.begin(number)
@@ -97,7 +97,7 @@ def flip(rng: Random, segments: Segments) -> None:
 
 
 def overwrite(rng: Random, segments: Segments) -> None:
-    """Put other bytes in place of some: zeros, noise, or bytes of the log itself."""
+    """Overwrite some bytes with zeros, noise, or other bytes of the log."""
     number, other = rng.choices(list(segments), k=2)
     content, source = segments[number], segments[other]
     size = rng.randint(0, 64)
@@ -174,7 +174,7 @@ def test_a_log_damaged_in_several_ways_is_refused_or_a_prefix(
 def _check(history: History, segments: Segments, step: int) -> None:
     """Assert that a log is refused or a prefix, and whole if the last mark is still there.
 
-    The mark says that everything before it was durable: what is missing then is missed.
+    The mark shows that all earlier records were durable, so any loss among them is detected.
     """
     last, content = max(history.segments.items())
     try:

@@ -1,4 +1,4 @@
-"""Records: what is written is read, and what is not a record is not taken for one."""
+"""Records survive a round trip, and other bytes are not mistaken for records."""
 
 from __future__ import annotations
 
@@ -78,14 +78,14 @@ def test_a_damaged_head_is_none(position: int) -> None:
     assert decode_header(bytes(damaged), 5) is None
 
 
-def test_a_damaged_body_is_not_that_of_the_record() -> None:
+def test_a_damaged_body_does_not_match_its_header() -> None:
     header = decode_header(encode_record(RecordKind.PERSIST, b"body", 1, 0, 5), 5)
 
     assert header is not None
     assert not is_body(header, b"bodx", 5)
 
 
-def test_a_record_of_another_log_segment_or_place_is_none() -> None:
+def test_a_record_of_another_log_segment_or_position_is_rejected() -> None:
     seed = segment_seed(LOG, 3) + 100
     record = encode_record(RecordKind.PERSIST, b"body", 1, 0, seed)
 

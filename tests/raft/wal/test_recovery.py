@@ -1,4 +1,4 @@
-"""Reading a log back: what every kind of ending, gap and damage comes to."""
+"""Log recovery after every kind of ending, gap and damage."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ ONE = Configuration(("n1",))
 
 
 def recover(segments: Mapping[int, bytes], *, step: int = 0) -> Recovered:
-    """Return what segments say, fed whole or in pieces of `step` bytes."""
+    """Return the recovered contents of segments, fed whole or in pieces of `step` bytes."""
     recovery = Recovery()
     for number, content in segments.items():
         recovery.begin(number)
@@ -45,7 +45,7 @@ def recover(segments: Mapping[int, bytes], *, step: int = 0) -> Recovered:
 
 
 def entries(first: int, *terms: int) -> Entries:
-    """Return entries from an index on, one of each term, with telling payloads."""
+    """Return entries from an index on, one of each term, with distinctive payloads."""
     return Entries.of(
         Entry(term, index, b"%d/%d" % (term, index)) for index, term in enumerate(terms, first)
     )
@@ -128,7 +128,7 @@ def test_a_truncation_removes_the_tail() -> None:
     assert recover({1: log}).entries == entries(1, 1)
 
 
-def test_a_truncation_behind_the_end_removes_nothing() -> None:
+def test_a_truncation_after_the_end_removes_nothing() -> None:
     log = log_of([persist(truncate_from=1), persist(1, 1), persist(truncate_from=2)])
 
     assert recover({1: log}).entries == entries(1, 1)
@@ -187,7 +187,7 @@ def test_entries_follow_a_snapshot_in_the_same_record() -> None:
     )
 
 
-def test_a_server_starts_with_some_entries_behind_the_snapshot() -> None:
+def test_a_server_starts_with_some_trailing_entries_of_the_snapshot() -> None:
     log = log_of([persist(1, *[1] * 9), persist(snapshot=snapshot(6))])
     recovered = recover({1: log})
 
@@ -246,7 +246,7 @@ def test_segments_follow_each_other() -> None:
     assert recovered.segments == {1: 3, 2: 6}
 
 
-def test_what_was_deleted_from_the_front_is_told_by_the_rest() -> None:
+def test_deleted_leading_segments_are_detected_from_the_rest() -> None:
     _, second = two_segments(snapshot(3))
 
     recovered = recover({2: second})
@@ -365,7 +365,7 @@ def test_to_replace_the_end_of_a_long_log_copies_nothing_of_the_rest(log: Entrie
 # --- torn tails
 
 
-def test_a_log_may_end_anywhere_behind_what_is_known_to_be_durable() -> None:
+def test_a_log_may_end_anywhere_after_what_is_known_to_be_durable() -> None:
     """The last record was never reported: every part of it is a torn tail."""
     _, content, writer = written([persist(1, 1)])
     whole = content + writer.append(persist(2, 1))
@@ -379,7 +379,7 @@ def test_a_log_may_end_anywhere_behind_what_is_known_to_be_durable() -> None:
     assert recover({1: whole}).entries == entries(1, 1, 1)
 
 
-def test_nothing_behind_a_torn_record_is_replayed() -> None:
+def test_nothing_after_a_torn_record_is_replayed() -> None:
     """Sectors reach the disk in any order: the second record did, the first did not."""
     _, content, writer = written([persist(1, 1)])
     torn, whole = writer.append(persist(2, 1)), writer.append(persist(3, 1))
@@ -390,7 +390,7 @@ def test_nothing_behind_a_torn_record_is_replayed() -> None:
     assert recovered.torn == TornTail(1, len(content))
 
 
-def test_a_log_goes_on_in_a_new_segment_behind_a_torn_tail() -> None:
+def test_a_log_continues_in_a_new_segment_after_a_torn_tail() -> None:
     _, content, writer = written([persist(1, 1)])
     torn = content + writer.append(persist(2, 1))[:-1]
     number, second, _ = written([persist(2, 2)], recovered=recover({1: torn}))
@@ -402,7 +402,7 @@ def test_a_log_goes_on_in_a_new_segment_behind_a_torn_tail() -> None:
     assert recovered.torn is None
 
 
-def test_a_whole_record_behind_a_torn_one_stays_void_once_the_log_went_on() -> None:
+def test_a_whole_record_after_a_torn_one_stays_void_once_the_log_continued() -> None:
     _, content, writer = written([persist(1, 1)])
     torn, whole = writer.append(persist(2, 1)), writer.append(persist(3, 1))
     first = content + bytes(len(torn)) + whole
@@ -420,7 +420,7 @@ def test_a_first_segment_that_was_never_durable_is_a_new_log(size: int) -> None:
     assert (recovered.last_number == 1) == (size == FIRST_SEGMENT_BYTES)
 
 
-def test_a_damaged_first_segment_is_a_new_log_only_if_nothing_was_behind_its_beginning() -> None:
+def test_a_damaged_first_segment_is_a_new_log_only_if_nothing_was_after_its_beginning() -> None:
     damaged = bytearray(log_of())
     damaged[-1] ^= 1
 
@@ -430,7 +430,7 @@ def test_a_damaged_first_segment_is_a_new_log_only_if_nothing_was_behind_its_beg
 
 
 @pytest.mark.parametrize("size", [0, 1, 40, 80])
-def test_the_log_goes_on_behind_segments_that_were_never_durable(size: int) -> None:
+def test_the_log_continues_after_segments_that_were_never_durable(size: int) -> None:
     """Two crashes, each while a segment was made."""
     segments = {1: log_of()[:size]}
     segments[2] = written(recovered=recover(segments))[1][:size]
@@ -441,7 +441,7 @@ def test_the_log_goes_on_behind_segments_that_were_never_durable(size: int) -> N
 
 
 def test_a_segment_that_was_never_durable_may_be_the_first_that_is_left() -> None:
-    """It was made, a crash tore it, another took its place, and those before were deleted."""
+    """A crash tore the new segment, a later one replaced it, and earlier ones were deleted."""
     first, second = two_segments(snapshot(3))
     torn = second[:50]
     _, third, _ = written([persist(snapshot=snapshot(3))], recovered=recover({1: first, 2: torn}))
@@ -520,7 +520,7 @@ def test_a_log_that_was_cut_short_is_corruption_if_more_was_durable() -> None:
             recover({1: first[:size], 2: second})
 
 
-def test_damage_behind_the_durable_part_is_a_torn_tail() -> None:
+def test_damage_after_the_durable_part_is_a_torn_tail() -> None:
     _, content, writer = written([persist(1, 1)])
     log = content + writer.append(persist(2, 1))
 
@@ -532,7 +532,7 @@ def test_damage_behind_the_durable_part_is_a_torn_tail() -> None:
 
 
 def test_a_payload_that_imitates_a_record_proves_nothing() -> None:
-    """Without the log's random id a client can't make a record that says that it was durable."""
+    """Without the log's random ID, a client cannot forge a record that proves durability."""
     _, content, writer = written([persist(1, 1)])
     fake = encode_record(RecordKind.MARK, b"", 99, 98, 0)
     torn = bytearray(writer.append(Persist(0, HardState(1), Entries(2, ((2, 1),), (fake * 9,)))))
@@ -557,7 +557,7 @@ def test_a_proof_that_arrives_in_two_pieces_is_one() -> None:
 
 
 def crafted(*records: tuple[int, int, bytes], segment: int = 1) -> bytes:
-    """Return a segment with records of right checksums, whatever they say."""
+    """Return a segment whose records have valid checksums and arbitrary contents."""
     content = encode_preamble(LOG, segment)
     for kind, number, body in records:
         seed = segment_seed(LOG, segment) + len(content)
@@ -622,7 +622,7 @@ def test_a_log_of_a_later_version_is_refused(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_a_kind_of_record_that_a_later_release_wrote_is_refused() -> None:
-    """It is no torn tail: what it says may be a promise of this server's."""
+    """It is not a torn tail: it may contain state that this server acknowledged."""
     later = crafted((RecordKind.SEGMENT, 1, EMPTY), (4, 2, b""))
 
     with pytest.raises(WalForeign, match="segment 1: has a record of kind 4, which a later"):

@@ -1,4 +1,4 @@
-"""A server's memory on files: what it wrote, its snapshots, and that a failure is the end of it."""
+"""`WalStorage`: stored state, snapshots, and rejection of writes after a failure."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_only_the_newest_snapshot_is_kept() -> None:
     assert WalStorage(disk, log_id=LOG).load().snapshot == snapshot
 
 
-def test_a_snapshot_that_a_crash_tore_is_written_anew() -> None:
+def test_a_snapshot_that_a_crash_tore_is_written_again() -> None:
     disk = SimulatedDisk(Random(1))
     snapshot = Snapshot(1, 1, Configuration(("n1",)), 1, b"data")
     persist = Persist(1, HardState(1), NO_ENTRIES, snapshot)

@@ -1,4 +1,4 @@
-"""Writing the log: what is refused, when segments begin and go, and what survives any crash."""
+"""Writing the log: invalid calls, segment rotation and deletion, and crash safety."""
 
 from __future__ import annotations
 
@@ -155,7 +155,7 @@ def test_a_segment_is_full_at_its_size() -> None:
     assert not writer.is_full
 
 
-def test_a_log_goes_on_with_its_own_id_and_number() -> None:
+def test_a_log_continues_with_its_own_id_and_number() -> None:
     writer = begun(Recovered(HardState(3), None, NO_ENTRIES, None, bytes(16), 9, {4: 7}))
 
     assert writer.segment == 5
@@ -351,7 +351,7 @@ def release_all(writer: WalWriter, *, trailing: int) -> tuple[int, ...]:
 
 
 def begin_without_sync(driver: WalStorage) -> None:
-    """Begin a segment and say that it is durable."""
+    """Begin a segment and report it as durable."""
     data = driver._writer.begin_segment()
     driver._disk.append(f"{driver._writer.segment:08}.wal", data)
     driver._writer.synced(driver._writer.last_number)
