@@ -1,10 +1,10 @@
 """What each command does to the state, or why it is refused.
 
-- fields: what commands may hold at all;
-- mistakes: errors for a program where a log gets a refusal;
+- validation of the fields of commands;
+- exceptions for a program's own commands, where a log entry would get a refusal;
 - operations, reading, checks: one key, one selection, one comparison;
-- answers: how much of an answer is collected;
-- transactions, draft: several commands at once, all of them or none;
-- session_commands: sessions, and what time ends;
+- size limits on results;
+- atomic execution of several operations;
+- sessions and expiry;
 - administration: the store as a whole.
 """

@@ -1,4 +1,4 @@
-"""The commands on the store as a whole: time, history, quotas, rights, configuration."""
+"""The commands on the store as a whole: time, history, quotas, permissions, configuration."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def noop(_state: State, _command: Noop) -> Ok:
 
 
 def unknown(_state: State, command: Unknown) -> Refusal:
-    """Refuse what this build cannot read."""
+    """Refuse a command that this release cannot decode."""
     for field, text in (("kind", command.kind), ("reason", command.reason)):
         if type(text) is not str:
             return Malformed(field, f"must be text, not {type(text).__name__}")
@@ -50,7 +50,7 @@ def unknown(_state: State, command: Unknown) -> Refusal:
 
 
 def rebase(state: State, _command: Rebase) -> RebaseOk | Refusal:
-    """Continue logical time by the clock of a new proposer."""
+    """Continue logical time with the clock of a new proposer."""
     if state.now is None:
         return Malformed("now", "is missing")
     state.offset = state.clock - state.now
@@ -58,7 +58,7 @@ def rebase(state: State, _command: Rebase) -> RebaseOk | Refusal:
 
 
 def compact(state: State, command: Compact) -> CompactOk | Refusal:
-    """Forget the history below a revision."""
+    """Discard the history below a revision."""
     refusal = first_refusal(number_fault("revision", command.revision), state.denied("compact", ""))
     if refusal is not None:
         return refusal
@@ -104,7 +104,7 @@ def drop_quota(state: State, command: DropQuota) -> Ok | Refusal:
     return _OK
 
 
-# --- rights
+# --- access control
 
 
 def set_policy(state: State, command: SetPolicy) -> Ok | Refusal:
@@ -140,7 +140,7 @@ def drop_token(state: State, command: DropToken) -> Ok | Refusal:
 def _set(
     state: State, field: str, value: ValueT, wanted: type[ValueT], write: Callable[[ValueT], None]
 ) -> Ok | Refusal:
-    """Write a policy, role or token, if it is valid beside the others."""
+    """Write a policy, role or token, if it is valid given the existing ones."""
     if type(value) is not wanted:
         return Malformed(field, f"must be a {wanted.__name__}")
     if (refusal := state.denied(f"set_{field}", "")) is not None:

@@ -1,8 +1,8 @@
-"""The size of an answer, and what is returned instead of one that is too large.
+"""The size of a result, and what is returned instead of a result that is too large.
 
-A command of a few bytes can ask for the whole store many times over. A program that sends answers
-on says how large one may be (`answer_max` of `Store.apply` and `Store.query`), and the store stops
-collecting at that size.
+A command of a few bytes can request the whole store many times over. A program that sends results
+to clients sets a size limit (`answer_max` of `Store.apply` and `Store.query`), and the store stops
+collecting results at that size.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from kvstore.results import (
     UnlockOk,
 )
 
-#: The least size of an encoded record without its key and its value.
+#: The minimum size of an encoded record without its key and its value.
 _RECORD_SIZE: Final = 9
-#: The greatest size of a number, and of the header of a text or an array.
+#:The maximum encoded size of a number, or of the header of a string or an array.
 _HEAD_SIZE: Final = 9
-#: The greatest size of a message without the fields of its refusal.
+#: The maximum size of a message without the fields of its refusal.
 _MESSAGE_SIZE: Final = 32
 
 
@@ -47,10 +47,10 @@ _RECORDS: Final[Mapping[type, Callable[[Any], Iterable[Record | None]]]] = {
 
 
 def answer_size(result: Result, limit: int) -> int:
-    """Return how many bytes a result takes at least when it is encoded.
+    """Return a lower bound on the encoded size of a result, in bytes.
 
-    Counting ends as soon as there are more than `limit`. A transaction counts its answers while it
-    collects them, so that nothing is counted here.
+    Counting stops as soon as the size exceeds `limit`. A transaction's result counts as 0 here,
+    because the transaction counts its results while it collects them.
     """
     size = 0
     records = _RECORDS.get(type(result))
@@ -70,8 +70,8 @@ def answer_size(result: Result, limit: int) -> int:
 def within(result: Result, answer_max: int) -> Result:
     """Return a result if it fits into `answer_max` bytes, else `AnswerTooLarge`.
 
-    A refusal is shortened instead, as its client has to know that nothing was done: to its code,
-    and that of a transaction to its first errors.
+    A refusal is shortened instead, because the client must learn that the command failed. A single
+    refusal is reduced to its code, and a transaction's refusal to its first errors.
     """
     if not isinstance(result, Refusal):
         fits = answer_size(result, answer_max) <= answer_max
@@ -99,7 +99,7 @@ def _short(refusal: Refusal, limit: int) -> Refusal:
 
 
 def _size_at_most(value: object) -> int:
-    """Return how many bytes a part of a refusal takes at most when it is encoded."""
+    """Return an upper bound on the encoded size of part of a refusal, in bytes."""
     if type(value) is bytes:
         return _HEAD_SIZE + len(value)
     if type(value) is str:

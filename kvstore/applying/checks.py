@@ -1,4 +1,4 @@
-"""Checks: comparisons of what keys are with what they should be.
+"""Checks: comparisons of the fields of keys with expected values.
 
 Source: etcd server/etcdserver/txn (applyCompare), whose rules for absent keys are kept.
 """

@@ -1,8 +1,8 @@
-"""A draft: the writer of a transaction, in which nothing is final.
+"""The draft: a transaction's uncommitted writes.
 
-Operations write in place, where later ones see it, and the draft remembers what each key was.
-In the end either every key that is different gets one change, or every key is put back. That is
-cheaper than working on a copy, as most transactions succeed.
+Operations write in place, so that later operations see their effects, and the draft keeps each
+key's original record. At the end, either each modified key gets one change, or every key is
+restored. That is cheaper than working on a copy, because most transactions succeed.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _NOT_YET = -1
 
 
 class Draft:
-    """Changes of a state under way; ends with `commit` or `roll_back`.
+    """Uncommitted changes to a state; finish with `commit` or `roll_back`.
 
     Attributes:
         state: The state, with what was written in the draft so far.
@@ -79,14 +79,14 @@ class Draft:
         return new
 
     def delete(self, old: Record, cause: int) -> None:
-        """Remove a key that is there."""
+        """Remove an existing key."""
         key = old[KEY]
         self._note(key, old, cause)
         del self.state.tree.records[key]
         self.state.tree.keys.remove(key)
 
     def rearm(self, key: str, ttl: int) -> int:
-        """Begin the ttl of a key anew when the draft is committed; return when it will end."""
+        """Restart a key's TTL when the draft is committed; return the new deadline."""
         expires = min(self.state.clock + ttl, INTEGER_MAX)
         self._rearmed[key] = expires
         return expires
@@ -139,7 +139,7 @@ class Draft:
         return sorted(found.items())
 
     def is_now(self, revision: int) -> bool:
-        """Return whether a revision is the present state, with what the draft wrote."""
+        """Return whether a revision is the current state, including the draft's writes."""
         if self._before:
             return revision == self.state.index
         return revision >= self.state.tree.revision
@@ -149,13 +149,13 @@ class Draft:
         return self.state.newest if self._before else self.state.index_to_wait(index)
 
     def force(self, key: str) -> None:
-        """Make a revision of a key even if nothing is different in the end."""
+        """Create a revision for a key even if the key ends up unchanged."""
         self._forced[key] = None
 
-    # --- the end
+    # --- commit and rollback
 
     def commit(self) -> Refusal | None:
-        """Make the draft final, or put everything back and return the limit that it exceeds."""
+        """Commit the draft; or, if it exceeds a limit, roll it back and return the refusal."""
         state = self.state
         records = state.tree.records
         net = []
@@ -185,7 +185,7 @@ class Draft:
         return None
 
     def roll_back(self) -> None:
-        """Put everything back."""
+        """Undo all writes of the draft."""
         tree = self.state.tree
         for key, before in self._before.items():
             present = key in tree.records
@@ -206,8 +206,8 @@ class Draft:
     def _is_same(self, key: str, before: Record, after: Record) -> bool:
         """Return whether a key ends as it was, so that its revision and version can stay.
 
-        Where revisions are counted it gets a change anyway: the revision was returned to a client,
-        and must not be used again.
+        If revisions are counted, the key gets a change anyway: the revision was returned to a
+        client, and must not be used again.
         """
         return not (self.state.counted_from or key in self._forced) and (
             before[CREATE_REVISION] == after[CREATE_REVISION]
@@ -218,7 +218,7 @@ class Draft:
 
 
 Writer: TypeAlias = State | Draft
-"""What operations read and write by: the state itself, or a draft of it."""
+"""The target of an operation's reads and writes: the state itself, or a draft of it."""
 
 
 def entry_of(writer: Writer, record: Record | None) -> Entry | None:

@@ -1,7 +1,7 @@
-"""Whether the fields of a command are what they must be; a refusal names the field.
+"""Validation of the fields of commands; a refusal names the invalid field.
 
-A log may hold anything: these checks are made when a command is applied, on every replica alike,
-and before all others.
+A log may contain anything, so every replica runs these checks when it applies a command, before any
+other check.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from kvstore.config import INTEGER_MAX, KEY_SIZE_LIMIT, UNSIGNED_MAX, Config
 from kvstore.keys import HIDDEN, prefix_end
 from kvstore.refusals import Malformed, Refusal, TooLarge
 
-#: The first key of a range, and the first beyond or None.
+#:The first key of a range, and its exclusive end or None.
 Bounds: TypeAlias = tuple[str, str | None]
 
-#: Items in a list of keys or names, characters of a name for people, and pairs of meta.
+#:Limits: items in a list of keys or names, bytes in a name, and pairs in `meta`.
 ITEMS_MAX = 100_000
 NAME_SIZE_MAX = 4096
 META_MAX = 64
@@ -26,7 +26,7 @@ _WRITTEN_BITS_MAX = 128
 
 
 def first_refusal(*outcomes: Refusal | None) -> Refusal | None:
-    """Return the first refusal among the outcomes of checks. `or` cannot: refusals are false."""
+    """Return the first refusal among the outcomes of checks. `or` would skip it: it is false."""
     for outcome in outcomes:
         if outcome is not None:
             return outcome
@@ -34,7 +34,7 @@ def first_refusal(*outcomes: Refusal | None) -> Refusal | None:
 
 
 def text_fault(field: str, text: object, limit: int) -> Refusal | None:
-    """Return why something is not a text of at most `limit` bytes, or None."""
+    """Return why something is not a string of at most `limit` bytes, or None."""
     if type(text) is not str:
         return Malformed(field, f"must be text, not {type(text).__name__}")
     try:
@@ -47,8 +47,8 @@ def text_fault(field: str, text: object, limit: int) -> Refusal | None:
 def key_fault(key: object, limit: int = KEY_SIZE_LIMIT) -> Refusal | None:
     """Return why something is not a key of at most `limit` bytes, or None.
 
-    The configured limit is for keys that are created: lowered, it must not put those that are
-    there out of reach.
+    The configured limit applies only to new keys, so that lowering it does not make existing keys
+    inaccessible.
     """
     if type(key) is str and key.isascii() and 0 < len(key) <= limit and "\0" not in key:
         return None
@@ -58,8 +58,8 @@ def key_fault(key: object, limit: int = KEY_SIZE_LIMIT) -> Refusal | None:
     assert isinstance(key, str)
     if not key:
         return Malformed("key", "is empty")
-    # A NUL in front marks a hidden key. No other is allowed, so that `key + "\0"` is the first text
-    # above each key.
+    # A leading NUL marks a hidden key. No other NUL is allowed, so that `key + "\0"` is the
+    # smallest string above each key.
     return Malformed("key", "holds a NUL") if "\0" in key[1:] or key == HIDDEN else None
 
 
@@ -127,7 +127,7 @@ def switch_fault(field: str, value: object) -> Refusal | None:
 
 
 def texts_fault(field: str, texts: object, limit: int, items: int = ITEMS_MAX) -> Refusal | None:
-    """Return why something is not a tuple of texts, or None."""
+    """Return why something is not a tuple of strings, or None."""
     if type(texts) is not tuple:
         return Malformed(field, f"must be a tuple, not {type(texts).__name__}")
     if len(texts) > items:
@@ -151,7 +151,7 @@ def selection(prefix: str | None, start: str | None, end: str | None) -> Bounds 
     if start is None:
         return Malformed("start", "is missing: a selection is a prefix, or a start and an end")
     for field, text in (("start", start), ("end", "" if end is None else end)):
-        # One more than for a key, as the first text above the longest key is a valid bound.
+        # One more than for a key, as the smallest string above the longest key is a valid bound.
         if (fault := text_fault(field, text, KEY_SIZE_LIMIT + 1)) is not None:
             return fault
     return start, end

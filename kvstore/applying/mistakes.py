@@ -1,8 +1,8 @@
-"""Errors for a program that passes a field or an argument of a wrong type.
+"""Exceptions for a program that passes a field or an argument of the wrong type.
 
-A command from a log is refused by an answer instead, as a log may hold anything. A program that
-applies a command of its own might not look at the answer, and lose a write. The types of a field
-are those of its annotation in `kvstore.commands`.
+A command from a log gets a refusal instead, because a log may contain anything. A program that
+applies its own command might ignore the result and silently lose a write, so it gets an exception.
+The valid types of a field come from its annotation in `kvstore.commands`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _ADVICE: Final[Mapping[tuple[type, type], str]] = {
 
 
 def check_types(command: object) -> None:
-    """Raise TypeError if a field of a command, or of one within it, is of another type."""
+    """Raise TypeError if a field of a command, or of one within it, has the wrong type."""
     kind: type[Any] = type(command)
     for name, hint in _hints(kind).items():  # type: ignore[arg-type]  # classes can be hashed
         value, types = getattr(command, name), _types(hint)
@@ -47,7 +47,7 @@ def check_types(command: object) -> None:
 
 
 def check_text(name: str, text: object) -> None:
-    """Raise TypeError if an argument is not text."""
+    """Raise TypeError if an argument is not a `str`."""
     if type(text) is not str:
         raise TypeError(f"{name} must be text, not {type(text).__name__}")
 
@@ -59,7 +59,7 @@ def check_actor(actor: object) -> None:
 
 
 def time_error(now: object) -> Exception:
-    """Return the error for a proposer's time that is of another type or out of range."""
+    """Return the error for a proposer's time that has the wrong type or is out of range."""
     if type(now) is not int:
         return TypeError(f"now must be whole milliseconds, not {type(now).__name__}")
     return ValueError(f"now must be 0 to 2**62, not {now}")

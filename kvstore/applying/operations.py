@@ -1,7 +1,7 @@
 """The commands on single keys, alone and in a transaction.
 
-Each operation is a function of a writer and a command that makes its change and returns its
-answer, or returns a refusal and changes nothing. In a transaction the writer is a draft.
+Each operation is a function of a writer and a command that makes its change and returns its result,
+or returns a refusal and changes nothing. In a transaction the writer is a draft.
 
 Source: Consul agent/consul/state/kvs.go (writes that change nothing, locks, compare-and-set),
 etcd server/etcdserver/txn (keeping the value), ZooKeeper DataTree (versions, sequential names).
@@ -213,7 +213,7 @@ def delete_range(writer: Writer, command: DeleteRange) -> DeleteOk | Refusal:
 
 
 def touch(writer: Writer, command: Touch) -> TouchOk | Refusal:
-    """Begin the ttl of keys anew."""
+    """Restart the TTL of keys."""
     state = writer.state
     refusal = texts_fault("keys", command.keys, KEY_SIZE_LIMIT)
     if refusal is not None:
@@ -230,7 +230,7 @@ def touch(writer: Writer, command: Touch) -> TouchOk | Refusal:
 
 
 def lock(writer: Writer, command: Lock) -> LockOk | Refusal:  # noqa: PLR0911 (refusals)
-    """Take the lock of a key."""
+    """Acquire the lock on a key."""
     state = writer.state
     key, session = command.key, command.session
     refusal = first_refusal(key_fault(key), text_fault("session", session, NAME_SIZE_MAX))
@@ -259,7 +259,7 @@ def lock(writer: Writer, command: Lock) -> LockOk | Refusal:  # noqa: PLR0911 (r
 
 
 def unlock(writer: Writer, command: Unlock) -> UnlockOk | Refusal:
-    """Free the lock of a key."""
+    """Release the lock on a key."""
     state = writer.state
     key, session = command.key, command.session
     refusal = first_refusal(
@@ -283,7 +283,7 @@ def unlock(writer: Writer, command: Unlock) -> UnlockOk | Refusal:
     return done if isinstance(done, Refusal) else UnlockOk(done[0], False, done[1])
 
 
-# --- what they have in common
+# --- shared helpers
 
 
 def _put_refused(state: State, command: Put, old: Record | None) -> Refusal | None:
@@ -313,7 +313,7 @@ def _write(
     *,
     force: bool = False,
 ) -> tuple[Record, int | None] | Refusal:
-    """Write a key if anything is different and there is room; return its record and deadline."""
+    """Write a key if it changes and no limit is exceeded; return its record and deadline."""
     before = None if old is None else old[LOCK_AND_TTL]
     changed = (
         force or old is None or value != old[VALUE] or flags != old[FLAGS] or lock_and_ttl != before
@@ -367,7 +367,7 @@ def _rebound(
 def _content(
     state: State, old: Record | None, value: bytes | Keep, flags: int | Keep
 ) -> tuple[bytes, int] | Refusal:
-    """Return the value and flags that a lock's key shall have."""
+    """Return the value and flags that a lock's key will have."""
     if value is KEEP:
         value = b"" if old is None else old[VALUE]
     elif (refusal := value_fault(value, state.config)) is not None:

@@ -1,8 +1,8 @@
-"""Reads: of one key, of selections, of names folded at a separator; now and in the past.
+"""Reads of one key, of a selection, and of grouped names, at current or past revisions.
 
-Each is a function of a writer and a command, as in operations.py, and changes nothing. A key that
-the actor may not read is refused to `Get`, and left out of selections; these report that to actors
-with a token of their own.
+Each read is a function of a writer and a command, as in operations.py, and changes nothing. If the
+actor may not read a key, `Get` is refused and selections omit the key. A selection reports such
+omissions, except to the anonymous actor.
 
 Source: etcd server/mvcc (order of filters, sorting and limit; counts), Consul
 agent/consul/kvs_endpoint.go (folding, filtering).
@@ -48,7 +48,7 @@ _SORTS: Final = {
 _TARGETS: Final = ("key", *_SORTS)
 _NOT_BY_KEY: Final = Malformed("after", "goes on in the order of keys only")
 
-#: How many keys are read at once when names are folded into directories.
+#:Bounds on the number of keys read in one batch while names are grouped into directories.
 _BATCH_MIN: Final = 8
 _BATCH_MAX: Final = 512
 
@@ -113,7 +113,7 @@ def count(writer: Writer, command: Count) -> CountOk | Refusal:
 
 
 def keys(writer: Writer, command: Keys) -> KeysOk | Refusal:
-    """List keys, folded at a separator."""
+    """List keys, grouped at a separator."""
     source = _open(writer, command)
     if isinstance(source, Refusal):
         return source
@@ -139,10 +139,10 @@ class _Source:
         bounds: The selection.
         readable: Removes the keys that the actor may not read, or None.
         revision: The revision that is read.
-        index: The index to wait with for changes in the selection.
+        index: The index for a blocking query on the selection.
         keys: The keys in order; more than the selection if nothing has to be left out.
         filtered: Whether keys of the selection were left out, for actors with a token.
-        is_now: Whether the present is read, not the past.
+        is_now: Whether the current revision is read, rather than a past one.
     """
 
     def __init__(
@@ -181,7 +181,7 @@ class _Source:
 
 
 def revision_fault(state: State, revision: int | None) -> Refusal | None:
-    """Return why a revision cannot be read, None if it can; None is the present."""
+    """Return why a revision cannot be read, None if it can; None means the current one."""
     if revision is None:
         return None
     if (refusal := number_fault("revision", revision)) is not None:
@@ -235,7 +235,7 @@ def _names_fault(command: Keys) -> Refusal | None:
 
 
 def _range_fault(state: State, command: Range) -> Refusal | None:
-    """Return why the options of a range don't go together, None if they do."""
+    """Return why the options of a `Range` are invalid, or None."""
     after = command.after
     return first_refusal(
         optional_fault("limit", command.limit),
@@ -277,10 +277,10 @@ def _readable(state: State, bounds: Bounds) -> Filter | Refusal:
 
 
 def _behind(after: str, low: str, high: str | None, descending: bool) -> Bounds:
-    """Return what is left of a range behind a key."""
+    """Return the part of a range that comes after a key."""
     if descending:
         return low, after if high is None else min(high, after)
-    # The first text above the key, as a key holds no NUL behind its first character.
+    # The smallest string above the key, because a key has no NUL after its first character.
     return max(low, after + "\0") if after else low, high
 
 
@@ -344,9 +344,9 @@ def _deleted(writer: Writer, source: _Source, since: int | None) -> tuple[tuple[
 def _fold(
     keys: OrderedKeys, bounds: Bounds, prefix: str, separator: str, limit: int | None
 ) -> list[str]:
-    """Return the names that the keys of a range fold to, the first `limit` of them.
+    """Return the first `limit` grouped names for the keys of a range.
 
-    Keys behind a cut are not visited: the search goes on at the first key beyond them.
+    The keys within a group are not visited: the search continues at the first key after the group.
 
     Complexity: O(names log n).
     """
@@ -364,28 +364,28 @@ def _fold(
             following = _beyond(name, prefix, separator)
         if len(batch) < size:
             break
-        # Read few keys at once while most of them are folded into one name, more while they are
-        # not.
+        # Read small batches while most keys are grouped into one name, and larger batches
+        # otherwise.
         folded = following is None or names[-1] != batch[-1]
         size = _BATCH_MIN if folded else min(2 * size, _BATCH_MAX)
     return names if limit is None else names[:limit]
 
 
 def _name(key: str, prefix: str, separator: str) -> str:
-    """Return the name that a key below a prefix folds to."""
+    """Return the name under which a key is listed: the key itself, or its group."""
     cut = key.find(separator, len(prefix)) if separator else -1
     return key if cut < 0 else key[: cut + len(separator)]
 
 
 def _behind_name(after: str, prefix: str, separator: str) -> str | None:
-    """Return the first text whose name is above a text, which need not be a name itself."""
+    """Return the smallest string whose name is above `after`, which need not be a name."""
     if after.startswith(prefix):
         after = _name(after, prefix, separator)
     return _beyond(after, prefix, separator)
 
 
 def _beyond(name: str, prefix: str, separator: str) -> str | None:
-    """Return the first text above a name and the keys folded into it, None if there is none."""
+    """Return the smallest string above a name and the keys in its group, or None."""
     if separator and name.endswith(separator) and len(name) >= len(prefix) + len(separator):
         return prefix_end(name)
     return name + "\0" if name else name

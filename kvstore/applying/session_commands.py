@@ -1,7 +1,8 @@
-"""The commands on sessions, and the ends of sessions and keys whose time is over.
+"""The session commands, and the expiry of sessions and keys.
 
-The end of a session deletes the keys it owns, frees or deletes the keys it holds, in the order of
-keys and as one revision, and arms their lock-delays. These rules hold whatever ends the session.
+When a session ends, the keys that it owns are deleted, and the keys that it has locked are released
+or deleted, in key order and as one revision. Their lock delays then start. These rules apply
+however the session ends.
 
 Source: Consul agent/consul/state/session.go (invalidation), agent/consul/session_ttl.go; etcd
 server/lease/lessor.go (bounded sweeps).
@@ -35,14 +36,14 @@ from kvstore.state.state import State
 _SESSION: Final = int(Cause.SESSION)
 _TTL: Final = int(Cause.TTL)
 
-#: Names in one list of a session.
+#:Maximum number of bindings of a session.
 _BINDINGS_MAX: Final = 1000
-#: Lock-delays that are over and that one command removes, at most.
+#:Maximum number of expired lock delays that one command removes.
 _DELAYS: Final = 1000
 
 
 def open_session(state: State, command: SessionOpen) -> SessionOk | Refusal:
-    """Begin a session."""
+    """Open a session."""
     if (refusal := session_fault(state.config, command)) is not None:
         return refusal
     config = state.config
@@ -66,7 +67,7 @@ def open_session(state: State, command: SessionOpen) -> SessionOk | Refusal:
 
 
 def renew_sessions(state: State, command: SessionRenew) -> RenewOk | Refusal:
-    """Begin the ttl of sessions anew."""
+    """Restart the TTL of sessions."""
     if (refusal := texts_fault("ids", command.ids, NAME_SIZE_MAX)) is not None:
         return refusal
     table = state.sessions.table
@@ -99,7 +100,7 @@ def invalidate(state: State, command: Invalidate) -> CloseOk | Refusal:
 
 
 def tick(state: State, command: Tick) -> TickOk | Refusal:
-    """End the sessions and delete the keys whose time is over."""
+    """Expire the sessions and keys whose deadlines have passed."""
     if (refusal := number_fault("limit", command.limit, 1)) is not None:
         return refusal
     sessions, now, left = state.sessions, state.clock, command.limit
@@ -166,7 +167,7 @@ def _free_key(draft: Draft, session: Session, key: str, delays: dict[str, int]) 
 
 
 def _arm(state: State, session: Session) -> int | None:
-    """Begin the ttl of a session, and return when it ends."""
+    """Restart a session's TTL, and return its deadline."""
     if session.ttl is None:
         return None
     span = session.ttl * state.config.session_grace

@@ -1,7 +1,8 @@
-"""Transactions: checks that choose a branch, then operations, all of them or none.
+"""Transactions: checks that choose a branch, then operations that apply atomically.
 
-The branches of all levels are chosen first, on the state before (etcd's rule); operations then
-see what earlier ones did, and every refusal is returned with its place (as in Consul).
+The branches of all levels are chosen first, against the state before the transaction (as in etcd).
+Each operation then sees the effects of earlier ones, and every refusal is returned with its
+position (as in Consul).
 
 Source: etcd server/etcdserver/txn/txn.go; Consul agent/consul/state/txn.go.
 """
@@ -58,7 +59,7 @@ _NOT_COLLECTED: Final = Ok()
 _NO_CHECK: Final = Malformed("when", "takes checks only")
 
 MAY_CHANGE: Final = Malformed("command", "may change something")
-"""The answer to a query that may write."""
+"""The result of a query that may write."""
 
 
 def transact(state: State, command: Txn) -> TxnOk | AnswerTooLarge | Refusal:
@@ -100,7 +101,7 @@ class _Plan:
 
     Attributes:
         branch: Its name: "then" or "otherwise".
-        operations: Those of the branch, with plans for the transactions among them.
+        operations: The branch's operations, with plans for the transactions among them.
     """
 
     branch: str
@@ -113,7 +114,8 @@ class _Run:
     Attributes:
         draft: Where it runs.
         errors: The refusals so far.
-        room: How many more bytes the answer may have; below 0 it is not returned.
+        room: The number of bytes left for the result; if it is negative, the result is not
+            returned.
     """
 
     __slots__ = ("_stop_at_first", "draft", "errors", "room")
@@ -140,7 +142,7 @@ class _Run:
         return _Plan(branch, planned)
 
     def execute(self, plan: _Plan, path: Path) -> TxnOk:
-        """Run the operations of a plan, and collect what they refuse."""
+        """Run the operations of a plan, and collect their refusals."""
         results: list[Success] = []
         for place, operation in enumerate(plan.operations):
             if self.errors and self._stop_at_first:
@@ -158,7 +160,7 @@ class _Run:
 
     def _execute_one(self, operation: object) -> Result:
         if self.room < 0 and isinstance(operation, Range | Keys):
-            # The answer has no room left for what would be read, but a refusal must still undo the
+            # The result has no room left for what would be read, but a refusal must still undo the
             # transaction.
             refusal = reading.refusal_of(self.draft.state, operation)
             return _NOT_COLLECTED if refusal is None else refusal
@@ -171,8 +173,9 @@ class _Run:
 def _shape_fault(state: State, command: Txn) -> Refusal | None:
     """Return why a transaction cannot be run, None if it can be tried.
 
-    Levels are checked one after the other, up to the limits: a few transactions that each hold the
-    next several times are small in memory, but visiting every place would take for ever.
+    Levels are checked breadth-first, up to the limits. A few transactions that each contain the
+    next several times take little memory, but visiting every occurrence would take exponential
+    time.
     """
     limit, levels = state.config.operations_max, state.config.depth_max
     errors: list[TxnError] = []

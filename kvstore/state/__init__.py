@@ -1,8 +1,8 @@
-"""What replicas hold, and what must be true between its parts.
+"""The replicated state, and the invariants between its parts.
 
-- state: the whole, and the one way in which keys change;
-- tree: records, their order and their past, over history, directories and ordered;
-- sessions, deadlines, sequences, quotas: what else depends on keys and time;
-- tables: what can be read as it was when a view was opened;
-- digest, invariants: whether replicas, and parts, agree.
+- the complete state, through which every change to a key passes;
+- records, their order and their history; built on history, directories and ordered;
+- the other state that depends on keys and time;
+- dicts that support point-in-time views;
+- consistency checks between replicas, and between parts of the state.
 """

@@ -12,8 +12,8 @@ from kvstore.state.tables import Table
 class Deadlines:
     """Names by deadline.
 
-    The heap holds stale pairs beside the valid ones, which are those of the table; it is rebuilt
-    when more than half of it is stale, so that renewals cost O(log n) and no memory.
+    Besides the valid pairs, which match the table, the heap holds stale ones. It is rebuilt when
+    more than half of it is stale, so renewals cost O(log n) and memory stays bounded.
 
     Attributes:
         table: The deadline of each name, in logical milliseconds.
@@ -50,7 +50,7 @@ class Deadlines:
             self._drop_stale()
 
     def due(self, now: int, limit: int) -> list[str]:
-        """Return the first `limit` names whose time has come, in the order of their deadlines.
+        """Return the first `limit` names that are due, in the order of their deadlines.
 
         They stay until they are disarmed. Complexity: O(limit log n).
         """

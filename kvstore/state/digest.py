@@ -1,8 +1,8 @@
-"""A digest of the state: two replicas at one index have the same, or they have diverged.
+"""A digest of the state: replicas at the same index that differ in it have diverged.
 
-The sum, modulo 2**64, of a hash of each row of the export, and of one of its header: the order of
-rows does not matter, so that the part of the entries is updated by each change instead of being
-computed anew. The history itself is left out; the header has how much of it is kept.
+The digest is the sum, modulo 2**64, of the hashes of the export's header and of each row. The order
+of rows does not matter, so the entries' part is updated incrementally with each change. The history
+is excluded, but the header records how much of it is kept.
 """
 
 from __future__ import annotations
@@ -22,8 +22,9 @@ _MASK: Final = (1 << 64) - 1
 _pack: Final = msgpack.Packer(use_bin_type=True, strict_types=False).pack
 
 
-#: Sections of the export that do not count, as they follow from the entries and the past. A store's
-#: digest has the entries from `EntriesDigest`, and all others from `View.small_batches`.
+#: Sections of the export that the digest excludes, because they follow from the entries and the
+#:history. A store's #: digest has the entries from `EntriesDigest`, and all others from
+#:`View.small_batches`.
 LEFT_OUT: Final = frozenset({"directories", "changes"})
 
 
@@ -54,10 +55,10 @@ def total(*parts: int) -> int:
 
 
 class EntriesDigest:
-    """The sum of the hashes of all entries, brought up to date when it is asked for.
+    """The sum of the hashes of all entries, updated on demand.
 
-    It is computed from all entries the first time, and then from the changes since. Local: a
-    restored store begins anew, with the same result.
+    The sum is computed from all entries the first time, and afterwards from the changes since. It
+    is local state: a restored store recomputes it, with the same result.
     """
 
     def __init__(self) -> None:
@@ -85,7 +86,7 @@ class EntriesDigest:
         self._sum, self._sequence = value & _MASK, sequence
 
     def add(self, changes: Iterable[Change], first: int) -> None:
-        """Add some changes to the sum, without those that it has already.
+        """Add changes to the sum, skipping any that it already includes.
 
         Args:
             changes: In order.

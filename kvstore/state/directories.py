@@ -1,14 +1,14 @@
 """The prefix index: the revision of the last change below each directory.
 
-A directory is the part of a key up to and including a separator. Every change of a key is a
-change of all directories above it, deletions included, so that the index of a directory never
-goes back and moves for nothing else. The root, "", is not kept: its index is the store's revision.
+A directory is the part of a key up to and including a separator. Every change of a key is a change
+of all directories above it, deletions included, so that the index of a directory never decreases
+and changes for no other reason. The root, "", is not kept: its index is the store's revision.
 
-Directories have numbers, and records carry the number of theirs: an update climbs the tree by
-numbers, without cutting and hashing strings. Numbers are local, and never leave the replica.
+Directories have numbers, and records store their directory's number: an update climbs the tree by
+numbers, without slicing and hashing strings. Numbers are local, and never leave the replica.
 
-Only the first levels of a key are directories of their own, so that a key of nothing but
-separators does not cost its size squared. Prefixes below are found by looking at their keys.
+Only the first `LEVELS_MAX` levels of a key are indexed, so that a key made only of separators does
+not cost quadratic space. Deeper prefixes are served by scanning their keys.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def directory_of(key: str, separator: str) -> str:
 
 
 def common_prefix(one: str, other: str) -> str:
-    """Return the longest prefix that two texts share.
+    """Return the longest prefix that two strings share.
 
     >>> common_prefix("web/a", "web/b")
     'web/'
@@ -82,7 +82,7 @@ class Directories:
         return None if number is None else self.revisions[number]
 
     def indexed(self, key: str) -> str:
-        """Return the lowest directory above a key, or a prefix, that is indexed by its depth."""
+        """Return the deepest directory of a key or prefix that is within `LEVELS_MAX` levels."""
         name = directory_of(key, self.separator)
         if name.count(self.separator) <= LEVELS_MAX:
             return name
@@ -92,7 +92,7 @@ class Directories:
         return name[: cut + 1]
 
     def enclosing(self, low: str, high: str | None) -> str:
-        """Return the lowest directory, indexed by its depth, that holds all of a range."""
+        """Return the deepest directory within `LEVELS_MAX` levels that contains a whole range."""
         if high is None:
             return ""
         if prefix_end(low) == high:
@@ -123,7 +123,7 @@ class Directories:
         return self._make(name) if number is None else number
 
     def touch(self, number: int, revision: int) -> None:
-        """Note a change in a directory, and so in all above. Complexity: O(depth)."""
+        """Record a change in a directory and all its ancestors. Complexity: O(depth)."""
         if self.saved:
             self.save(number)
         revisions, parents = self.revisions, self.parents
@@ -132,14 +132,14 @@ class Directories:
             number = parents[number]
 
     def assign(self, name: str, revision: int) -> None:
-        """Set the revision of a directory; an export has those of the directories above too."""
+        """Set the revision of one directory; an export also has rows for its ancestors."""
         self.revisions[self.number(name)] = revision
 
     def release(self, name: str, floor: int) -> bool:
-        """Forget a directory without keys, if its last change is not above `floor`.
+        """Remove a directory without keys, if its last change is not above `floor`.
 
         Returns:
-            Whether it was forgotten, so that the directory above may be without keys too.
+            Whether the directory was removed, in which case its parent may be empty too.
         """
         number = self._numbers.get(name)
         if number is None or self._children[number] or self.revisions[number] > floor:
@@ -152,7 +152,7 @@ class Directories:
         return True
 
     def fits(self, changes: Iterable[tuple[int, int]]) -> bool:
-        """Return whether directories and revisions are those of some changes, or later ones.
+        """Return whether the directories match `changes`, with revisions at least as new.
 
         Args:
             changes: The number of a directory with the revision of a change in it.

@@ -1,12 +1,12 @@
 """The history: every change above the floor, in order.
 
-Reads of the past, watches, "what changed since", previous values and open views all read this
-one list. A record has the sequence of its own change, and a change has the record before it: the
-past of a key is found by walking back from its present record.
+Historical reads, watches, `changes_since`, previous values and open views all read this one list. A
+record holds the sequence number of its change, and a change holds the previous record, so a key's
+history is found by walking back from its current record.
 
-The floor is the oldest revision that can be read. It is part of the state: the configuration and
-`Compact` move it. What lies below is freed later, piece by piece, and not while a view needs it;
-that is local and shows in no answer.
+The floor is the oldest revision that can be read. It is part of the state, and is raised by the
+configured limits and by `Compact`. Changes below the floor are freed later, in batches, once no
+view needs them. Freeing is local and affects no result.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from typing import Final, cast
 from kvstore.change import LINK, NO_LINK, OLD, REVISION, Change
 from kvstore.entry import MOD_REVISION, SEQUENCE, Record
 
-#: The most changes that one command frees, and the least that are removed from a limited history at
-#: once.
+#:The maximum number of changes that one command frees, and the minimum number that are trimmed
+#:together from a limited history.
 FREED_MAX: Final = 1024
 
-#: The number of marks within `Config.history_age`: a change is forgotten at most one mark too late.
+#: The number of marks within `Config.history_age`: a change is discarded at most one mark too late.
 MARKS: Final = 16
 
 _NEVER: Final = 1 << 63
@@ -33,19 +33,19 @@ _revision = cast("Callable[[Change | None], int]", itemgetter(REVISION))
 
 
 class History:
-    """Changes by sequence, their place in the order of all changes ever.
+    """Changes by sequence number, which is a change's position among all changes ever made.
 
     Attributes:
         changes: The changes that are kept, the first with the sequence `base`; None if freed.
         base: The sequence of the first in the list.
-        sequence: The sequence of the next change; how many there were ever.
+        sequence: The sequence of the next change; also the total number of changes ever made.
         floor: The oldest revision that can be read.
         floor_sequence: The sequence of the first change above the floor.
         freed: The sequence below which changes are freed. Invariant: base <= freed <=
             floor_sequence <= sequence.
-        trim_at: The sequence from which on `State.trim_history` has something to do.
+        trim_at: The sequence from which `State.trim_history` has work to do.
         marks: (clock, sequence): how many changes there were at a logical time, ascending.
-        pins: The sequences from which on open views need the changes.
+        pins: For each open view, the sequence of the first change that it needs.
     """
 
     def __init__(self, limit: int | None, age: int | None) -> None:
@@ -94,13 +94,13 @@ class History:
         """Return the record of a key at a revision that can be read, or its last deletion by then.
 
         Args:
-            record: Its present record, None if it is absent.
+            record: The key's current record, None if it is absent.
             link: The sequence of the deletion if it is absent, or -1.
             revision: The revision to go back to.
 
         Returns:
-            The record and -1; or, if it was absent, None and the sequence of the deletion, if
-            that is remembered, or -1.
+            The record and -1; or, if it was absent, None and the sequence of the deletion, if the
+            history still has it, or -1.
 
         Complexity: O(changes of the key since then).
         """
@@ -129,7 +129,7 @@ class History:
         self.schedule_trim()
 
     def raise_floor(self, revision: int) -> int:
-        """Forget the changes up to a revision, and return how many these are."""
+        """Discard the changes up to a revision, and return their number."""
         before = self.floor_sequence
         self.floor = revision
         self.floor_sequence = self.first_after(revision)
@@ -137,9 +137,9 @@ class History:
         return self.floor_sequence - before
 
     def forget_excess(self) -> None:
-        """Forget the changes beyond the limit, once there are enough to be worth it.
+        """Discard the changes beyond the limit, once there are enough to be worth it.
 
-        All changes of one revision are kept or forgotten together.
+        All changes of one revision are kept or discarded together.
         """
         if self._limit is None or len(self) < self._limit + self._slack():
             return
@@ -151,7 +151,7 @@ class History:
             self.raise_floor(floor)
 
     def mark(self, clock: int) -> None:
-        """Note a logical time, and forget the changes that are older than the configured age."""
+        """Record a logical time, and discard the changes that exceed the configured age."""
         if self._age is None:
             return
         marks = self.marks
@@ -171,7 +171,7 @@ class History:
         return min(self.floor_sequence, *self.pins) if self.pins else self.floor_sequence
 
     def pin(self) -> int:
-        """Keep the changes above the present floor until they are unpinned; return the pin."""
+        """Keep the changes above the current floor until they are unpinned; return the pin."""
         self.pins.append(self.floor_sequence)
         self.schedule_trim()
         return self.floor_sequence
@@ -198,7 +198,7 @@ class History:
         return cast("list[Change]", freed)
 
     def schedule_trim(self) -> None:
-        """Set `trim_at`, from which on there is something to forget or to free."""
+        """Set `trim_at`, the sequence from which there are changes to discard or free."""
         if self.freed < self.free_to:
             self.trim_at = 0
         elif self._limit is None:
@@ -207,6 +207,6 @@ class History:
             self.trim_at = self.floor_sequence + self._limit + self._slack()
 
     def _slack(self) -> int:
-        """How much more than the limit is kept before it is cut again."""
+        """How far the history may exceed its limit before it is trimmed again."""
         assert self._limit is not None
         return max(FREED_MAX, self._limit // 8)

@@ -1,4 +1,4 @@
-"""Keys in order: a sorted list of texts, as ranges of keys ask for it."""
+"""A sorted set of keys that supports range queries."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class OrderedKeys:
 
     def __init__(self, keys: Iterable[str] = ()) -> None:
         self._keys = SortedList(keys)
-        # Without a call in between: they are called for each key that is created or deleted.
+        # Bound directly to save a call: these run for every key that is created or deleted.
         self.add = self._keys.add
         self.remove = self._keys.remove
 
@@ -42,7 +42,7 @@ class OrderedKeys:
         Args:
             low: The first key; "" is the first that is not hidden.
             high: The first key beyond, None for no end.
-            limit: Keys at most, None for all.
+            limit: Maximum number of keys, or None for all.
             reverse: Begin at the end.
         """
         low = low or VISIBLE

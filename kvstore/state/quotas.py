@@ -9,7 +9,7 @@ from kvstore.keys import HIDDEN
 from kvstore.refusals import QuotaExceeded
 from kvstore.state.tables import Table
 
-# The most keys, and the most bytes.
+# The maximum number of keys, and of bytes.
 Limits: TypeAlias = tuple[int | None, int | None]
 
 _WHAT: Final = ("keys", "bytes")
@@ -60,7 +60,7 @@ class Quotas:
             self._measure()
 
     def above(self, key: str) -> Iterator[str]:
-        """Yield the prefixes of quotas that a key counts for, the shortest first.
+        """Yield the prefixes of quotas that apply to a key, the shortest first.
 
         A quota of the whole store counts its visible keys only.
         """
@@ -92,7 +92,7 @@ class Quotas:
         return None
 
     def count(self, key: str, keys: int, size: int) -> None:
-        """Note how many keys and bytes a change of a key added; below 0 if it removed some."""
+        """Record how many keys and bytes a change added; negative numbers mean removal."""
         for prefix in self.above(key):
             has_keys, has_size = self._usage[prefix]
             self._usage[prefix] = (has_keys + keys, has_size + size)

@@ -1,11 +1,11 @@
-"""Sequence counters: the numbers that a directory gave to names in it.
+"""Sequence counters: the numbers that each directory has issued to sequential keys.
 
-They count what was given, not what is there: a name is never given twice. ZooKeeper counts every
-child, and in 32 bits.
+A counter counts issued numbers, not existing keys, so a name is never issued twice. ZooKeeper
+instead counts every child, in 32 bits.
 
-A directory that is deleted as a whole loses its counter, so that counters do not pile up. One
-number for the whole store remembers the greatest of those that were lost, and a directory without
-a counter begins there.
+A directory that is deleted as a whole loses its counter, so that counters do not accumulate. The
+store keeps the greatest of these lost counters, and a directory without a counter starts from that
+value.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Sequences:
         self.table.assign(directory, number)
 
     def covered(self, low: str, high: str | None) -> list[str]:
-        """Return the directories of which every possible key is in a range, in order."""
+        """Return the directories that lie entirely within a range, in order."""
         root = [""] if low == "" and high is None and "" in self.table else []
         return root + [name for name in self._names.between(low, high) if _ends_by(name, high)]
 

@@ -1,8 +1,8 @@
-"""Sessions: what holds locks and owns keys, until it ends.
+"""Sessions, which hold locks and own keys until they end.
 
-Owns the sessions by id, what each is bound to, which keys depend on it, when it ends, and the
-delays that its end leaves on the locks it held. All times are logical: they come from the log,
-and so survive a change of leader, a restart and a snapshot.
+This module holds the sessions by ID, with their bindings, keys and deadlines, and the lock delays
+that remain after they end. All times are logical: they come from the log, and so survive a leader
+change, a restart and a snapshot.
 
 Source: Consul agent/consul/state/session.go, with deadlines and delays made part of the state.
 """
@@ -25,13 +25,14 @@ class Session:
 
     Attributes:
         id: Its id.
-        ttl: Milliseconds it lasts without renewal, before the configured grace; None for ever.
-        on_end: What its end does to keys it holds locked.
+        ttl: The TTL in milliseconds, before it is multiplied by `Config.session_grace`; None for no
+            expiry.
+        on_end: What happens to the keys that the session has locked when it ends.
         lock_delay: Milliseconds for which those keys cannot be locked afterwards.
-        bindings: Names whose invalidation ends it.
+        bindings: Names whose invalidation ends the session.
         name: For people to read.
         meta: Opaque pairs.
-        create_revision: The index of the command that began it.
+        create_revision: The index of the command that opened the session.
     """
 
     id: str
@@ -45,9 +46,9 @@ class Session:
 
     @property
     def node(self) -> str:
-        """The node it belongs to, by its first binding "node:..."; "" without one.
+        """The session's node, from its first "node:..." binding; "" if it has none.
 
-        Rights on sessions are rights on their nodes.
+        Permissions on a session are checked against its node.
         """
         for binding in self.bindings:
             if binding.startswith("node:"):
@@ -76,7 +77,7 @@ class Sessions:
     def lasts(self, id_: str, now: int) -> bool:
         """Return whether a session may lock or own further keys.
 
-        After its deadline it still exists until the next `Tick`, and would lose them then.
+        After its deadline a session exists until the next `Tick`, but would then lose those keys.
         """
         deadline = self.deadlines.table.get(id_)
         return id_ in self.table if deadline is None else deadline > now
@@ -116,7 +117,7 @@ class Sessions:
         return len(self._keys.get(session, ()))
 
     def gains(self, moves: Iterable[tuple[LockAndTtl | None, LockAndTtl | None]]) -> dict[str, int]:
-        """Return how many keys more, or less, each session would have.
+        """Return the net change in the number of keys of each session.
 
         Args:
             moves: The lock and ttl of each key, before and after.
@@ -135,7 +136,7 @@ class Sessions:
         return sorted(found)
 
     def bind(self, key: str, old: LockAndTtl | None, new: LockAndTtl | None) -> None:
-        """Note which sessions hold or own a key now."""
+        """Record which sessions hold or own a key now."""
         for session in _parties(old):
             drop(self._keys, session, key)
         for session in _parties(new):
@@ -147,7 +148,7 @@ class Sessions:
         return until if until is not None and until > now else None
 
     def forget_delays(self, now: int, limit: int) -> None:
-        """Remove some delays that have run out; they have no effect any more."""
+        """Remove up to `limit` expired lock delays, which no longer have any effect."""
         for key in self.delays.due(now, limit):
             self.delays.disarm(key)
 

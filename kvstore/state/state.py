@@ -1,8 +1,8 @@
-"""The replicated state, and the funnel through which every change of a key goes.
+"""The replicated state, through which every change to a key passes.
 
-Owns how the parts hang together: what a change of a key means for sessions, deadlines and quotas.
-Decides nothing: what a command does is written in `kvstore.applying`, over the interface that
-`State` has in common with the `Draft` of a transaction.
+This module keeps the parts consistent: it applies the effects of a key's change to sessions,
+deadlines and quotas. It makes no decisions. The commands are implemented in `kvstore.applying`,
+using the interface that `State` shares with a transaction's `Draft`.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from kvstore.state.sequences import Sequences
 from kvstore.state.sessions import Sessions
 from kvstore.state.tree import Tree
 
-# A key, its record before, the size of its new value, None if it is deleted, and its new lock and
-# ttl.
+# A key, its previous record, the size of its new value (None if it is deleted), and its new lock
+# and TTL.
 Move: TypeAlias = tuple[str, Record | None, int | None, LockAndTtl | None]
 
 
@@ -42,12 +42,12 @@ class State:
         counted_from: As in the configuration: 0 unless revisions are counted.
         clock: Logical time in milliseconds.
         offset: What is added to the proposer's `now` to give logical time.
-        now: The proposer's time of the command being applied, None if it came without.
+        now: The proposer's time of the command being applied, None if it has none.
         actor: The accessor id of the token that the command being applied came with, or None.
-        answer_max: Bytes that the answer to the command being applied may have, or None.
+        answer_max: The maximum size in bytes of the current command's result, or None.
         sessions: Sessions, their deadlines, and lock-delays.
         deadlines: When keys with a ttl are deleted.
-        sequences: The next number of each directory in which names were given.
+        sequences: The next sequence number of each directory that has a counter.
         quotas: Limits of subtrees, and how much they hold.
         acl: Policies, roles and tokens.
         guarded: Whether access is controlled.
@@ -79,7 +79,7 @@ class State:
         """This state: single commands write to it directly."""
         return self
 
-    # --- changes of single commands; `bonds` is a name of earlier releases, kept for programs
+    # --- changes by single commands; the parameter name `bonds` is kept for compatibility
 
     def update(
         self, old: Record, value: bytes, flags: int, bonds: LockAndTtl | None, cause: int
@@ -100,7 +100,7 @@ class State:
         return new
 
     def delete(self, old: Record, cause: int) -> None:
-        """Remove a key that is there."""
+        """Remove an existing key."""
         self.tree.delete(self.index, old, cause)
         if self.limited or old[LOCK_AND_TTL] is not None:
             self.follow(old[KEY], old, None)
@@ -117,7 +117,7 @@ class State:
             self.quotas.count(*_gain(key, old, None if new is None else len(new[VALUE])))
 
     def rearm(self, key: str, ttl: int) -> int:
-        """Begin the ttl of a key anew, and return when it ends."""
+        """Restart a key's TTL, and return its deadline."""
         return self.deadlines.arm(key, self.clock, ttl)
 
     def put_sequence(self, directory: str, number: int) -> None:
@@ -139,7 +139,7 @@ class State:
             return None
         return self.quotas.exceeded(_gain(key, old, size) for key, old, size, _ in moves)
 
-    # --- the rest of a writer
+    # --- the rest of the `Writer` interface
 
     def force(self, key: str) -> None:
         """Do nothing: a single command always writes its change."""
@@ -161,25 +161,25 @@ class State:
         return revision >= self.tree.revision
 
     def index_to_wait(self, index: int) -> int:
-        """Return an index to wait with: never 0 after the first command.
+        """Return an index for a blocking query: never 0 after the first command.
 
         Clients use 0 for "do not block".
         """
         return index or min(1, self.newest)
 
-    # --- rights
+    # --- permissions
 
     def denied(self, operation: str, label: str) -> Refusal | None:
         """Return why the actor may not do an operation, None if it may.
 
         Args:
-            operation: One of `kvstore.acl.access.OPERATIONS` that needs a right.
+            operation: One of `kvstore.acl.access.OPERATIONS` that requires a permission.
             label: Its target: a key, the node of a session, or "" for the store.
         """
         if not self.guarded:
             return None
         if label.startswith(HIDDEN):
-            # Rules for keys do not cover hidden keys: these need the right to configure.
+            # Rules for keys do not cover hidden keys: these require the `configure` permission.
             operation, label = "configure", ""
         right = OPERATIONS[operation]
         assert right is not None, operation
@@ -197,7 +197,7 @@ class State:
     def range_denied(
         self, operation: str, low: str, high: str | None, *, level: Level = Level.WRITE
     ) -> Refusal | None:
-        """Return why the actor lacks a right on a part of a range, None if it has it on all."""
+        """Return a refusal unless the actor has permission on the whole range."""
         if not self.guarded:
             return None
         authorizer = self.acl.authorizer(self.actor, self.clock)
@@ -238,13 +238,13 @@ class State:
         return max(self.counted_from, self.tree.revision) if self.counted_from else self.applied
 
     def next_revision(self) -> None:
-        """Give the next change a revision of its own, where revisions are counted."""
+        """Give the next change a new revision, if revisions are counted."""
         self.index = self.newest + 1
 
     # --- time
 
     def advance(self, now: int) -> None:
-        """Advance logical time to the proposer's; it never goes back."""
+        """Advance logical time to the proposer's; it never decreases."""
         clock = now + self.offset
         if clock > self.clock:
             self.clock = min(clock, INTEGER_MAX)
@@ -264,7 +264,7 @@ class State:
         self.tree.history.forget_excess()
         return self.tree.free_changes()
 
-    # --- names of earlier releases, kept for programs that use them
+    # --- aliases kept for compatibility
 
     settle, tend, refuse = follow, trim_history, over_limit
 

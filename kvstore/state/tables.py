@@ -1,9 +1,9 @@
-"""A dict that can be read as it was when a view of it was opened.
+"""A dict that supports point-in-time views.
 
 Small parts of the state are held in such tables. Opening a view costs nothing; while one is
 open, the first write to a row saves what the view has to see.
 
-`drop` is for groups: dicts in a dict, which are removed when they are empty.
+`drop` is a helper for groups: nested dicts that are removed when they become empty.
 """
 
 from __future__ import annotations
@@ -42,14 +42,14 @@ class Frozen(Generic[ValueT]):
         return self.saved[key] if key in self.saved else self._rows.get(key)
 
     def __iter__(self) -> Iterator[tuple[str, ValueT]]:
-        """Iterate over the keys, in order, with their rows. Complexity: O(n log n) at once."""
+        """Iterate over the keys, in order, with their rows. Complexity: O(n log n) up front."""
         for key in sorted(self._rows.keys() | self.saved.keys()):
             row = self.get(key)
             if row is not None:
                 yield key, row
 
     def __len__(self) -> int:
-        """Number of rows at most: it may be fewer, if rows were written since."""
+        """An upper bound on the number of rows; it is exact if no row was written since."""
         return len(self._rows) + len(self.saved)
 
     def close(self) -> None:
@@ -82,7 +82,7 @@ class Table(dict[str, ValueT], Generic[ValueT]):
         self[key] = value
 
     def discard(self, key: str) -> ValueT | None:
-        """Remove a row if it is there, and return it."""
+        """Remove a row if it exists, and return it."""
         if self._frozen:
             self._save(key)
         return self.pop(key, None)

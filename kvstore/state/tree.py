@@ -1,11 +1,11 @@
-"""The tree: the record of every key, in order, with its past.
+"""The tree: the record of every key, in order, with its history.
 
-Owns the records by key, the order of live keys, deleted keys that the history remembers, and the
-two things that every change of a key does: it becomes a part of the history and moves the index
-of the directories above. Knows no sessions, quotas or rights, and decides nothing.
+This module holds the records by key, the order of live keys, and tombstones for the deletions in
+the history. Every change to a key is appended to the history and updates the index of the key's
+directories. The tree makes no decisions, and knows nothing of sessions, quotas or permissions.
 
-A dict for point reads and a sorted list of live keys beside it: the fastest of the structures
-that were measured, as only creations and deletions touch the order.
+A dict serves point reads, and a separate sorted list holds the live keys. This was the fastest
+structure measured, because only creations and deletions touch the order.
 """
 
 from __future__ import annotations
@@ -22,20 +22,22 @@ from kvstore.state.quotas import key_size
 class Records(dict[str, Record]):
     """Records by key: a dict that the garbage collector always tracks.
 
-    It stops tracking a plain dict of atomic values, and begins again with the next write, as if
-    the dict were new: it then visits a million entries in the middle of a command, for 20 ms.
+    The collector stops tracking a plain dict of atomic values, and resumes at the next write as if
+    the dict were new. It then visits a million entries in the middle of a command, which takes 20
+    ms.
     """
 
     __slots__ = ()
 
 
 class Tree:
-    """Records by key, and everything that is the same for all changes of keys.
+    """Records by key, and the bookkeeping that every change to a key needs.
 
     Attributes:
         records: The record of each live key.
         keys: The live keys in order.
-        tombstones: The sequence of the deletion of each deleted key that the history may remember.
+        tombstones: The sequence of the deletion of each deleted key that the history may still
+            contain.
         deleted_keys: Those keys in order.
         history: All changes above the floor.
         directories: The revision of the last change below each directory.
@@ -114,7 +116,7 @@ class Tree:
         return new
 
     def delete(self, index: int, old: Record, cause: int) -> None:
-        """Remove a key that is there. Complexity: O(log n)."""
+        """Remove an existing key. Complexity: O(log n)."""
         key = old[KEY]
         del self.records[key]
         self.keys.remove(key)
@@ -130,7 +132,7 @@ class Tree:
     def commit(
         self, index: int, key: str, new: Record | None, old: Record | None, cause: int
     ) -> None:
-        """Add the one change that a transaction made of a key; `keys` is up to date already."""
+        """Record a transaction's net change to a key; `keys` is already up to date."""
         history = self.history
         sequence = history.sequence
         history.sequence = sequence + 1
@@ -152,7 +154,7 @@ class Tree:
         self.revision = index
 
     def replay(self, change: Change) -> None:
-        """Make a change as another replica made it."""
+        """Apply a change that another replica made."""
         revision, key, new, _, cause, _ = change
         old = self.records.get(key)
         if new is None:
@@ -178,7 +180,7 @@ class Tree:
         return freed
 
     def _forget(self, key: str) -> None:
-        """Forget that a key was there, and with it directories that hold nothing else."""
+        """Drop a key's tombstone, and any directories that are then empty."""
         del self.tombstones[key]
         self.deleted_keys.remove(key)
         floor = self.history.floor
@@ -203,10 +205,10 @@ class Tree:
         return self.history.past(record, link, revision)
 
     def index_of(self, key: str) -> int:
-        """Return the index of the last change of a key, as far as it is remembered.
+        """Return the index of the last change of a key, as far as the history shows.
 
-        For an absent key whose past is forgotten it is the floor, or the last change in its
-        directory if that is lower.
+        For an absent key whose history was compacted, the index is the floor, or the last change in
+        its directory if that is lower.
         """
         record = self.records.get(key)
         if record is not None:
@@ -219,8 +221,9 @@ class Tree:
     def index_below(self, name: str) -> int:
         """Return the index of the last change below an indexed directory, "" for the whole tree.
 
-        For a directory without keys whose past is forgotten it is the floor, or the last change in
-        the directory above if that is lower: it never goes back, and only changes below move it.
+        For an empty directory whose history was compacted, the index is the floor, or the last
+        change in the parent directory if that is lower. The index never decreases, and only changes
+        below the directory raise it.
         """
         floor = self.history.floor
         bound = self.revision + 1
@@ -236,8 +239,8 @@ class Tree:
     def visible_revision(self) -> int:
         """Return the index of the last change of a key that is not hidden.
 
-        Where only hidden keys changed above the floor it is the floor, and where nothing did, the
-        last change of any key. Complexity: O(changes of hidden keys since).
+        If only hidden keys changed above the floor, the index is the floor. If no key changed above
+        the floor, it is the last change of any key. Complexity: O(changes to hidden keys since).
         """
         history = self.history
         for sequence in range(history.sequence - 1, history.floor_sequence - 1, -1):
@@ -247,7 +250,7 @@ class Tree:
         return history.floor if len(history) else self.revision
 
     def index_between(self, low: str, high: str | None, directory: str) -> int:
-        """Return the index of the last change in any range, as far as it is remembered.
+        """Return the index of the last change in any range, as far as the history shows.
 
         Args:
             low: The first key.
@@ -268,7 +271,7 @@ class Tree:
     def past_between(self, low: str, high: str | None, revision: int) -> list[Record]:
         """Return the records of a range at a revision, in order.
 
-        Complexity: O(keys in the range, live and remembered, and their changes since then).
+        Complexity: O(keys in the range, including tombstones, and their changes since then).
         """
         keys = self.keys.between(low, high)
         if deleted_keys := self.deleted_keys.between(low, high):
@@ -279,7 +282,7 @@ class Tree:
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
         """Return the keys of a range that were deleted after a revision, and when, in order.
 
-        Complexity: O(deleted keys of the range that are remembered).
+        Complexity: O(tombstones in the range).
         """
         first = self.history.first_after(max(since, self.history.floor))
         tombstones, at = self.tombstones, self.history.at

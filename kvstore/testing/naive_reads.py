@@ -1,6 +1,6 @@
-"""Reads of the naive model: what a selection, a filter, an order and a limit leave of a dict.
+"""Reads of the naive model: selections, filters, sorting and limits over a dict.
 
-Owns one function for each operation that reads, and comparisons.
+There is one function for each read operation, and one for comparisons.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def bounds_of(command: Any) -> Bounds:
 
 
 def chosen(command: Range, selected: Sequence[Entry]) -> tuple[list[Entry], bool]:
-    """Return those of the selected entries that a range returns, and whether there are more."""
+    """Return the selected entries that a `Range` returns, and whether there are more."""
     entries = [entry for entry in selected if _passes(command, entry)]
     # Python's sort is stable, also when reversed: equal entries stay in the order of keys.
     entries.sort(key=_SORT_KEYS[command.sort], reverse=command.descending)
@@ -84,7 +84,7 @@ def _passes(command: Range, entry: Entry) -> bool:
 
 
 def folded(command: Keys, keys: Sequence[str]) -> tuple[list[str], str | None]:
-    """Return the names that sorted keys fold to, and the last name if the limit cut them."""
+    """Return the grouped names of sorted keys, and the last name if the limit truncated them."""
     names: list[str] = []
     for key in keys:
         head, separator, _ = key[len(command.prefix) :].partition(command.separator or "\0")
@@ -101,7 +101,7 @@ def folded(command: Keys, keys: Sequence[str]) -> tuple[list[str], str | None]:
 def failing(command: Check, entries: Entries) -> tuple[str, Entry | None] | None:
     """Return the first key that does not pass a check with its entry, None if all pass.
 
-    Where nothing was selected the key is the beginning of the selection.
+    For an empty selection, the key is the start of the selection.
     """
     if command.key is not None:
         entry = entries.get(command.key)
@@ -263,7 +263,7 @@ def keys(run: Run, command: Keys) -> KeysOk:
 
 
 def _index_of(run: Run, bounds: Bounds) -> int:
-    """Return the revision of the last change within bounds, or 1 if none is remembered."""
+    """Return the revision of the last change within bounds, or 1 if none is in the history."""
     low, high = bounds
     known = [entry.mod_revision for entry in select(run.state.entries, bounds)]
     known += [

@@ -1,7 +1,7 @@
-"""One command of the naive model while it is carried out.
+"""The execution context of one command in the naive model.
 
-Owns `Run`: the rights, limits, writes and deletions that commands have in common. A refusal is
-raised as `Refused` anywhere: the store then drops the copy that the command worked on.
+`Run` provides the permission checks, limits, writes and deletions that commands share. Any step may
+raise `Refused`; the store then discards the copy that the command worked on.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from kvstore.testing.naive_state import Bounds, Past, State, changes_between, is
 
 
 class Refused(Exception):
-    """A refusal on its way to the store.
+    """Carries a refusal up to `NaiveStore.apply`.
 
     Attributes:
         refusal: The refusal.
@@ -27,12 +27,12 @@ class Refused(Exception):
 
 
 class Run:
-    """A command being carried out.
+    """A command being executed.
 
     Attributes:
-        state: The copy it works on.
+        state: The copy of the state that the command works on.
         before: The entries before the command, or before its last revision.
-        changes: The changes up to there.
+        changes: The changes of the command's completed revisions.
         applied: The index of the command.
         newest: The newest revision that can be read.
         index: The revision that changes get: `applied`, unless revisions are counted.
@@ -71,7 +71,7 @@ class Run:
             self.index = self.newest + 1
 
     def end_revision(self) -> None:
-        """Stamp the entries that are different; later changes get the next revision."""
+        """Record the changed entries as one revision; later changes get the next revision."""
         state, before, index = self.state, self.before, self.index
         for key in list(state.causes):
             old, new = before.get(key), state.entries.get(key)
@@ -88,7 +88,7 @@ class Run:
         self.before = dict(state.entries)
         self._number()
 
-    # --- rights and limits
+    # --- permissions and limits
 
     def may(self, operation: str, label: str) -> bool:
         """Return whether the actor may do something to a key."""
@@ -105,7 +105,7 @@ class Run:
         return self.acl.authorizer(self._actor, self.clock) is not None
 
     def is_anonymous(self) -> bool:
-        """Return whether the actor has no token of its own."""
+        """Return whether the actor is the anonymous token."""
         return self._actor is None or self._actor == ANONYMOUS
 
     def allow_range(self, operation: str, bounds: Bounds, level: Level) -> None:
@@ -119,12 +119,12 @@ class Run:
             raise Refused(Denied(operation, bounds[0], str(decision)))
 
     def lasts(self, session: str) -> bool:
-        """Return whether a session is there and its time is not over."""
+        """Return whether a session exists and has not expired."""
         deadline = self.state.deadlines.get(session, self.clock + 1)
         return session in self.state.sessions and deadline > self.clock
 
     def check_text(self, field: str, text: str) -> None:
-        """Refuse a text that is longer than a new key may be."""
+        """Refuse a string that is longer than a new key may be."""
         limit = self.state.config.key_size_max
         if len(text.encode()) > limit:
             raise Refused(TooLarge(field, len(text.encode()), limit))
@@ -151,7 +151,7 @@ class Run:
     # --- changes
 
     def write(self, old: Entry | None, new: Entry, cause: Cause, *, force: bool = False) -> Entry:
-        """Write an entry: stamp it if anything changed, and begin its ttl."""
+        """Write an entry: update its revision and version if it changed, and restart its TTL."""
         expires = None if new.ttl is None else self.clock + new.ttl
         new = new._replace(expires=expires)
         if old is None:
@@ -177,5 +177,5 @@ class Run:
         del self.state.entries[entry.key]
 
     def _note(self, key: str, cause: Cause) -> None:
-        # The last cause counts, at the place of the first change.
+        # The last cause wins, at the position of the first change.
         self.state.causes[key] = cause

@@ -1,7 +1,7 @@
-"""The state of the naive model: dicts that are copied and scanned, and nothing clever.
+"""The state of the naive model: plain dicts that are copied and scanned.
 
-Owns the state and the past of the model, and the queries that look at all of it: the entries of a
-selection, the keys of a session, the size of a subtree. Knows no commands.
+This module holds the model's state and history, and the queries that scan them: the entries of a
+selection, the keys of a session and the size of a subtree.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from kvstore.state.sessions import Session
 
 Entries: TypeAlias = dict[str, Entry]
 
-# The first key of a range, and the first beyond it or None.
+# The first key of a range, and its exclusive end or None.
 Bounds: TypeAlias = tuple[str, str | None]
 
 
 @attrs.define
 class State:
-    """The present state of the model. A command works on a copy, which replaces it or is dropped.
+    """The model's current state. A command works on a copy, which is then kept or discarded.
 
     Attributes:
         config: The configuration.
@@ -34,9 +34,9 @@ class State:
         sessions: The sessions by id.
         deadlines: When each session with a ttl ends, in logical milliseconds.
         delays: Until when keys cannot be locked.
-        sequences: The next number of each directory that gave one.
-        sequences_lost: The greatest number of directories that were deleted.
-        quotas: Keys and bytes at most, by prefix.
+        sequences: The next sequence number of each directory that has a counter.
+        sequences_lost: The greatest counter of any deleted directory.
+        quotas: The maximum number of keys and bytes, by prefix.
         offset: Milliseconds from the proposer's time to logical time.
     """
 
@@ -84,7 +84,7 @@ class State:
 
 @attrs.define
 class Past:
-    """The past that the model remembers.
+    """The model's history.
 
     Attributes:
         floor: The oldest revision that can be read.
@@ -105,14 +105,14 @@ class Past:
         return [entries for at, entries in self.states if at <= revision][-1]
 
     def add(self, revision: int, changes: Sequence[Change], entries: Entries) -> None:
-        """Note what a revision changed, and the entries after it."""
+        """Record what a revision changed, and the entries after it."""
         self.revision = revision
         self.states.append((revision, dict(entries)))
         self.changes += [revision] * len(changes)
         self.deletions += [(change[1], revision) for change in changes if change[2] is None]
 
     def last_change(self, key: str, entries: Entries) -> int:
-        """Return the revision of the last change of a key, or 1 if none is remembered."""
+        """Return the revision of the last change of a key, or 1 if none is in the history."""
         if key in entries:
             return entries[key].mod_revision
         deleted = [revision for name, revision in self.deletions if name == key]
@@ -137,7 +137,7 @@ def select(entries: Entries, bounds: Bounds) -> list[Entry]:
 def record_of(entry: Entry) -> Record:
     """Return the record of an entry, as results hold it.
 
-    The place in the history and the number of the directory are 0: an `Entry` has neither.
+    The sequence number and the directory number are 0, because an `Entry` has neither.
     """
     lock_and_ttl = make_lock_and_ttl(
         entry.lock_count, entry.lock_session, entry.lock_revision, entry.owner, entry.ttl
@@ -156,7 +156,7 @@ def record_of(entry: Entry) -> Record:
 
 
 def is_same(old: Entry | None, new: Entry | None) -> bool:
-    """Return whether a command left a key as it was, apart from its stamps."""
+    """Return whether a command left a key as it was, apart from revision, version and expiry."""
     if old is None or new is None:
         return old is new
     stamps: dict[str, Any] = {"mod_revision": 0, "version": 0, "expires": None}

@@ -1,13 +1,12 @@
 """The naive model of the store: what every command does, by copying and scanning.
 
-Owns `NaiveStore`, which answers as `kvstore.Store` must. Nothing in it is fast, and nothing is
-shared with the store but the commands, the results and the access control list: keys are in a
-dict, the past is a list of copies of it, quotas are counted by looking at every key, deadlines
-are found by looking at every session. Compare the two after every command of a random log, and
-an error in either shows.
+`NaiveStore` returns the results that `kvstore.Store` must return. It shares only the commands, the
+results and the access control code with the store, and makes no attempt to be fast: keys are in a
+dict, the history is a list of copies of that dict, and quotas and deadlines are computed by full
+scans. Comparing the two after every command of a random log reveals a bug in either.
 
-Its commands must be well-formed: the checks for malformed ones have tests of their own. It forgets
-history by `Compact` only, whatever limits are configured.
+Commands must be well-formed; the validation of malformed commands is tested separately. Only
+`Compact` discards history, regardless of the configured limits.
 
 >>> from kvstore.commands import Get, Put
 >>> store = NaiveStore()
@@ -99,7 +98,7 @@ class NaiveStore:
         now: int | None = None,
         actor: str | None = None,
     ) -> Applied:
-        """Carry out a command and return what it did.
+        """Apply a command and return what it did.
 
         Args:
             command: A well-formed command.
@@ -130,7 +129,7 @@ class NaiveStore:
 
 
 def _carry_out(run: Run, command: Command) -> Result:
-    """Return the answer to a command, or raise `Refused`."""
+    """Return the result of a command, or raise `Refused`."""
     if type(command) not in OPERATIONS:
         return UPKEEP[type(command)](run, command)
     before = run.state.copy()

@@ -1,6 +1,6 @@
 """Transactions of the naive model: the branches are chosen first, then everything is tried.
 
-Owns the nesting of operations, and so the table of all of them.
+This module handles nested operations, and therefore also holds the table of all operations.
 """
 
 from __future__ import annotations
@@ -101,7 +101,7 @@ def _taken(command: Txn, passes: bool) -> tuple[str, tuple[Operation, ...]]:
 
 
 def _check_shape(config: Config, command: Txn) -> None:
-    """Refuse a transaction with too many operations or levels; stop at the first level that has."""
+    """Refuse a transaction with too many operations or levels, checking level by level."""
     got, level = 0, [command]
     for _ in range(config.depth_max):
         got += sum(len(each.when) + len(each.then) + len(each.otherwise) for each in level)

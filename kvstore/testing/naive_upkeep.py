@@ -1,6 +1,6 @@
 """The naive model's other commands: sessions, time, history, quotas, access.
 
-Owns one function for each command that is not an operation on keys, over a `Run`.
+There is one function for each command that is not an operation on keys.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ def session_open(run: Run, command: SessionOpen) -> SessionOk:
 
 
 def _renew(run: Run, session: Session) -> int | None:
-    """Begin the ttl of a session, and return when it ends."""
+    """Restart a session's TTL, and return its deadline."""
     if session.ttl is None:
         return None
     deadline = run.clock + session.ttl * run.state.config.session_grace
@@ -177,7 +177,7 @@ def tick(run: Run, command: Tick) -> TickOk:
 
 
 def _due_keys(run: Run) -> list[str]:
-    """Return the keys whose time has come, in the order of their deadlines."""
+    """Return the expired keys, in the order of their deadlines."""
     due = [
         (entry.expires, key)
         for key, entry in run.state.entries.items()
@@ -194,7 +194,7 @@ def rebase(run: Run, command: Rebase) -> RebaseOk:  # noqa: ARG001 - one signatu
     return RebaseOk(run.state.offset)
 
 
-# --- upkeep
+# --- administration
 
 
 def compact(run: Run, command: Compact) -> CompactOk:

@@ -1,12 +1,12 @@
-"""A report as one page of HTML: what happened, where it stopped making sense, and why.
+"""Renders a linearizability report as one HTML page.
 
-Owns `picture`. The page is self-contained (no scripts, no fonts, nothing loaded) and the same
-for the same report. It is ASCII, so it can be written in any encoding. For each part that is not
-legal it draws a timeline with a row for each client and a column for each call or return, so that
-order is kept and idle time costs no room:
+ The page is self-contained (no scripts, no fonts, nothing loaded) and the same for the same report.
+It is ASCII, so it can be written in any encoding. For each part that is not legal it draws a
+timeline with a row for each client and a column for each call or return, so that order is preserved
+and idle time takes no space:
 
-- the operations up to where the search got stuck, the shortest illegal window shaded, the
-  operation that nothing explains in red;
+- the operations up to where the search got stuck, the shortest illegal window shaded, and the
+  operation that cannot be linearized in red;
 - the longest partial linearizations, one at a time: a line leads through the operations in the
   order in which they may have taken effect, and a list gives the state after each.
 
@@ -27,8 +27,7 @@ from kvstore.testing.reports import Part, Report, Verdict, counted, possible_sta
 
 __all__ = ["picture"]
 
-# Operations that are drawn of one part, and steps that are listed of one linearization: no one
-# would read more.
+# Maximum number of operations drawn for one part, and of steps listed for one linearization.
 OPERATIONS_MAX: Final = 200
 STEPS_LISTED_MAX: Final = 30
 PARTS_MAX: Final = 20
@@ -70,7 +69,7 @@ _ESCAPES: Final = str.maketrans(
 
 
 def picture(report: Report, model: Model[Any, Any, Any], *, title: str = "Linearizability") -> str:
-    """Return a page of HTML that shows a report.
+    """Return an HTML page that shows a report.
 
     Args:
         report: What `check` returned.
@@ -98,7 +97,7 @@ def picture(report: Report, model: Model[Any, Any, Any], *, title: str = "Linear
 
 
 def _escape(text: str) -> str:
-    """Return a text that is only text in HTML, in and out of attributes."""
+    """Escape a string for use in HTML content and attributes."""
     return text.translate(_ESCAPES)
 
 
@@ -204,7 +203,7 @@ class _Chart:
     # --- positions
 
     def _choose(self) -> range:
-        """Return the places of the operations to draw: the last before the search got stuck."""
+        """Return the indexes of the operations to draw: the last before the search got stuck."""
         part = self.part
         if part.stuck is None or part.stuck.returned is None:
             return range(min(OPERATIONS_MAX, len(part.operations)))
@@ -212,7 +211,7 @@ class _Chart:
         return range(max(0, end - OPERATIONS_MAX), end)
 
     def _lay_out(self) -> int:
-        """Give each call and return its place, far enough apart for labels; return the width."""
+        """Give each call and return a position, far enough apart for labels; return the width."""
         events: list[tuple[float, int, int]] = []
         for number, each in enumerate(self._shown):
             events.append((each.called, 0, number))
@@ -325,5 +324,5 @@ class _Chart:
 
 
 def _middle(row: int) -> int:
-    """Return the height of the middle of a row."""
+    """Return the y coordinate of the middle of a row."""
     return row * _ROW_HEIGHT + _ROW_HEIGHT // 2 + _GAP // 2

@@ -1,7 +1,7 @@
-"""What a check found, as values and in sentences.
+"""The result of a check, as values and as readable text.
 
-Owns `Report` and its parts. `str(report)` is for people: it names the operation that nothing
-explains, and what happened around it. `kvstore.testing.picture` draws the same.
+`str(report)` names the operation that cannot be linearized and the operations around it.
+`kvstore.testing.picture` shows the same information as HTML.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from kvstore.testing.windows import Window
 
 __all__ = ["Part", "Report", "Verdict"]
 
-#: The most items that a text of a report names: no one would read more.
+#:Maximum number of items that the text of a report lists.
 PARTS_TOLD_MAX: Final = 5
 OPERATIONS_TOLD_MAX: Final = 12
 STATES_TOLD_MAX: Final = 8
 
-#: Characters of an operation or a state in a text.
+#:Maximum length of the description of an operation or a state.
 LENGTH_MAX: Final = 60
 
 
@@ -48,11 +48,11 @@ class Part:
         operations: Its history, in order of calls.
         linearizations: For a legal part, one order in which its operations may have taken effect
             (some that never returned may be missing). Otherwise the longest partial orders that
-            were found: one to five, of which one may be empty. Each is a sequence of places in
+            were found: one to five, of which one may be empty. Each is a sequence of indexes into
             `operations`.
         stuck: For a part that is not legal, the first operation to return that is in none of
             `linearizations`.
-        window: For an illegal part, the smallest stretch that shows it.
+        window: For an illegal part, the shortest window of the history that shows the violation.
     """
 
     key: Hashable
@@ -73,7 +73,7 @@ class Report:
     Attributes:
         verdict: ILLEGAL if any part is, else UNDECIDED if any part is, else LEGAL.
         parts: The verdicts by key, in order of their first calls.
-        steps: Steps of the model that the check took, without those for windows.
+        steps: The number of model steps in the check, excluding the search for windows.
         model: The model of the check: it describes operations and states in `str(report)`.
     """
 
@@ -137,13 +137,13 @@ class Report:
     def _described(self, operation: Operation) -> str:
         """Return an operation with its client and its time."""
         label = short(self.model.describe_operation(operation.input, operation.output))
-        label = label.replace("→", "->")  # which every terminal has
+        label = label.replace("→", "->")  # for terminals without Unicode
         until = "never answered" if operation.returned is None else f"to {operation.returned}"
         return f"client {short(str(operation.client))}, {label}, from {operation.called} {until}"
 
 
 def short(text: str, length: int = LENGTH_MAX) -> str:
-    """Return a text of bounded length."""
+    """Truncate a string to `length` characters."""
     return text if len(text) <= length else text[: length - 3] + "..."
 
 

@@ -1,22 +1,23 @@
-"""The search for a linearization of one part of a history: Wing and Gong's, with Lowe's memory.
+"""The search for a linearization of one part: Wing and Gong's, with Lowe's memoization.
 
-Owns `Search`: it tries operations one after the other, each at a moment between its call and its
-return, until all that returned are placed or nothing is left to try. It can be paused after any
-number of steps, so that many parts share one budget. It knows one part, no keys and no reports.
+`Search` tries operations one after another, each at a point between its call and its return, until
+all returned operations are linearized or no option is left. It can pause after any number of steps,
+so that many parts can share one budget. It handles one part, and knows nothing of keys or reports.
 
-How a configuration (what is linearized so far, and the state after it) is written:
+A configuration (the operations linearized so far, and the resulting state) is represented as
+follows:
 - Operations that returned are numbered in order of their returns. `base` is the first of them
   that is not linearized; nothing whose call comes after that return can be next. `mask` has a bit
   for each linearized one beyond it, counted from `base`, so it stays as small as the number of
   clients however long the history is.
 - Operations that never returned are numbered in order of their calls; `pending` has their bits.
 
-What is never tried twice (Lowe's memory), and what need not be tried at all:
-- a configuration that was seen before, or one that differs from it only in having spent more
-  operations that never returned: so one that changes nothing is never spent;
+The search skips the following, because of Lowe's memoization or because they cannot help:
+- a configuration that was seen before, or that differs from a seen one only by having used more
+  operations that never returned (so such an operation is never used if it changes nothing);
 - the later of two equal operations that never returned, while the earlier is not placed;
-- anything else, while a pure operation (`Model.is_pure`) is legal: it changes no state, so it can
-  go first. Sequences without it need not be tried: with it they are just as legal.
+- every other operation while a pure operation (`Model.is_pure`) is legal. The pure operation
+  changes no state, so it can go first without making any sequence illegal.
 
 Source: Wing and Gong, "Testing and verifying concurrent objects" (1993); Lowe, "Testing for
 linearizability" (2017), section 4; Porcupine checker.go (the same loop over a linked list).
@@ -47,22 +48,23 @@ class Timeline:
     """The order of calls and returns in one part, and which operations may be next at each return.
 
     Attributes:
-        operations: Those that returned, in order of returns, then those that did not, in order of
-            calls: the numbers of this module index it.
-        order: For each of them, its place in the history that was given.
+        operations: The operations that returned, in order of return, then the others, in order of
+            call. An operation's number in this module is its index in this list.
+        order: For each operation, its index in the original history.
         returned: How many of them returned.
-        calls: For each operation, the place of its call among all calls and returns.
-        returns: For each operation that returned, the place of its return.
+        calls: For each operation, the position of its call among all calls and returns.
+        returns: For each operation that returned, the position of its return.
         pure: For each operation, whether it leaves every state as it is.
-        candidates: For each operation that returned, those open just before its return, itself
-            included, in order of calls.
+        candidates: For each operation that returned, the operations in flight just before its
+            return, itself included, in order of calls.
         eager: The pure ones of `candidates`.
         pending: For each operation that returned, how many of those that never returned were
             called before its return.
-        twins: For each operation that never returned, the number among them of the one before it
-            with an equal input, or -1.
+        twins: For each operation that never returned, the index among such operations of the
+            previous one with an equal input, or -1.
 
-    Complexity: O(n log n + n c) time and O(n c) memory for n operations, c at once at most.
+    Complexity: O(n log n + n c) time and O(n c) memory for n operations, of which at most c are
+    concurrent.
     """
 
     def __init__(self, model: Model[Any, Any, Any], operations: Sequence[Operation]) -> None:
@@ -133,7 +135,7 @@ class Search:
     Attributes:
         timeline: The calls and returns to search.
         steps: Steps of the model so far.
-        legal: True or False once the search is over, None before.
+        legal: True or False once the search has finished, None before.
         longest: The longest partial linearizations so far, as numbers of operations; for a legal
             history the complete one (perhaps without some operations that never returned).
         furthest: The greatest `base` of any of them: its return is where the search is stuck.
@@ -147,7 +149,7 @@ class Search:
         self.longest: list[tuple[int, ...]] = [()]
         self.furthest = 0
         self._step = model.step
-        # The present configuration, how many of its candidates were tried, and which operations
+        # The current configuration, how many of its candidates were tried, and which operations
         # that never returned are still to be tried.
         self._now: _Configuration = (0, 0, 0, model.initial())
         self._tried = 0
@@ -268,7 +270,7 @@ class Search:
         return True
 
     def _note_longest(self) -> None:
-        """Keep the way here if none went further, up to a few of equal length."""
+        """Keep the current path if no path went further, up to a few of equal length."""
         here = (self._now[0], len(self._path))
         if here < (self.furthest, len(self.longest[0])):
             return

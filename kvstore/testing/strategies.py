@@ -1,8 +1,8 @@
 """Hypothesis strategies for commands, and for logs of them.
 
-Owns what a random command looks like: well-formed, of a small world, so that random commands
-meet (the same few keys, sessions, revisions and prefixes), and of every kind. This is the only
-module of the package that needs `hypothesis`, so nothing else imports it:
+Generated commands are well-formed and cover every kind. They use a small `World` of keys, sessions,
+revisions and prefixes, so that they often interact. This is the only module of the package that
+needs `hypothesis`, so no other module imports it. Import it explicitly:
 `from kvstore.testing import strategies`.
 
 >>> from hypothesis import find
@@ -68,16 +68,16 @@ class World:
     """The keys, sessions and other values that random commands use.
 
     Attributes:
-        keys: The keys, of several directories, some the beginning of others.
+        keys: The keys, in several directories; some are prefixes of others.
         prefixes: The prefixes that selections use.
-        values: The values; the empty one among them.
-        sessions: Ids of sessions, opened and not.
+        values: The values, including the empty value.
+        sessions: Session IDs, which a log may or may not open.
         bindings: The bindings of sessions.
         revisions: The greatest number that commands name as a revision.
-        ttl_max: Milliseconds of the longest ttl of a key.
-        time_step_max: Milliseconds between two entries of a log at most.
+        ttl_max: The maximum TTL of a key, in milliseconds.
+        time_step_max: The maximum time between two log entries, in milliseconds.
         actors: Accessors of tokens, and None, that commands are applied with.
-        depth: Levels of nested transactions.
+        depth: The maximum nesting depth of transactions.
     """
 
     keys: tuple[str, ...] = ("a", "a/", "a/b", "a/b/c", "a/c", "ab", "b", "b/c", "é/\U0001f40b")
@@ -99,16 +99,16 @@ LogEntry: TypeAlias = tuple[Command, int | None, str | None]
 
 
 def weighted(*choices: tuple[int, SearchStrategy[Any]]) -> SearchStrategy[Any]:
-    """Return a strategy that draws from each of some others as often as its number says.
+    """Return a strategy that chooses among (weight, strategy) pairs by weight.
 
-    `one_of` would draw from the branches of all of them alike, and from equal ones once.
+    `one_of` would flatten the strategies, weight all branches equally and merge duplicates.
     """
     table = [which for count, which in choices for _ in range(count)]
     return st.integers(0, len(table) - 1).flatmap(table.__getitem__)
 
 
 def optional(strategy: SearchStrategy[T]) -> SearchStrategy[T | None]:
-    """Return a strategy for None, mostly, or a value."""
+    """Return a strategy that usually generates None, and otherwise a value."""
     return weighted((3, st.none()), (1, strategy))
 
 
@@ -175,7 +175,7 @@ def _creates(world: World) -> SearchStrategy[Create]:
 
 
 def writes(world: World = SMALL) -> SearchStrategy[Operation]:
-    """Return a strategy for operations that may change keys, transactions apart."""
+    """Return a strategy for operations that may change keys, excluding transactions."""
     keys, sessions = st.sampled_from(world.keys), st.sampled_from(world.sessions)
     values = st.one_of(st.just(KEEP), st.sampled_from(world.values))
     flags = st.one_of(st.just(KEEP), _flags())
@@ -216,7 +216,7 @@ def _delete_ranges(world: World) -> SearchStrategy[DeleteRange]:
 
 
 def reads(world: World = SMALL) -> SearchStrategy[Get | Range | Count | Keys]:
-    """Return a strategy for reads, of now and of the past."""
+    """Return a strategy for reads, at current and past revisions."""
     past = optional(_revisions(world))
     return st.one_of(
         st.builds(Get, st.sampled_from(world.keys), past),
@@ -299,7 +299,7 @@ def _checks(world: World) -> SearchStrategy[Check]:
 
 
 def operations(world: World = SMALL) -> SearchStrategy[Operation]:
-    """Return a strategy for what may stand in a transaction, nested ones included."""
+    """Return a strategy for the operations of a transaction, nested ones included."""
     return _operations(world, world.depth - 1)
 
 
@@ -359,7 +359,7 @@ def _upkeep(world: World) -> SearchStrategy[Command]:
 
 
 def _configurations() -> SearchStrategy[Configure]:
-    """Return a strategy for configurations, mostly with room for everything in the world."""
+    """Return a strategy for configurations, whose limits usually fit all values of the world."""
     return st.builds(
         Configure,
         st.builds(
@@ -446,15 +446,15 @@ def commands(world: World = SMALL, *, access: bool = False) -> SearchStrategy[Co
 def logs(
     world: World = SMALL, *, access: bool = False, min_size: int = 0, max_size: int = 40
 ) -> SearchStrategy[list[LogEntry]]:
-    """Return a strategy for logs: commands with the time, mostly given and rising, and actors.
+    """Return a strategy for logs: commands with actors and mostly increasing times.
 
-    Most of them begin with the sessions of the world, so that there is something to lock with.
+    Most logs start by opening the world's sessions, so that locks can be acquired.
 
     Args:
         world: The values that they use.
         access: Whether access control is changed, and commands have actors.
-        min_size: Entries behind that beginning at least.
-        max_size: Entries behind that beginning at most.
+        min_size: Minimum number of entries after those that open the sessions.
+        max_size: Maximum number of entries after those that open the sessions.
     """
     steps = st.one_of(
         st.integers(0, world.time_step_max),
@@ -470,7 +470,7 @@ def logs(
 
 
 def _beginning(world: World) -> list[LogEntry]:
-    """Return entries that open the sessions, each of another kind."""
+    """Return entries that open the sessions, with different options."""
     first, *others = world.sessions
     binding = world.bindings[:1]
     commands: list[Command] = [SessionOpen(first)]
@@ -479,7 +479,7 @@ def _beginning(world: World) -> list[LogEntry]:
 
 
 def _timed(entries: list[LogEntry]) -> list[LogEntry]:
-    """Return a log with the sums of the steps for times."""
+    """Convert the time steps of a log to absolute times."""
     now = 1_000
     timed: list[LogEntry] = []
     for command, step, actor in entries:

@@ -1,12 +1,12 @@
-"""The shortest illegal window: the smallest stretch of a history that shows it is not legal.
+"""The shortest illegal window: the smallest part of a history that shows a violation.
 
-Owns `shortest_window`. It begins with a search that failed: as that has tried everything, it has
-seen every state that the system can have been in at any moment.
+`shortest_window` starts from a failed search. That search was exhaustive, so it has seen every
+state that the system could have been in at any moment.
 
-A window ends with the earliest return that no linearization gets past; it begins with the latest
-call such that what happens from there on is impossible from every state that was possible then.
-An operation that was under way already when the window begins may have taken effect before it,
-so within the window it may also do nothing.
+A window ends at the earliest return that no linearization gets past. It begins at the latest call
+after which the history is impossible from every state that was possible then. An operation that is
+already in flight when the window begins may have taken effect earlier, so within the window it may
+also have no effect.
 
 Other checkers show less: Porcupine the longest partial linearizations of the whole history,
 Knossos the last configurations before the operation that failed.
@@ -23,24 +23,24 @@ from kvstore.testing.histories import Operation
 from kvstore.testing.models import Model
 from kvstore.testing.search import Search, Timeline
 
-# The most steps of a search for a short window; beyond it the window begins with the history.
-# Illegal histories are mostly illegal within a few operations of where they get stuck, which takes
-# some hundred steps.
+# Maximum number of steps in the search for a short window; beyond that, the window starts at the
+# beginning of the history. Most violations lie within a few operations of where the search gets
+# stuck, and take a few hundred steps to find.
 WINDOW_STEPS_MAX: Final = 1_000_000
 
 
 @attrs.frozen
 class Window:
-    """A stretch of one part's history that is illegal by itself.
+    """An interval of one part's history that is illegal even in isolation.
 
     Attributes:
         begin: The time of the call that it begins with.
-        end: The time of the return that it ends with, which nothing explains.
+        end: The time of the return that it ends with, which cannot be linearized.
         states: All states that were possible at `begin`, in order of discovery.
-        operations: The operations under way between the two, in order of calls.
+        operations: The operations in flight between `begin` and `end`, in order of calls.
         stuck: The operation that returns at `end`.
-        is_shortest: False if it had to be left at the beginning of the history, because looking
-            for a later one took too long.
+        is_shortest: False if the search for a later start took too long, so that the window starts
+            at the beginning of the history.
     """
 
     begin: float
@@ -54,8 +54,8 @@ class Window:
 def shortest_window(model: Model[Any, Any, Any], search: Search) -> Window:
     """Return the shortest window of a part that `search` found illegal.
 
-    Complexity: as a rule O(c) small searches, c being the operations under way at once; they
-    share `WINDOW_STEPS_MAX` steps.
+    Complexity: usually O(c) small searches, where c is the number of concurrent operations; the
+    searches share `WINDOW_STEPS_MAX` steps.
     """
     timeline = search.timeline
     stuck = search.furthest
@@ -76,9 +76,9 @@ def shortest_window(model: Model[Any, Any, Any], search: Search) -> Window:
 
 
 def _reached(search: Search) -> list[tuple[int, int, Hashable]]:
-    """Return every state that was reached, with the first and last place it was possible at.
+    """Return every state reached, with the first and last position at which it was possible.
 
-    A place is a moment just before the call or return of that number.
+    Position n is the moment just before the nth call or return.
     """
     timeline = search.timeline
     # The last call among the first n operations that may have changed the state.
@@ -99,12 +99,12 @@ def _reached(search: Search) -> list[tuple[int, int, Hashable]]:
 
 
 def _bits(mask: int, offset: int) -> list[int]:
-    """Return the places of the bits of a mask, moved by an offset."""
+    """Return the positions of the set bits of a mask, plus an offset."""
     return [offset + place for place in range(mask.bit_length()) if mask >> place & 1]
 
 
 def _overlapping(timeline: Timeline, start: int, stuck: int) -> list[int]:
-    """Return the operations under way between a place and a return, in order of calls."""
+    """Return the operations in flight between a position and a return, in order of calls."""
     end = timeline.returns[stuck]
     numbers = [
         number
@@ -115,7 +115,7 @@ def _overlapping(timeline: Timeline, start: int, stuck: int) -> list[int]:
 
 
 def _excerpt(timeline: Timeline, start: int, stuck: int) -> list[Operation]:
-    """Return the history of a window, in terms of `_Possible`, with places for times."""
+    """Return the history of a window, in terms of `_Possible`, with positions as times."""
     end = timeline.returns[stuck]
     excerpt: list[Operation] = []
     for number in _overlapping(timeline, start, stuck):
@@ -134,7 +134,7 @@ def _excerpt(timeline: Timeline, start: int, stuck: int) -> list[Operation]:
 def _window(
     timeline: Timeline, start: int, stuck: int, states: tuple[Hashable, ...], *, is_shortest: bool
 ) -> Window:
-    """Return the window between the call at a place and a return."""
+    """Return the window between the call at a position and a return."""
     numbers = _overlapping(timeline, start, stuck)
     first = next(each for each in numbers if timeline.calls[each] == start)
     last = timeline.operations[stuck]
@@ -151,7 +151,7 @@ def _window(
 
 @attrs.frozen
 class _Request:
-    """A request with the answer it got (if any), and whether it may be over already."""
+    """A request with its response, if any, and whether it may already have taken effect."""
 
     input: Any
     output: Any
@@ -159,7 +159,7 @@ class _Request:
 
 
 class _Possible(Model[frozenset[Any], _Request, Any]):
-    """Another model, begun in any of several states: its state is the set of possible ones."""
+    """A model that starts in any of several states; its state is the set of possible states."""
 
     def __init__(self, model: Model[Any, Any, Any], states: tuple[Hashable, ...]) -> None:
         self._model = model
@@ -175,7 +175,7 @@ class _Possible(Model[frozenset[Any], _Request, Any]):
         request: _Request,
         output: Any,  # noqa: ARG002 - in `request`
     ) -> tuple[bool, frozenset[Any]]:
-        """Return whether any state allows the answer, and those that follow."""
+        """Return whether any state allows the output, and the set of resulting states."""
         steps = (self._model.step(each, request.input, request.output) for each in state)
         after = frozenset(following for legal, following in steps if legal)
         if request.is_optional:
