@@ -145,7 +145,7 @@ def _member_of(members: Sequence[Any]) -> _Unpack:
 
 
 class _Field:
-    """How a field travels: as one element, or as several, which `unpack` gets as a list."""
+    """The encoding of a field: one element, or several, which `unpack` gets as a list."""
 
     __slots__ = ("pack", "size", "unpack")
 
@@ -190,12 +190,12 @@ _FIELDS: dict[type[Message], tuple[_Field, ...]] = {
     Propose: (_COUNT, _PAYLOADS),
     ProposeResponse: (_COUNT, _COUNT, _COUNT, _DROP),
 }
-#: How many of the last fields earlier releases do not send; they then have their defaults.
+#: Number of trailing fields that earlier releases omit; omitted fields get their defaults.
 _APPENDED: dict[type[Message], int] = {HeartbeatResponse: 2, TimeoutNow: 1}
 
 
 class _Layout:
-    """How one kind of message travels."""
+    """The encoding of one kind of message."""
 
     __slots__ = ("get", "kind", "packs", "size", "size_min", "unpacks", "wide")
 

@@ -31,7 +31,7 @@ def _number(low: float, high: float, *, whole: bool = False) -> _Check:
 
 
 def _count(low: int, high: int) -> _Check:
-    """Return a validator: a whole number within [low, high]."""
+    """Return a validator: an integer within [low, high]."""
     return _number(low, high, whole=True)
 
 

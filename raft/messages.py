@@ -59,7 +59,7 @@ class Refusal(Enum):
 
 @attrs.define
 class _Message:
-    """The fields of all messages; those that are sent for each entry write them out."""
+    """The fields of all messages; messages on the hot path declare them explicitly."""
 
     to: str
     source: str

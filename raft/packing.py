@@ -98,7 +98,7 @@ def pack_entries(entries: Entries, *, portable: bool = False) -> Columns:
 
 
 def _pack_marks(marks: Sequence[Mark], *, portable: bool) -> tuple[bytes, bytes, bytes, bytes]:
-    """Return the indexes of empty entries, and of configurations indexes, lengths and blob."""
+    """Return the indexes of empty entries, and the indexes, lengths and blob of configurations."""
     empty = [index for index, configuration in marks if configuration is None]
     others = [
         (index, value.encode(portable=portable)) for index, value in marks if value is not None
@@ -207,7 +207,7 @@ def _unpack_marks(empty: bytes, configured: bytes, lengths: bytes, blob: bytes) 
 
 
 def _check_marks(marks: Sequence[Mark], first: int, payloads: Sequence[bytes]) -> None:
-    """Raise ValueError unless marks stand at entries of their own, the empty without payload."""
+    """Raise ValueError unless each mark has its own entry, and empty entries have no payload."""
     if not marks or marks[0][0] < first or marks[-1][0] >= first + len(payloads):
         raise ValueError("a mark outside the range of entries")
     if any(index == next_index for (index, _), (next_index, _) in pairwise(marks)):

@@ -383,7 +383,7 @@ def _unpack_elements(data: bytes) -> Sequence[Any]:
 
 
 class _Draft:
-    """A configuration in the making: sets of servers, to which single changes are applied."""
+    """A configuration under construction: sets of servers, to which single changes are applied."""
 
     __slots__ = (
         "addresses",
@@ -527,6 +527,6 @@ class _Draft:
             self.witnesses.discard(server)
 
     def _refuse_witness(self, server: str) -> None:
-        """Refuse to turn a witness into another kind of member."""
+        """Raise if a change turns a witness into another kind of member."""
         if server in self.witnesses:
             raise ChangeRefused(ChangeRefusal.WITNESS_FIXED)

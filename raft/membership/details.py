@@ -1,6 +1,6 @@
 """What a configuration records in addition to votes: the cluster ID, addresses and metadata.
 
-Owns the limits of these values and the immutable mapping that holds them.
+This module defines the limits of these values and the immutable mapping that holds them.
 """
 
 from __future__ import annotations

@@ -88,7 +88,7 @@ def vote_result(
 
 
 def _majority_vote(votes: Mapping[str, bool], voters: Iterable[str]) -> VoteResult:
-    """Return how the election stands in one half."""
+    """Return the election's result in one voter set."""
     answers = list(map(votes.get, voters))
     if not answers:
         return _WON

@@ -91,7 +91,7 @@ class Applying:
         self._applied()
 
     def _apply_up_to_configuration(self, upto: int) -> None:
-        """Hand out entries up to `upto` or the first configuration, which comes into force."""
+        """Deliver entries up to `upto` or the first configuration, which then takes effect."""
         core = self._core
         for index, configuration in core.log.marks(core.applied + 1, upto):
             if configuration is not None:
@@ -111,7 +111,7 @@ class Applying:
         core.applied = upto
 
     def _switch(self, configuration: Configuration, index: int, context: bytes = b"") -> None:
-        """Bring a configuration into force."""
+        """Make a configuration take effect."""
         core = self._core
         # Entries after this one go into a new batch, after ConfigurationChanged.
         self._open = None

@@ -133,7 +133,7 @@ class Elections:
     # --- timers
 
     def _draw_timeout(self) -> None:
-        """Restart the timer with a random time, which hardly any other server draws (paper 5.2).
+        """Restart the timer with a new randomized election timeout (paper 5.2).
 
         We campaign when that timeout has elapsed, counted from now or from a leader's last message.
         """
@@ -247,7 +247,7 @@ class Elections:
         self.on_pre_vote_response(own)
 
     def _ask(self, cause: Cause, *, transfer: bool = False) -> None:
-        """Ask for votes (paper 5.2); what the requests claim has to be durable first."""
+        """Request votes (paper 5.2), once the state that the requests report is durable."""
         core = self._core
         core.stats.elections += 1
         self._become_candidate(cause)

@@ -83,7 +83,7 @@ class Following:
             self.respond(message.source, 0)
 
     def _comes_early(self, message: AppendEntries) -> bool:
-        """Return whether the entries only overtook others, and are kept until these are here.
+        """Return whether the entries arrived out of order, and were buffered.
 
         The leader sends several messages at a time only once it knows where the logs agree. Until
         then it waits for a response, so a mismatch cannot be due to reordering.
@@ -95,7 +95,7 @@ class Following:
         )
 
     def _is_sound(self, message: AppendEntries) -> bool:
-        """Return whether the entries are what a leader can have."""
+        """Return whether a correct leader could have sent these entries."""
         entries = message.entries
         runs, marks = entries.runs, entries.marks
         return (

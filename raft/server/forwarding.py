@@ -18,7 +18,7 @@ from raft.server.leading import Leader
 
 
 class _Batch:
-    """One forwarded batch: how many proposals, until when to wait, and where they stand."""
+    """One forwarded batch: its size, its deadline, and its position in the log."""
 
     __slots__ = ("count", "due", "ids", "leader")
 
@@ -90,7 +90,7 @@ class Forwarding:
         return self._append(payloads, sum(map(len, payloads)), self._core.now)
 
     def _append(self, payloads: tuple[bytes, ...], size: int, now: Time) -> LogIds:
-        """Propose as the leader; return where the proposals stand."""
+        """Propose as the leader; return the proposals' log positions."""
         assert self.leader is not None
         first = self.leader.propose(payloads, size, now)
         return LogIds(self._core.term, first, first + len(payloads) - 1)
@@ -123,7 +123,7 @@ class Forwarding:
                 self._finish_in_parts(number, ids)
 
     def _finish_in_parts(self, number: int, ids: LogIds) -> None:
-        """Report the outcome of a batch of which another leader replaced the end, or all."""
+        """Report the outcome of a batch that another leader replaced in part or in full."""
         log = self._core.log
         lost = next(i for i in range(ids.first, ids.last + 1) if log.term_at(i) != ids.term)
         if lost > ids.first:

@@ -102,7 +102,7 @@ class Leader:
         return first
 
     def _check_room(self, count: int, size: int) -> None:
-        """Refuse proposals that may not be appended now."""
+        """Raise if proposals may not be appended now."""
         self._check_no_transfer()
         core, config = self._core, self._core.config
         waiting, waiting_size = core.log.last_index - core.applied, self._backlog_size
@@ -124,7 +124,7 @@ class Leader:
             core.emit(BacklogDrained())
 
     def _check_no_transfer(self) -> None:
-        """Refuse to append while leadership is being transferred."""
+        """Raise if a leadership transfer is in progress."""
         if self._transfer.to is not None:
             raise ProposalDropped(Drop.TRANSFERRING, self._transfer.to)
 

@@ -44,8 +44,8 @@ class OpenProposals:
         core, applied = self._core, self._core.applied
         term_at = core.log.term_at
         if ids.first > applied:
-            # Terms never fall along a log, so that an entry of this term cannot follow a committed
-            # one of a later term.
+            # Terms never decrease along a log, so an entry of this term cannot follow a committed
+            # entry of a later term.
             if (core.log.term_at(applied) or 0) > ids.term:
                 core.emit(ProposalsLost(ids))
             else:

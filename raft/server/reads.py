@@ -85,7 +85,7 @@ class Reads:
         return number
 
     def _ask(self) -> None:
-        """Ask the leader about the reads that were not sent to any leader yet."""
+        """Request a read index for the reads that were not sent to any leader yet."""
         core = self._core
         if not self._unasked or core.leader is None:
             return
@@ -201,7 +201,7 @@ class Reads:
             self._answer(source, number, index)
 
     def _answer(self, source: str, number: int, index: int) -> None:
-        """Answer a read: it is right once `index` is applied."""
+        """Complete a read, which is linearizable once `index` is applied."""
         core = self._core
         if source != core.id:
             core.send(ReadIndexResponse(source, core.id, core.term, number, index))

@@ -231,7 +231,7 @@ class Replication:
         return self._begin_snapshot(peer) if first <= log.base_index else self._append_message(peer)
 
     def _next_probe(self, peer: Progress) -> AppendEntries | InstallSnapshot | None:
-        """Return a message that finds out where the logs agree, with entries if there are any."""
+        """Return a probe for the point where the logs match, with entries if there are any."""
         log = self._core.log
         first, last = peer.next, log.last_index
         if peer.paused or (first > last and not peer.probe_due and peer.match == first - 1):
@@ -399,7 +399,7 @@ class Replication:
             self._core.send(self.heartbeat(peer, 0))
 
     def _on_rejection(self, peer: Progress, message: AppendEntriesResponse) -> None:
-        """Look further back for where the logs agree."""
+        """Probe at an earlier index for the point where the logs match."""
         log = self._core.log
         if message.regressed:
             peer.regressed(message.index)

@@ -61,7 +61,7 @@ def _committed_cluster_id(core: Core) -> str:
 
 
 def _check_hard_state(state: HardState) -> None:
-    """Refuse a hard state that no server can have had."""
+    """Reject a hard state that no server can have written."""
     if min(state.term, state.commit) < 0:
         raise StoredInvalid(f"term {state.term} and commit index {state.commit} must be at least 0")
     if state.term == 0 and state.voted_for is not None:
@@ -83,7 +83,7 @@ def _check_terms(entries: Entries) -> None:
 
 
 def _check_snapshot(snapshot: Snapshot, term: int) -> None:
-    """Refuse a snapshot that was not made of this server's log."""
+    """Reject a snapshot that is inconsistent with this server's state."""
     if not 1 <= snapshot.term <= term:
         raise StoredInvalid(f"a snapshot of term {snapshot.term} in term {term}")
     if not 0 <= snapshot.configuration_index <= snapshot.index:

@@ -54,7 +54,8 @@ class SnapshotReceiving:
             self._durability.discard_file(self._file)
             self._file = ""
         self._checksum = 0
-        # The checksum is part of it, as two snapshots of one index can differ as bytes.
+        # The checksum is part of the snapshot's identity, because two snapshots of one index can
+        # differ as bytes.
         self._identity = (0, 0, 0, 0)
         # One buffer, so that many small chunks take no more memory than their bytes.
         self._data = bytearray()
@@ -115,7 +116,7 @@ class SnapshotReceiving:
             self._early = {at: later for at, later in early.items() if at > self.offset}
 
     def _store(self, chunk: bytes) -> None:
-        """Keep the next chunk in memory, or have it written."""
+        """Keep the next chunk in memory, or queue its write."""
         core = self._core
         self._checksum = crc32(chunk, self._checksum)
         if not core.streaming:
@@ -173,7 +174,7 @@ class SnapshotReceiving:
         self._durability.acknowledge(message.source, message.index)
 
     def _restore(self, snapshot: Snapshot) -> None:
-        """Replace the log, which is not the leader's where the snapshot ends."""
+        """Replace the log, which does not match the leader's where the snapshot ends."""
         core = self._core
         self._applying.detach_batches()
         self._proposals.replaced(snapshot.index, snapshot.term)
@@ -183,7 +184,7 @@ class SnapshotReceiving:
         core.commit = snapshot.index
 
     def _answer(self, message: InstallSnapshot, offset: int, *, refused: bool = False) -> None:
-        """Answer how much is here."""
+        """Respond with the number of bytes received."""
         core = self._core
         response = InstallSnapshotResponse(
             message.source, core.id, core.term, message.index, offset, refused

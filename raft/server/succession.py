@@ -17,7 +17,7 @@ from raft.server.progress import Progress
 STABLE_TIMEOUTS = 3
 #: The wait doubles after each attempt, up to this many election timeouts.
 _WAIT_TIMEOUTS_MAX = 96
-#: Bytes per second at which a working disk writes a snapshot, at the least.
+#: Minimum speed at which a working disk writes a snapshot, in bytes per second.
 SNAPSHOT_RATE_MIN = 10_000_000
 
 

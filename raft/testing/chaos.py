@@ -124,7 +124,7 @@ class Chaos:
             make_disk=lambda rng: WalDisk(rng, mix.trailing) if mix.wal else Disk(mix.trailing),
             application=application,
             view=view,
-            # A composite need not support streamed snapshots.
+            # A custom state machine need not support streamed snapshots.
             streaming=make is make_raft and seed % 3 == 2,
             on_output=self._saw if tell else self._watch,
         )

@@ -415,7 +415,7 @@ class Cluster(Network):
     # --- lives
 
     def _begin(self, name: str) -> None:
-        """Begin a server's next life, from its disk."""
+        """Start a new process of a server from its disk."""
         disk, clock = self.disks[name], self._clocks[name]
         stored = disk.stored()
         if disk.snapshots is not None:
@@ -524,7 +524,7 @@ class Cluster(Network):
         return seconds
 
     def _check(self, host: Host) -> None:
-        """Check the invariants that concern one machine."""
+        """Check the invariants that concern one server."""
         assert self.invariants is not None
         self.invariants.stepped(host.name, host.life, self.view(host.machine), is_late=host.is_late)
 
@@ -604,7 +604,7 @@ class Cluster(Network):
         snapshot = event.snapshot
         restored, host.restored = host.restored, 0
         if snapshot.index == restored == host.applied:
-            return  # `_begin` has restored it, because a composite need not pass this event on.
+            return  # `_begin` has restored it, because a wrapper may drop this event.
         if self.invariants is not None:
             self.invariants.installed(host.name, snapshot)
         if host.name not in self._witnesses:

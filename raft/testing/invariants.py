@@ -32,7 +32,7 @@ OUTPUTS_MAX = 4096
 #: Sampling interval for the check that sent messages are not modified, and its batch size.
 WATCH_EVERY = 16
 WATCHED_MAX = 64
-#: After how many steps machines check their own invariants, and leaders' views are checked.
+#: Number of steps between checks of each server's internal invariants and of leaders' views.
 EVERY = 8
 
 
@@ -67,7 +67,7 @@ class _Life:
         self.seq = 0
         self.steps = 0
         self.outputs = 0
-        # The least index that each read may return.
+        # The minimum index that each read may return.
         self.floors: dict[int, int] = {}
         # The configuration in force after the last step.
         self.configuration = Configuration()
@@ -101,7 +101,7 @@ class Invariants:
     def __init__(self, *, every: int = EVERY) -> None:
         """Start without servers; run the expensive checks every `every` steps (never if 0)."""
         self.every = every
-        #: The leader of each term: its name and its life.
+        #: The leader of each term: its name and its process number.
         self.leaders: dict[int, tuple[str, int]] = {}
         #: The highest index that is committed anywhere, and the terms of all committed entries.
         self.commit = 0
@@ -253,7 +253,7 @@ class Invariants:
             index += 1
 
     def _grow(self, life: _Life, name: str, entries: Entries) -> None:
-        """Compare new entries with all that ever stood in their places."""
+        """Compare new entries with all entries that ever had the same index and term."""
         log, table = life.log, self._entries
         before = log.get(entries.first_index - 1, 0)
         is_witness = name in self._witnesses
@@ -314,7 +314,7 @@ class Invariants:
         return self._entries[index, life.log[index]][2] is EntryKind.CONFIGURATION
 
     def _intersect(self, old: Configuration, new: Configuration) -> bool:
-        """Return whether no two quorums of the two are disjoint."""
+        """Return whether every quorum of one configuration overlaps every quorum of the other."""
         key = (old, new)
         found = self._intersecting.get(key)
         if found is None:
@@ -491,7 +491,7 @@ class Invariants:
         life.last = last
 
     def _committed(self, name: str, life: _Life, machine: Any, *, led: bool) -> None:
-        """Check the entries that a machine has just committed."""
+        """Check the entries that a server has just committed."""
         commit = machine.commit_index
         term = machine.term_at(commit)
         if commit > self.commit:
@@ -532,7 +532,7 @@ class Invariants:
                 raise InvariantBroken("progress", f"{name} probes more than once: {peer}")
             life = self._lives.get(peer.id)
             if life is None or life.term != machine.term or life.disk.is_liar:
-                # The follower has another leader by now, or its disk lies: the machines have to
+                # The follower has another leader by now, or its disk lies: the servers have to
                 # notice that.
                 continue
             if life.disk.last_index < peer.match:

@@ -14,8 +14,8 @@ from raft.testing.invariants import InvariantBroken
 if TYPE_CHECKING:
     from raft.testing.cluster import Cluster
 
-#: Election timeouts (their greatest values) after which a healed cluster has one leader and one
-#: log. The time for followers to catch up, a round trip and a sync for each message, is added.
+#: Time, in maximum election timeouts, after which a healed cluster has one leader and one log. The
+#: followers' catch-up time (a round trip and a sync per message) is added.
 LIVENESS_TIMEOUTS = 20
 #: The maximum time, in seconds, that this may take in a healed cluster.
 ROUND_TRIP = 0.05

@@ -126,7 +126,7 @@ class SimulatedDisk(Files):
         return bytes(left)
 
     def _count(self) -> None:
-        """Count one operation, or refuse it."""
+        """Count one operation, or raise `DiskStopped`."""
         if self.stop_at is not None and self.operations >= self.stop_at:
             raise DiskStopped
         self.operations += 1

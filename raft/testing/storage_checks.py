@@ -394,7 +394,7 @@ def _live(
 def _process(
     open_on: Callable[[SimulatedDisk], Storage], disk: SimulatedDisk, written: int
 ) -> Iterator[Storage]:
-    """Open a storage for one life; at its end the disk does nothing more for it.
+    """Open a storage for one run; after the crash, the disk ignores that storage.
 
     Raises:
         AssertionError: The storage can't be opened after the last crash.

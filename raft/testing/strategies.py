@@ -78,7 +78,7 @@ __all__ = [
 
 #: Servers of a scenario by default.
 SERVERS = 3
-#: Seconds after which an idle cluster has to be at rest.
+#: Seconds after which an idle cluster has to be quiet.
 REST = 5.0
 
 

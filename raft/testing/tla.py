@@ -179,7 +179,7 @@ class TlaTrace:
             self._show("Ready", unready[0], machine=unready[1])
 
     def _born(self, name: str) -> None:
-        """Show the beginning of a life."""
+        """Show the start of a process."""
         assert self._cluster is not None, "the cluster is not ours"
         life = self._cluster.machines[name].life
         if name not in self._shown or self._shown[name].life != life:
@@ -284,7 +284,7 @@ class TlaTrace:
         return [self._number(name) for name in names]
 
     def _changes(self, old: Configuration, new: Configuration) -> list[dict[str, str]]:
-        """Return the changes from one configuration to another, in etcd's words."""
+        """Return the changes from one configuration to another, in etcd's format."""
         actions = {
             "AddNewServer": set(new.voters) - set(old.voters),
             "AddLearner": set(new.learners) - set(old.learners),
@@ -332,7 +332,7 @@ class TlaTrace:
         self._write(json.dumps(line, separators=(",", ":")))
 
     def _message(self, message: Any) -> dict[str, Any]:
-        """Return a message in etcd's words."""
+        """Return a message in etcd's format."""
         index = log_term = entries = commit = hint = 0
         reject = False
         match message:

@@ -298,7 +298,7 @@ def decode_body(data: bytes) -> Body:
 
 
 def _check_numbers(*numbers: object) -> None:
-    """Raise ValueError unless all are whole numbers from 0 on."""
+    """Raise ValueError unless all are non-negative integers."""
     for number in numbers:
         if type(number) is not int or not 0 <= number <= INDEX_MAX:
             raise ValueError(f"not a number of the log: {type(number).__name__}")

@@ -265,7 +265,7 @@ class Recovery:
             self._hole = self._hole or self._previous_end
             self._open_hole()
             return False
-        # An earlier recovery ended at the hole, if there is one, and the log went on in this
+        # An earlier recovery ended at the hole, if there is one, and the log continued in this
         # segment.
         self._hole = None
         return True

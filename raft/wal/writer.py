@@ -204,7 +204,7 @@ class WalWriter:
                 self._configuration_index, self._voters = index, len(configuration.voters)
 
     def _check_begun(self) -> None:
-        """Refuse to append before a segment was begun and is durable."""
+        """Raise unless a segment was begun and is durable."""
         if not self.segment:
             raise ValueError("begin a segment first")
         if self.durable < self._header_number:
