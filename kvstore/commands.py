@@ -60,7 +60,7 @@ class Put(Plain):
 
     Attributes:
         key: The key.
-        value: Its new value.
+        value: The new value.
         flags: Opaque number, 0 to 2**64 - 1, or KEEP.
         cas: Write only if the key's `mod_revision` equals this; 0 requires the key to be absent.
         if_version: Write only if the key's `version` equals this; 0 requires the key to be absent.
@@ -72,7 +72,7 @@ class Put(Plain):
         force: Create a revision even if nothing changes.
         want_previous: Return the entry that was replaced.
 
-    Answers `PutOk`, or refuses with `CasMismatch`, `VersionMismatch`, `NoSession`, `NotFound`,
+    Result: `PutOk`. Refusals: `CasMismatch`, `VersionMismatch`, `NoSession`, `NotFound`,
     `TooLarge`, `QuotaExceeded`, `Denied`, `Malformed`.
     """
 
@@ -94,7 +94,7 @@ class Create(Plain):
 
     Attributes:
         key: The key; with `sequence`, the part before the number.
-        value: Its value.
+        value: The value.
         flags: Opaque number, 0 to 2**64 - 1.
         owner: The session that owns the key, or None. The key is deleted when its owner ends.
         ttl: Milliseconds after which the key is deleted unless written or touched, or None.
@@ -125,7 +125,7 @@ class Delete(Plain):
         if_version: Delete only if the key's `version` equals this. An absent key passes.
         want_previous: Return the entry that was deleted.
 
-    Answers `DeleteOk`, or refuses with `CasMismatch`, `VersionMismatch`, `Denied`, `Malformed`.
+    Result: `DeleteOk`. Refusals: `CasMismatch`, `VersionMismatch`, `Denied`, `Malformed`.
     """
 
     key: str
@@ -136,17 +136,17 @@ class Delete(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class DeleteRange(Plain):
-    """Delete every key of a selection, as one revision, in the order of keys.
+    """Delete every key of a selection, as one revision, in key order.
 
     Attributes:
-        prefix: The keys that begin with this; or use `start` and `end`.
-        start: The first key.
-        end: The first key beyond, or None.
+        prefix: Select the keys that begin with this string; or use `start` and `end`.
+        start: The first key of the range.
+        end: The exclusive end of the range, or None for no upper bound.
         limit: Maximum number of keys to delete, or None for all. The result's `next` is the key at
             which to continue.
         want_previous: Return the entries that were deleted.
 
-    Answers `DeleteOk`, or refuses with `Denied`, `Malformed`.
+    Result: `DeleteOk`. Refusals: `Denied`, `Malformed`.
     """
 
     prefix: str | None = None
@@ -163,7 +163,7 @@ class Touch(Plain):
     Attributes:
         keys: The keys; absent keys and keys without a TTL are skipped.
 
-    Answers `TouchOk`, or refuses with `Denied`, `Malformed`.
+    Result: `TouchOk`. Refusals: `Denied`, `Malformed`.
     """
 
     keys: tuple[str, ...]
@@ -179,10 +179,10 @@ class Lock(Plain):
     Attributes:
         key: The key.
         session: The session that acquires the lock.
-        value: Its new value, or KEEP.
-        flags: Its new flags, or KEEP.
+        value: The new value, or KEEP.
+        flags: The new flags, or KEEP.
 
-    Answers `LockOk`, or refuses with `Held`, `Delayed`, `NoSession`, `TooLarge`, `QuotaExceeded`,
+    Result: `LockOk`. Refusals: `Held`, `Delayed`, `NoSession`, `TooLarge`, `QuotaExceeded`,
     `Denied`, `Malformed`.
     """
 
@@ -199,12 +199,11 @@ class Unlock(Plain):
     Attributes:
         key: The key.
         session: The session that holds the lock.
-        value: Its new value, or KEEP.
-        flags: Its new flags, or KEEP.
+        value: The new value, or KEEP.
+        flags: The new flags, or KEEP.
         delete: Delete the key in the same step.
 
-    Answers `UnlockOk`, or refuses with `NotHeld`, `TooLarge`, `QuotaExceeded`, `Denied`,
-    `Malformed`.
+    Result: `UnlockOk`. Refusals: `NotHeld`, `TooLarge`, `QuotaExceeded`, `Denied`, `Malformed`.
     """
 
     key: str
@@ -228,11 +227,11 @@ class Check(Plain):
             "flags" (numbers), "lock" (the session that holds the lock) or "owner" (a session).
         operator: The comparison operator.
         operand: The value to compare with; it must have the type of the target.
-        prefix: The keys that begin with this.
+        prefix: Select the keys that begin with this string.
         start: The first key of a range.
-        end: The first key beyond, or None.
+        end: The exclusive end of the range, or None for no upper bound.
 
-    Answers `CheckOk`, or refuses with `CheckFailed`, `Denied`, `Malformed`.
+    Result: `CheckOk`. Refusals: `CheckFailed`, `Denied`, `Malformed`.
     """
 
     key: str | None = None
@@ -250,9 +249,9 @@ class Get(Plain):
 
     Attributes:
         key: The key.
-        revision: As of this revision, or None for now.
+        revision: The revision to read, or None for the current one.
 
-    Answers `GetOk`, or refuses with `Compacted`, `Future`, `Denied`, `Malformed`.
+    Result: `GetOk`. Refusals: `Compacted`, `Future`, `Denied`, `Malformed`.
     """
 
     key: str
@@ -267,11 +266,11 @@ class Range(Plain):
     limits, in that order. Without filters and sorting, it visits only the keys that it returns.
 
     Attributes:
-        prefix: The keys that begin with this; or use `start` and `end`.
-        start: The first key.
-        end: The first key beyond, or None.
-        revision: As of this revision, or None for now.
-        limit: Entries at most, or None.
+        prefix: Select the keys that begin with this string; or use `start` and `end`.
+        start: The first key of the range.
+        end: The exclusive end of the range, or None for no upper bound.
+        revision: The revision to read, or None for the current one.
+        limit: Maximum number of entries, or None.
         after: Continue after this key, which is the `next` of an earlier result. Valid only when
             sorting by key.
         max_bytes: Maximum total size of keys and values in bytes, or None. The first entry is
@@ -313,10 +312,10 @@ class Count(Plain):
     """Count the keys of a selection, without visiting them.
 
     Attributes:
-        prefix: The keys that begin with this; or use `start` and `end`.
-        start: The first key.
-        end: The first key beyond, or None.
-        revision: As of this revision, or None for now.
+        prefix: Select the keys that begin with this string; or use `start` and `end`.
+        start: The first key of the range.
+        end: The exclusive end of the range, or None for no upper bound.
+        revision: The revision to read, or None for the current one.
 
     Result: `CountOk`. Refusals: `Compacted`, `Future`, `Malformed`. If the actor may not read the
     whole selection, the store visits the keys and counts the readable ones.
@@ -336,13 +335,13 @@ class Keys(Plain):
     truncated name is returned once. The keys grouped under such a name are skipped, not visited.
 
     Attributes:
-        prefix: The keys that begin with this.
+        prefix: Select the keys that begin with this string.
         separator: The separator at which keys are grouped; "" disables grouping.
         limit: Maximum number of names, or None.
         after: Continue after this name, which is the `next` of an earlier result.
-        revision: As of this revision, or None for now.
+        revision: The revision to read, or None for the current one.
 
-    Answers `KeysOk`, or refuses with `Compacted`, `Future`, `Malformed`.
+    Result: `KeysOk`. Refusals: `Compacted`, `Future`, `Malformed`.
     """
 
     prefix: str = ""
@@ -368,7 +367,7 @@ class Txn(Plain):
         otherwise: The operations to run if any check fails.
         stop_at_first: Return the first refusal only.
 
-    Answers `TxnOk`, or refuses with `TxnFailed`, `TooManyOperations`, `TooDeep`, `Malformed`.
+    Result: `TxnOk`. Refusals: `TxnFailed`, `TooManyOperations`, `TooDeep`, `Malformed`.
     """
 
     when: tuple[Check, ...] = ()
@@ -394,8 +393,7 @@ class SessionOpen(Plain):
         name: A human-readable name.
         meta: Opaque pairs of strings.
 
-    Answers `SessionOk`, or refuses with `SessionExists`, `BadTtl`, `TooLarge`, `Denied`,
-    `Malformed`.
+    Result: `SessionOk`. Refusals: `SessionExists`, `BadTtl`, `TooLarge`, `Denied`, `Malformed`.
     """
 
     id: str | None = None
@@ -414,7 +412,7 @@ class SessionRenew(Plain):
     Attributes:
         ids: The session IDs; unknown IDs are listed in the result.
 
-    Answers `RenewOk`, or refuses with `Denied`, `Malformed`.
+    Result: `RenewOk`. Refusals: `Denied`, `Malformed`.
     """
 
     ids: tuple[str, ...]
@@ -427,7 +425,7 @@ class SessionClose(Plain):
     Attributes:
         id: The session.
 
-    Answers `CloseOk`, or refuses with `Denied`, `Malformed`.
+    Result: `CloseOk`. Refusals: `Denied`, `Malformed`.
     """
 
     id: str
@@ -435,12 +433,12 @@ class SessionClose(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class Invalidate(Plain):
-    """End every session that has one of these bindings, in the order of their ids.
+    """End every session that has one of these bindings, in the order of their IDs.
 
     Attributes:
         bindings: Names of things that failed or were removed, such as "node:web-1".
 
-    Answers `CloseOk`, or refuses with `Denied`, `Malformed`.
+    Result: `CloseOk`. Refusals: `Denied`, `Malformed`.
     """
 
     bindings: tuple[str, ...]
@@ -459,7 +457,7 @@ class Tick(Plain):
             while a due session does not fit within the limit, due keys wait too. The result reports
             whether more are due.
 
-    Answers `TickOk`, or refuses with `Malformed`.
+    Result: `TickOk`. Refusals: `Malformed`.
     """
 
     limit: int = 1000
@@ -474,7 +472,7 @@ class Rebase(Plain):
     `now`, but no permission, because every leader has to propose it. Never accept it from clients:
     they could hold logical time back.
 
-    Answers `RebaseOk`, or refuses with `Malformed`.
+    Result: `RebaseOk`. Refusals: `Malformed`.
     """
 
 
@@ -485,7 +483,7 @@ class Compact(Plain):
     Attributes:
         revision: The new floor: the oldest revision that stays readable.
 
-    Answers `CompactOk`, or refuses with `Compacted`, `Future`, `Denied`, `Malformed`.
+    Result: `CompactOk`. Refusals: `Compacted`, `Future`, `Denied`, `Malformed`.
     """
 
     revision: int
@@ -500,7 +498,7 @@ class SetQuota(Plain):
         max_keys: Maximum number of keys, or None.
         max_bytes: Maximum total size of keys and values in bytes, or None.
 
-    Answers `Ok`, or refuses with `OverAlready`, `TooLarge`, `Denied`, `Malformed`.
+    Result: `Ok`. Refusals: `OverAlready`, `TooLarge`, `Denied`, `Malformed`.
     """
 
     prefix: str
@@ -513,9 +511,9 @@ class DropQuota(Plain):
     """Remove a quota, if there is one.
 
     Attributes:
-        prefix: Its prefix.
+        prefix: The quota's prefix.
 
-    Answers `Ok`, or refuses with `Denied`, `Malformed`.
+    Result: `Ok`. Refusals: `Denied`, `Malformed`.
     """
 
     prefix: str
@@ -525,7 +523,7 @@ class DropQuota(Plain):
 class SetPolicy(Plain):
     """Create or replace the access control policy with this name.
 
-    Answers `Ok`, or refuses with `Denied`, `TooLarge`, `Malformed`.
+    Result: `Ok`. Refusals: `Denied`, `TooLarge`, `Malformed`.
     """
 
     policy: Policy
@@ -535,7 +533,7 @@ class SetPolicy(Plain):
 class DropPolicy(Plain):
     """Remove a policy by its name; tokens and roles that name it lose its rules.
 
-    Answers `Ok`, or refuses with `Denied`, `Malformed`.
+    Result: `Ok`. Refusals: `Denied`, `Malformed`.
     """
 
     name: str
@@ -545,7 +543,7 @@ class DropPolicy(Plain):
 class SetRole(Plain):
     """Create or replace a role, which is a named list of policies.
 
-    Answers `Ok`, or refuses with `Denied`, `TooLarge`, `Malformed`.
+    Result: `Ok`. Refusals: `Denied`, `TooLarge`, `Malformed`.
     """
 
     role: Role
@@ -555,7 +553,7 @@ class SetRole(Plain):
 class DropRole(Plain):
     """Remove a role by its name; tokens that name it lose its policies.
 
-    Answers `Ok`, or refuses with `Denied`, `Malformed`.
+    Result: `Ok`. Refusals: `Denied`, `Malformed`.
     """
 
     name: str
@@ -565,7 +563,7 @@ class DropRole(Plain):
 class SetToken(Plain):
     """Create or replace a token. Its accessor ID is the `actor` of the commands that use it.
 
-    Answers `Ok`, or refuses with `Denied`, `TooLarge`, `Malformed`.
+    Result: `Ok`. Refusals: `Denied`, `TooLarge`, `Malformed`.
     """
 
     token: Token
@@ -575,7 +573,7 @@ class SetToken(Plain):
 class DropToken(Plain):
     """Remove a token by its accessor.
 
-    Answers `Ok`, or refuses with `Denied`, `Malformed`.
+    Result: `Ok`. Refusals: `Denied`, `Malformed`.
     """
 
     accessor: str

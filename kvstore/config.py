@@ -27,7 +27,7 @@ INTEGER_MAX: Final = 2**63 - 1
 UNSIGNED_MAX: Final = 2**64 - 1
 
 TIME_MAX: Final = 2**62
-"""The greatest `now` that is accepted: far beyond any clock, with room for adding a ttl."""
+"""The greatest `now` that is accepted: far beyond any clock, with room for adding a TTL."""
 
 
 @attrs.frozen(kw_only=True)
@@ -78,7 +78,7 @@ class Config:
             lock is held, as in Consul. Requires feature level 2.
 
     Raises:
-        TypeError: A field is of another type; the message names it.
+        TypeError: A field has the wrong type; the message names it.
         ValueError: A field is out of its range; the message names it.
     """
 

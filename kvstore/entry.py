@@ -37,7 +37,7 @@ TTL: Final = 4
 
 NO_LOCK_AND_TTL: Final[LockAndTtl] = (0, "", 0, "", None)
 
-# The last fields of an `Entry` whose record has neither lock nor ttl, and so no deadline either.
+# The last fields of an `Entry` whose record has neither lock nor TTL, and so no deadline either.
 BARE: Final = (*NO_LOCK_AND_TTL, None)
 
 #:The tuple constructor. `Entry(...)` takes twice as long, because it binds its arguments.
@@ -103,7 +103,7 @@ def make_lock_and_ttl(
 
 
 def ttl_of(record: Record | None) -> int | None:
-    """Return the ttl of a key, None if it has none or is absent."""
+    """Return the TTL of a key, None if it has none or is absent."""
     lock_and_ttl = None if record is None else record[LOCK_AND_TTL]
     return None if lock_and_ttl is None else lock_and_ttl[TTL]
 

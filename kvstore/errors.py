@@ -30,7 +30,7 @@ class CompactedRevision(KvstoreError):
     """A direct read requested a revision that has been compacted.
 
     Attributes:
-        revision: The revision that was asked for.
+        revision: The requested revision.
         floor: The oldest revision that can still be read.
     """
 
@@ -44,7 +44,7 @@ class FutureRevision(KvstoreError):
     """A direct read requested a revision that the store has not reached yet.
 
     Attributes:
-        revision: The revision that was asked for.
+        revision: The requested revision.
         applied_index: The newest index at which the store can be read.
     """
 

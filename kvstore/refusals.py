@@ -36,7 +36,7 @@ class CasMismatch(Refusal):
     Attributes:
         key: The key.
         expected: The expected `mod_revision`; 0 means absent.
-        current: The entry as it is, or None if absent.
+        current: The current entry, or None if the key is absent.
     """
 
     code = "cas_mismatch"
@@ -56,7 +56,7 @@ class VersionMismatch(Refusal):
     Attributes:
         key: The key.
         expected: The expected `version`; 0 means absent.
-        current: The entry as it is, or None if absent.
+        current: The current entry, or None if the key is absent.
     """
 
     code = "version_mismatch"
@@ -161,7 +161,7 @@ class NoSession(Refusal):
     """The session does not exist or has expired.
 
     Attributes:
-        session: Its id.
+        session: The session ID.
     """
 
     code = "no_session"
@@ -176,7 +176,7 @@ class SessionExists(Refusal):
     """A session with this ID already exists.
 
     Attributes:
-        session: Its id.
+        session: The session ID.
     """
 
     code = "session_exists"
@@ -188,7 +188,7 @@ class SessionExists(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class BadTtl(Refusal):
-    """A session's ttl is out of the configured range.
+    """A session's TTL is out of the configured range.
 
     Attributes:
         ttl: The requested TTL in milliseconds.
@@ -211,7 +211,7 @@ class CheckFailed(Refusal):
 
     Attributes:
         key: The first key that did not pass, or the start of the selection if it has no keys.
-        current: The entry as it is, or None if absent.
+        current: The current entry, or None if the key is absent.
     """
 
     code = "check_failed"
@@ -227,7 +227,7 @@ class Compacted(Refusal):
     """The revision has been compacted.
 
     Attributes:
-        revision: The revision that was asked for.
+        revision: The requested revision.
         floor: The oldest revision that can be read.
     """
 
@@ -244,7 +244,7 @@ class Future(Refusal):
     """The store has not reached the revision yet.
 
     Attributes:
-        revision: The revision that was asked for.
+        revision: The requested revision.
         newest: The newest revision that can be read.
     """
 
@@ -379,7 +379,7 @@ class TooDeep(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Malformed(Refusal):
-    """A field of the command is of a wrong type, out of range, or contradicts another.
+    """A field of the command has the wrong type, out of range, or contradicts another.
 
     Attributes:
         field: The field.

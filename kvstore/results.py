@@ -34,7 +34,7 @@ class PutOk:
         record: The key's current record.
         previous_record: The replaced record, if it was requested and the key existed.
         created: Whether the key was absent.
-        expires: Logical milliseconds at which the key will be deleted, or None.
+        expires: Logical time in milliseconds at which the key expires, or None.
     """
 
     record: Record = attrs.field(eq=shared)
@@ -75,7 +75,7 @@ class DeleteOk:
 
     @property
     def previous(self) -> tuple[Entry, ...]:
-        """The deleted entries in the order of keys, if they were asked for."""
+        """The deleted entries in key order, if they were asked for."""
         return tuple(map(make_entry, self.previous_records))
 
 
@@ -116,7 +116,7 @@ class LockOk:
     Attributes:
         record: The record of the locked key.
         fresh: Whether the session did not already hold the lock.
-        expires: Logical milliseconds at which the key will be deleted, or None.
+        expires: Logical time in milliseconds at which the key expires, or None.
     """
 
     record: Record = attrs.field(eq=shared)
@@ -144,7 +144,7 @@ class UnlockOk:
     Attributes:
         record: The record of the key; the last one if the key was deleted.
         deleted: Whether the key was deleted.
-        expires: Logical milliseconds at which the key will be deleted, or None.
+        expires: Logical time in milliseconds at which the key expires, or None.
     """
 
     record: Record = attrs.field(eq=shared)
@@ -180,7 +180,7 @@ class GetOk:
 
     Attributes:
         record: Its record, or None if it is absent.
-        expires: Logical milliseconds at which the key will be deleted, or None.
+        expires: Logical time in milliseconds at which the key expires, or None.
         index: The index of the last change of the key, as `Store.index_of` gives it.
         revision: The revision that was read.
     """
@@ -215,7 +215,7 @@ class RangeOk:
             such keys exist.
         deleted: The keys that `include_deleted_since` requested, in order, each with the index of
             its deletion.
-        expiries: The keys with a ttl, each with the logical time at which it will be deleted.
+        expiries: The keys with a TTL, each with the logical time at which it will be deleted.
     """
 
     records: tuple[Record, ...] = attrs.field(eq=all_shared)
@@ -248,7 +248,7 @@ class CountOk:
 
     Attributes:
         count: The number of keys that the actor may read.
-        index: The index to wait with, as in `RangeOk`.
+        index: The index for a blocking query, as in `RangeOk`.
         revision: The revision that was read.
         filtered: As in `RangeOk`.
     """
@@ -267,7 +267,7 @@ class KeysOk:
         names: Keys, and truncated names that each represent a group of keys, in order.
         next: The last name, if the limit truncated the result; otherwise None. Pass it as `after`
             to continue.
-        index: The index to wait with, as in `RangeOk`.
+        index: The index for a blocking query, as in `RangeOk`.
         revision: The revision that was read.
         filtered: As in `RangeOk`.
     """

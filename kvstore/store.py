@@ -262,7 +262,7 @@ class Store:
         """Execute a read like `query`, but bypass access control.
 
         Raises:
-            TypeError: `command` is not a command, or a field of it is of a wrong type.
+            TypeError: `command` is not a command, or a field of it has the wrong type.
         """
         state = self._state
         guarded, state.guarded = state.guarded, False
@@ -278,7 +278,7 @@ class Store:
 
         Args:
             key: The key.
-            revision: As of this revision, or None for now.
+            revision: The revision to read, or None for the current one.
 
         Raises:
             CompactedRevision: `revision` is below the floor of the history.
@@ -311,14 +311,14 @@ class Store:
         limit: int | None = None,
         after: str | None = None,
     ) -> RangeOk:
-        """Return the entries of a selection in the order of keys; `Range` has more options.
+        """Return the entries of a selection in key order; `Range` has more options.
 
         Args:
-            prefix: The keys that begin with this; or use `start` and `end`.
-            start: The first key.
-            end: The first key beyond, or None.
-            revision: As of this revision, or None for now.
-            limit: Entries at most, or None.
+            prefix: Select the keys that begin with this string; or use `start` and `end`.
+            start: The first key of the range.
+            end: The exclusive end of the range, or None for no upper bound.
+            revision: The revision to read, or None for the current one.
+            limit: Maximum number of entries, or None.
             after: Continue after this key.
 
         Raises:
@@ -495,7 +495,7 @@ class Store:
         return tuple(self._state.sessions.keys(id))
 
     def sessions(self) -> tuple[Session, ...]:
-        """Return all sessions in the order of their ids."""
+        """Return all sessions in the order of their IDs."""
         table = self._state.sessions.table
         return tuple(table[id_] for id_ in sorted(table))
 
@@ -656,7 +656,7 @@ class StoreImporter:
         """Return the store.
 
         Args:
-            digest: The digest that the store must have, or None to leave that check out.
+            digest: The digest that the store must have, or None to skip that check.
 
         Raises:
             ImportRefused: Rows are missing, or contradict each other, or the digest does not match.
@@ -678,7 +678,7 @@ class Stats:
         history: Changes above the floor.
         floor: The oldest revision that can be read.
         sessions: Open sessions.
-        deadlines: Keys with a ttl.
+        deadlines: Keys with a TTL.
         directories: Directories in the prefix index.
         views: Open views.
     """

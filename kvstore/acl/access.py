@@ -118,7 +118,7 @@ class Acl:
         self._roles: Table[Role] = Table()
         self._tokens: Table[Token] = Table()
         self._by_secret: dict[str, str] = {}
-        # Compiled tokens by accessor id; emptied when the tables change.
+        # Compiled tokens by accessor ID; emptied when the tables change.
         self._authorizers: dict[str, Authorizer] = {}
 
     @property
@@ -138,7 +138,7 @@ class Acl:
 
     @property
     def tokens(self) -> Mapping[str, Token]:
-        """All tokens by accessor id."""
+        """All tokens by accessor ID."""
         return MappingProxyType(self._tokens)
 
     @property
@@ -149,7 +149,7 @@ class Acl:
     # --- decisions
 
     def resolve(self, secret: str) -> str | None:
-        """Return the accessor id of the token with a secret: the actor of its commands.
+        """Return the accessor ID of the token with a secret: the actor of its commands.
 
         An empty secret resolves to the anonymous token. None means that no token has this secret:
         reject the request, because passing `actor=None` would run it as the anonymous token.
@@ -160,7 +160,7 @@ class Acl:
         """Return the authorizer of an actor; None if its token is unknown or has expired.
 
         Args:
-            actor: An accessor id; None is the anonymous token.
+            actor: An accessor ID; None is the anonymous token.
             now: The logical clock, in milliseconds.
         """
         if self._mode is AclMode.OFF:
@@ -196,7 +196,7 @@ class Acl:
         """Return whether an actor may do something, and which rule of which policy decides.
 
         Args:
-            actor: An accessor id; None is the anonymous token.
+            actor: An accessor ID; None is the anonymous token.
             operation: One of `OPERATIONS`.
             label: Its target: a key, a prefix, the first key of a range, the node of a session;
                 empty for operations on the store.

@@ -272,7 +272,7 @@ class Authorizer:
         own cover no range.
 
         Args:
-            start: The first key.
+            start: The first key of the range.
             end: The exclusive end of the range, or None for no upper bound.
             level: The requested level; at least `READ`.
 

@@ -33,7 +33,7 @@ def legacy_token(
 
     Args:
         id: The entry's ID, which is also its secret; `anonymous` for clients without a token.
-        name: For people.
+        name: A human-readable description.
         type: `client` or `management`.
         rules: Rules in the legacy syntax. A management entry's rules are validated and ignored.
 

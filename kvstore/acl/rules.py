@@ -106,8 +106,8 @@ class Rule:
         intentions: For services: what is granted on intentions; None derives it from `level`.
 
     Raises:
-        TypeError: A field is of another type.
-        ValueError: The fields don't go together.
+        TypeError: A field has the wrong type.
+        ValueError: The fields conflict.
 
     >>> str(Rule("key", "web/", Level.READ, prefix=True))
     'key_prefix "web/" { policy = "read" }'
@@ -180,7 +180,7 @@ class Policy:
         name: 1 to `NAME_SIZE_MAX` bytes; names the policy in links and explanations.
         rules: At most `RULES_MAX` rules. Rules for the same label have the same precedence as rules
             of different policies (see `kvstore.acl.authorizer`).
-        description: For people.
+        description: A human-readable description.
     """
 
     name: str = field(validator=_check_name)
@@ -195,7 +195,7 @@ class Role:
     Attributes:
         name: 1 to `NAME_SIZE_MAX` bytes.
         policies: Names of policies, at most `LINKS_MAX`.
-        description: For people.
+        description: A human-readable description.
     """
 
     name: str = field(validator=_check_name)
@@ -218,7 +218,7 @@ class Token:
         management: Whether everything is granted regardless of rules, like the `management` token
             type before Consul 1.4.
         expires: Logical time in milliseconds at which the token expires, or None.
-        description: For people.
+        description: A human-readable description.
     """
 
     accessor: str = field(validator=_check_name)

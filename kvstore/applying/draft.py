@@ -57,7 +57,7 @@ class Draft:
     def update(
         self, old: Record, value: bytes, flags: int, lock_and_ttl: LockAndTtl | None, cause: int
     ) -> Record:
-        """Replace what a key holds, and return its new record."""
+        """Replace a key's contents, and return its new record."""
         index = self.state.index
         # A key gets one version for each revision, however often it is written.
         version = old[VERSION] if old[MOD_REVISION] == index else old[VERSION] + 1
@@ -227,6 +227,6 @@ def entry_of(writer: Writer, record: Record | None) -> Entry | None:
 
 
 def expiries(writer: Writer, records: Iterable[Record]) -> tuple[tuple[str, int], ...]:
-    """Return the keys with a ttl, each with the time at which it will be deleted."""
+    """Return the keys with a TTL, each with the time at which it will be deleted."""
     found = ((one[KEY], writer.expires(one)) for one in records if one[LOCK_AND_TTL] is not None)
     return tuple((key, expires) for key, expires in found if expires is not None)

@@ -84,7 +84,7 @@ def value_fault(value: object, config: Config) -> Refusal | None:
 def number_fault(
     field: str, number: object, low: int = 0, high: int = INTEGER_MAX
 ) -> Refusal | None:
-    """Return why something is not a whole number within bounds, or None."""
+    """Return why something is not an integer within bounds, or None."""
     if type(number) is not int:
         return Malformed(field, f"must be a whole number, not {type(number).__name__}")
     if not low <= number <= high:
@@ -105,7 +105,7 @@ def written(number: int) -> str:
 def optional_fault(
     field: str, number: object, low: int = 0, high: int = INTEGER_MAX
 ) -> Refusal | None:
-    """Return why something is neither None nor a whole number within bounds, None if it is."""
+    """Return why something is neither None nor an integer within bounds, None if it is."""
     return None if number is None else number_fault(field, number, low, high)
 
 

@@ -17,7 +17,7 @@ import attrs
 from kvstore.commands import Keep
 from kvstore.refusals import Malformed, TxnFailed
 
-#: Refusals that a value of a wrong type can cause.
+#: Refusals that a value of the wrong type can cause.
 SUSPECT: Final = frozenset({Malformed, TxnFailed})
 
 _NAMES: Final = {NoneType: "None", Keep: "KEEP"}
@@ -53,7 +53,7 @@ def check_text(name: str, text: object) -> None:
 
 
 def check_actor(actor: object) -> None:
-    """Raise TypeError if an actor is neither an accessor id nor None."""
+    """Raise TypeError if an actor is neither an accessor ID nor None."""
     if actor is not None and type(actor) is not str:
         raise TypeError(f"actor must be text or None, not {type(actor).__name__}")
 

@@ -346,7 +346,7 @@ def _mismatch(writer: Writer, command: Put | Delete, old: Record | None) -> Refu
 def _rebound(
     state: State, lock_and_ttl: LockAndTtl | None, owner: str | Keep | None, ttl: int | Keep | None
 ) -> LockAndTtl | Refusal | None:
-    """Return the lock and ttl of a key with another owner or ttl, or a refusal."""
+    """Return the lock and TTL of a key with another owner or TTL, or a refusal."""
     count, holder, since, old_owner, old_ttl = lock_and_ttl or NO_LOCK_AND_TTL
     if owner is KEEP:
         owner = old_owner

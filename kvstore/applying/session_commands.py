@@ -126,7 +126,7 @@ def tick(state: State, command: Tick) -> TickOk | Refusal:
 
 
 def _end(state: State, ids: Sequence[str], keys: Sequence[str] = ()) -> CloseOk:
-    """End sessions, in this order, and delete keys whose ttl ran out: all as one revision."""
+    """End sessions, in this order, and delete keys whose TTL ran out: all as one revision."""
     sessions, draft = state.sessions, Draft(state)
     for key in keys:
         draft.delete(state.tree.records[key], _TTL)
@@ -153,7 +153,7 @@ def _free_key(draft: Draft, session: Session, key: str, delays: dict[str, int]) 
     """Release (True) or delete (False) a key of a session that ends; None if it is absent."""
     record = draft.state.tree.records.get(key)
     if record is None:
-        # Deleted in this step: another session that ends owned the key, or its ttl ran out.
+        # Deleted in this step: another session that ends owned the key, or its TTL ran out.
         return None
     lock_and_ttl = record[LOCK_AND_TTL]
     assert lock_and_ttl is not None

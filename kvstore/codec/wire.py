@@ -289,7 +289,7 @@ def write_nested(
         what: The word for a value in errors.
 
     Raises:
-        TypeError: A value is not of one of these classes, or a field of it is of a wrong type.
+        TypeError: A value is not of one of these classes, or a field of it has the wrong type.
         ValueError: A field cannot be written, or is nested too deep.
     """
     if depth >= DEPTH_MAX:

@@ -36,15 +36,15 @@ class Entries:
 
     Args:
         directories: The directories, which give the records their numbers.
-        revision_max: The newest revision there is.
-        end: The sequence behind that of the last change.
+        revision_max: The newest revision of the store.
+        end: The sequence number after the last change.
         floor: The oldest revision that can be read.
         first: The sequence of the first change above the floor.
 
     Attributes:
         records: The records, by key.
         keys: The keys, in order.
-        bound: The records with a lock, an owner or a ttl.
+        bound: The records with a lock, an owner or a TTL.
         fresh: The keys whose last change must be above the floor.
         newest: The newest revision of the entries in each directory, by number.
     """
@@ -67,7 +67,7 @@ class Entries:
         self.newest: dict[int, int] = {}
 
     def add(self, rows: list[Any]) -> None:
-        """Add rows, which come in the order of keys.
+        """Add rows, which come in key order.
 
         Raises:
             ImportRefused: A row is malformed or out of order.

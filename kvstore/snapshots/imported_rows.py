@@ -69,8 +69,8 @@ def read_record(row: Any, number: Callable[[str], int], revision_max: int, end: 
     Args:
         row: The row.
         number: Returns the number of a key's directory.
-        revision_max: The newest revision there is.
-        end: The sequence behind that of the last change.
+        revision_max: The newest revision of the store.
+        end: The sequence number after the last change.
     """
     if type(row) is not tuple or len(row) != 8:
         raise ImportRefused("an entry is not a tuple of eight")
@@ -99,7 +99,7 @@ def read_record(row: Any, number: Callable[[str], int], revision_max: int, end: 
 
 
 def read_lock_and_ttl(lock_and_ttl: Any) -> None:
-    """Refuse a lock and ttl that are not valid."""
+    """Refuse a lock and TTL that are not valid."""
     if (
         type(lock_and_ttl) is not tuple
         or len(lock_and_ttl) != len(NO_LOCK_AND_TTL)
@@ -130,8 +130,8 @@ def read_change(
     Args:
         row: The row.
         number: Returns the number of a key's directory.
-        revision_max: The newest revision there is.
-        end: The sequence behind that of the last change.
+        revision_max: The newest revision of the store.
+        end: The sequence number after the last change.
         records: The records of the entries, by key: most changes made one of them.
     """
     if type(row) is not tuple or len(row) != 6:
@@ -215,7 +215,7 @@ def read_quota(row: Any) -> tuple[str, Limits]:
 
 
 def read_number(number: Any, low: int = 0, high: int = INTEGER_MAX) -> int:
-    """Return a whole number within bounds."""
+    """Return an integer within bounds."""
     if type(number) is not int or not low <= number <= high:
         raise ImportRefused(f"a number is not {low} to {high}")
     return number

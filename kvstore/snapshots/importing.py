@@ -93,7 +93,7 @@ class _Small:
 
         Args:
             sequence: The total number of changes ever made.
-            with_ttl: The keys that have a ttl.
+            with_ttl: The keys that have a TTL.
             parties: The sessions that hold or own keys.
         """
         ids = [session.id for session, _ in self.sessions]
@@ -433,7 +433,7 @@ class Continuation(_Import):
         return old
 
     def _dependencies(self) -> tuple[set[str], set[str]]:
-        """Return the keys that will have a ttl, and the sessions that will hold or own keys."""
+        """Return the keys that will have a TTL, and the sessions that will hold or own keys."""
         base = self._base
         with_ttl = set(base.deadlines.table)
         moves = []

@@ -4,7 +4,7 @@ Most rows are tuples, and written as they are. Policies, roles and tokens have t
 have in commands; the lists within a session are packed as separate byte strings.
 
 A later minor version may have more fields at the end of a row, which are left out here. Lists
-within a row, and the lock and ttl of an entry, stay as they are.
+within a row, and the lock and TTL of an entry, stay as they are.
 """
 
 from __future__ import annotations

@@ -89,8 +89,8 @@ class EntriesDigest:
         """Add changes to the sum, skipping any that it already includes.
 
         Args:
-            changes: In order.
-            first: The sequence of the first.
+            changes: The changes, in order.
+            first: The sequence number of the first change.
         """
         if self._sequence is None:
             return

@@ -41,7 +41,7 @@ class OrderedKeys:
 
         Args:
             low: The first key; "" is the first that is not hidden.
-            high: The first key beyond, None for no end.
+            high: The exclusive end of the range, or None for no upper bound.
             limit: Maximum number of keys, or None for all.
             reverse: Begin at the end.
         """

@@ -24,13 +24,13 @@ class Session:
     """One session.
 
     Attributes:
-        id: Its id.
+        id: The session ID.
         ttl: The TTL in milliseconds, before it is multiplied by `Config.session_grace`; None for no
             expiry.
         on_end: What happens to the keys that the session has locked when it ends.
         lock_delay: Milliseconds for which those keys cannot be locked afterwards.
         bindings: Names whose invalidation ends the session.
-        name: For people to read.
+        name: A human-readable name.
         meta: Opaque pairs.
         create_revision: The index of the command that opened the session.
     """
@@ -61,7 +61,7 @@ class Sessions:
 
     Attributes:
         table: The sessions by id.
-        deadlines: When each session with a ttl ends.
+        deadlines: When each session with a TTL ends.
         delays: Until when a key cannot be locked, by key.
     """
 
@@ -120,7 +120,7 @@ class Sessions:
         """Return the net change in the number of keys of each session.
 
         Args:
-            moves: The lock and ttl of each key, before and after.
+            moves: The lock and TTL of each key, before and after.
         """
         gains: dict[str, int] = {}
         for old, new in moves:

@@ -43,10 +43,10 @@ class State:
         clock: Logical time in milliseconds.
         offset: What is added to the proposer's `now` to give logical time.
         now: The proposer's time of the command being applied, None if it has none.
-        actor: The accessor id of the token that the command being applied came with, or None.
+        actor: The accessor ID of the token that the command being applied came with, or None.
         answer_max: The maximum size in bytes of the current command's result, or None.
-        sessions: Sessions, their deadlines, and lock-delays.
-        deadlines: When keys with a ttl are deleted.
+        sessions: Sessions, their deadlines, and lock delays.
+        deadlines: When keys with a TTL are deleted.
         sequences: The next sequence number of each directory that has a counter.
         quotas: Limits of subtrees, and how much they hold.
         acl: Policies, roles and tokens.
@@ -84,7 +84,7 @@ class State:
     def update(
         self, old: Record, value: bytes, flags: int, bonds: LockAndTtl | None, cause: int
     ) -> Record:
-        """Replace what a key holds, and return its new record; `bonds` are its lock and ttl."""
+        """Replace a key's contents, and return its new record; `bonds` are its lock and TTL."""
         new = self.tree.update(self.index, old, value, flags, bonds, cause)
         if self.limited or bonds is not old[LOCK_AND_TTL]:
             self.follow(old[KEY], old, new)
@@ -93,7 +93,7 @@ class State:
     def create(
         self, key: str, value: bytes, flags: int, bonds: LockAndTtl | None, cause: int
     ) -> Record:
-        """Add a key that is absent, and return its record; `bonds` are its lock and ttl."""
+        """Add a key that is absent, and return its record; `bonds` are its lock and TTL."""
         new = self.tree.create(self.index, key, value, flags, bonds, cause)
         if self.limited or bonds is not None:
             self.follow(key, None, new)

@@ -64,7 +64,7 @@ class Tree:
         lock_and_ttl: LockAndTtl | None,
         cause: int,
     ) -> Record:
-        """Replace what a key holds. Complexity: O(depth)."""
+        """Replace a key's contents. Complexity: O(depth)."""
         history = self.history
         sequence = history.sequence
         history.sequence = sequence + 1
@@ -253,8 +253,8 @@ class Tree:
         """Return the index of the last change in any range, as far as the history shows.
 
         Args:
-            low: The first key.
-            high: The first key beyond, or None.
+            low: The first key of the range.
+            high: The exclusive end of the range, or None for no upper bound.
             directory: An indexed directory that holds the whole range.
 
         Complexity: O(keys in the range).

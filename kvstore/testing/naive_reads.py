@@ -45,7 +45,7 @@ def bounds_of(command: Any) -> Bounds:
 def chosen(command: Range, selected: Sequence[Entry]) -> tuple[list[Entry], bool]:
     """Return the selected entries that a `Range` returns, and whether there are more."""
     entries = [entry for entry in selected if _passes(command, entry)]
-    # Python's sort is stable, also when reversed: equal entries stay in the order of keys.
+    # Python's sort is stable, also when reversed: equal entries stay in key order.
     entries.sort(key=_SORT_KEYS[command.sort], reverse=command.descending)
     if command.after is not None:
         entries = [entry for entry in entries if _is_behind(command, entry.key)]

@@ -32,7 +32,7 @@ class State:
         causes: The last cause for each key that this command changed, in order of first changes.
         forced: Keys that get a revision even if nothing changes.
         sessions: The sessions by id.
-        deadlines: When each session with a ttl ends, in logical milliseconds.
+        deadlines: When each session with a TTL ends, in logical milliseconds.
         delays: Until when keys cannot be locked.
         sequences: The next sequence number of each directory that has a counter.
         sequences_lost: The greatest counter of any deleted directory.
@@ -125,7 +125,7 @@ def size_of(entry: Entry) -> int:
 
 
 def select(entries: Entries, bounds: Bounds) -> list[Entry]:
-    """Return the entries within bounds, in the order of keys."""
+    """Return the entries within bounds, in key order."""
     start, end = bounds
     return [
         entry

@@ -72,7 +72,7 @@ class NaiveStore:
         return self._state.offset
 
     def sessions(self) -> tuple[Session, ...]:
-        """Return the sessions in the order of their ids."""
+        """Return the sessions in the order of their IDs."""
         return tuple(session for _, session in sorted(self._state.sessions.items()))
 
     def session_deadline(self, id: str) -> int | None:  # noqa: A002 - as the store has it
@@ -104,7 +104,7 @@ class NaiveStore:
             command: A well-formed command.
             index: Above the last one; None for the next.
             now: The proposer's time in milliseconds, or None to leave the clock alone.
-            actor: The accessor id of the token that it came with, or None.
+            actor: The accessor ID of the token that it came with, or None.
 
         Raises:
             StaleIndex: The index is not above the last one; nothing changed.

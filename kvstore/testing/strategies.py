@@ -430,7 +430,7 @@ def commands(world: World = SMALL, *, access: bool = False) -> SearchStrategy[Co
     """Return a strategy for commands of every kind.
 
     Args:
-        world: The values that they use.
+        world: The values that the commands use.
         access: Whether policies, roles, tokens and the mode of access control are among them.
     """
     return weighted(
@@ -451,7 +451,7 @@ def logs(
     Most logs start by opening the world's sessions, so that locks can be acquired.
 
     Args:
-        world: The values that they use.
+        world: The values that the commands use.
         access: Whether access control is changed, and commands have actors.
         min_size: Minimum number of entries after those that open the sessions.
         max_size: Maximum number of entries after those that open the sessions.

@@ -30,7 +30,7 @@ class WatchCursor:
     """The delivery state of one watch.
 
     Attributes:
-        id: Its id.
+        id: The watch ID.
         spec: What to watch, and how.
         place: The sequence number from which the watch reads the history once `pending` is empty;
             None if the watch is notified of every later change.

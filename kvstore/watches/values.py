@@ -59,9 +59,9 @@ class WatchSpec:
 
     Attributes:
         key: One key; or use a prefix, or a start and an end.
-        prefix: The keys that begin with this.
+        prefix: Select the keys that begin with this string.
         start: The first key of a range.
-        end: The first key beyond, or None.
+        end: The exclusive end of the range, or None for no upper bound.
         from_revision: Report every change with this revision or a later one; 1 or more. None for
             new changes only.
         may_lag: Whether this store may lag behind the store that issued `from_revision`, as a
@@ -78,13 +78,13 @@ class WatchSpec:
             more. Further events are read from the history when the watch is polled.
         progress_interval: Seconds without a batch after which a "progress" batch reports the
             revision reached; > 0, or None to disable progress batches.
-        actor: The accessor id of a token: events of keys that it may not read are left out. None
-            is the anonymous token, as in `Store.query`. `UNRESTRICTED` may read everything.
-            Omitting the argument also means `UNRESTRICTED`, which is deprecated, with a warning,
-            while access control is enabled.
+        actor: The accessor ID of a token: events of keys that it may not read are left out. None is
+            the anonymous token, as in `Store.query`. `UNRESTRICTED` may read everything. Omitting
+            the argument also means `UNRESTRICTED`, which is deprecated, with a warning, while
+            access control is enabled.
 
     Raises:
-        TypeError: A field is of another type; the message names it.
+        TypeError: A field has the wrong type; the message names it.
         ValueError: Fields conflict, or one is out of range.
     """
 

@@ -21,7 +21,7 @@ class Wait:
     """One blocking query.
 
     Attributes:
-        id: Its id.
+        id: The wait ID.
         query: The read to execute.
         spec: The keys that it selects, as a watch.
         index: A change with a greater revision completes the wait.

@@ -58,7 +58,7 @@ class Watches:
         watches_max: Maximum number of watches and waits; 1 or more.
 
     Raises:
-        TypeError: `store` is not a Store, or `watches_max` not a whole number.
+        TypeError: `store` is not a Store, or `watches_max` not an integer.
         ValueError: `watches_max` is out of range.
 
     >>> from kvstore.commands import Put
@@ -155,12 +155,12 @@ class Watches:
             spec: What to watch, and how. If `from_revision` is not above the floor of the history,
                 or beyond the next revision without `may_lag`, the first batch is "lost".
             now: Seconds on the caller's clock.
-            id: Its id, 0 or more, or None for the next.
+            id: The ID to use, 0 or more; None for the next free ID.
 
         Raises:
-            WatchExists: The id is taken.
-            TooManyWatches: There are as many as there may be.
-            TypeError: An argument is of another type.
+            WatchExists: The ID is already in use.
+            TooManyWatches: The hub has reached `watches_max`.
+            TypeError: An argument has the wrong type.
             ValueError: `now` or `id` is out of range.
         """
         if type(spec) is not WatchSpec:
@@ -209,13 +209,13 @@ class Watches:
                 None for no timeout.
             actor: As in `WatchSpec`. If the actor lacks permission, the wait is ready immediately
                 and its result is a refusal.
-            id: Its id, 0 or more, or None for the next.
+            id: The ID to use, 0 or more; None for the next free ID.
 
         Raises:
-            WatchExists: The id is taken.
-            TooManyWatches: There are as many as there may be.
-            TypeError: `query` is not a read of one key or one selection, or an argument is of
-                another type.
+            WatchExists: The ID is already in use.
+            TooManyWatches: The hub has reached `watches_max`.
+            TypeError: `query` is not a read of one key or one selection, or an argument has the
+                wrong type.
             ValueError: The selection is malformed, or an argument out of range.
         """
         spec = selected_by(query)
@@ -259,7 +259,7 @@ class Watches:
 
         Raises:
             UnknownWatch: There is no watch or wait with this id.
-            TypeError: `events_max` is not a whole number.
+            TypeError: `events_max` is not an integer.
             ValueError: `events_max` is out of range.
         """
         check_whole("events_max", events_max, 1)

@@ -38,7 +38,7 @@ class Calls:
 
     Attributes:
         store: The store.
-        token: The accessor id of the token, None for the anonymous one.
+        token: The accessor ID of the token, None for the anonymous one.
     """
 
     def __init__(self, store: Store, token: str | None) -> None:

@@ -54,7 +54,7 @@ class KVPair:
 
 @attrs.frozen
 class SessionEntry:
-    """One session; `ttl` and `lock_delay` in seconds, 0 for no ttl."""
+    """One session; `ttl` and `lock_delay` in seconds, 0 for no TTL."""
 
     id: str
     name: str

@@ -35,7 +35,7 @@ class Consul(Sessions):
 
     Args:
         store: The store, made with `CONFIG`; a new one if None.
-        token: The accessor id of the token that all calls carry; None is the anonymous one. Several
+        token: The accessor ID of the token that all calls carry; None is the anonymous one. Several
             `Consul` objects may share one store.
 
     >>> consul = Consul()
@@ -87,7 +87,7 @@ class Consul(Sessions):
             cas: Write only if the key has this modify index; 0 requires the key to be absent.
             acquire: The session that acquires the key's lock.
             release: The session that releases the key's lock.
-            now: The proposer's milliseconds.
+            now: The proposer's time in milliseconds.
 
         Raises:
             ConsulError: `key` is empty, parameters conflict, the session is unknown, the value is

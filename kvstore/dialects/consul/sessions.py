@@ -36,13 +36,13 @@ class Sessions(Calls):
         Args:
             node: The session's node. Once any node is registered, this node must be registered too,
                 with `checks`.
-            name: For people to read.
+            name: A human-readable name.
             checks: Names of the node's checks; the session ends if one becomes critical.
             behavior: What happens to the keys that the session has locked when it ends.
             ttl: Seconds that the session lasts without renewal: 10 to 86,400, or 0 for no expiry.
             lock_delay: Seconds for which the session's keys cannot be locked after it ends; at most
                 60.
-            now: The proposer's milliseconds.
+            now: The proposer's time in milliseconds.
 
         Raises:
             ConsulError: The node or a check is not registered, a check is critical, the TTL is out
@@ -87,7 +87,7 @@ class Sessions(Calls):
         return None if session is None else _entry(session)
 
     def session_list(self, node: str | None = None) -> tuple[SessionEntry, ...]:
-        """Return all sessions, or those of one node, in the order of their ids."""
+        """Return all sessions, or those of one node, in the order of their IDs."""
         sessions = self.store.sessions()
         return tuple(_entry(each) for each in sessions if node in {None, each.node})
 
@@ -113,7 +113,7 @@ class Sessions(Calls):
         return self._expect(CloseOk, Invalidate((f"check:{node}/{check}",)), now).sessions
 
     def deregister(self, node: str, *, now: int | None = None) -> tuple[str, ...]:
-        """Remove a node, and end its sessions; return their ids."""
+        """Remove a node, and end its sessions; return their IDs."""
         if self.store.get(NODES + node) is not None:
             self._expect(DeleteOk, Delete(NODES + node), now)
         return self._expect(CloseOk, Invalidate((f"node:{node}",)), now).sessions

@@ -228,7 +228,7 @@ class WatchStream:
         An unknown watch gets no response.
 
         Args:
-            watch: Its id.
+            watch: The watch ID.
             is_denied: Whether the user has lost read permission; if so, pending changes are
                 dropped.
         """
