@@ -39,6 +39,7 @@ from kvstore import (
 from kvstore.acl.rules import ANONYMOUS
 from kvstore.dialects.consul import Consul
 from kvstore.dialects.consul.messages import KVOp
+from kvstore.results import TxnOk
 from kvstore.testing import (
     Acquire,
     Dequeue,
@@ -297,3 +298,8 @@ def test_next_tick_is_on_the_clock_of_the_current_proposer():
     assert store.next_tick == 15_000
     assert store.apply(Tick(), now=14_999).result.sessions == ()
     assert store.apply(Tick(), now=15_000).result.sessions == ("s",)
+
+
+def test_a_transaction_whose_checks_failed_is_false():
+    assert TxnOk(True, ())
+    assert not TxnOk(False, ())

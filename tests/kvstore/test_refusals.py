@@ -96,7 +96,9 @@ def test_the_readme_names_every_command_and_what_to_do_about_every_refusal() -> 
     text = Path(refusals.__file__).with_name("README.md").read_text(encoding="utf-8")
     table = text[text.index("## Refusals") :]
 
-    assert [one.code for one in Refusal.__subclasses__() if f"`{one.code}`" not in table] == []
+    kinds = [one for one in Refusal.__subclasses__() if one.__module__ == refusals.__name__]
+
+    assert [one.code for one in kinds if f"`{one.code}`" not in table] == []
     left_out = {Noop, DropPolicy, DropRole, DropToken, Unknown}
     assert [
         one.__name__

@@ -16,8 +16,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 import shoal
 from kvstore import Get
 from kvstore.codec.codec import encode_command
-from memberlist import Address, Keyring
-from shoal.node.core import NodeCore
+from memberlist import Address
 from shoal.node.server import limiter
 from shoal.node.wire.certificates import (
     FileCertificates,
@@ -112,16 +111,12 @@ def test_an_unencrypted_store_on_a_network_logs_a_warning(
 # --- an upgrade, one server at a time --------------------------------------------------------
 
 
-class Earlier(NodeCore):
-    """A node of the release before, which encrypts only gossip."""
-
-    def _certify(self, keyring: Keyring | None) -> None:
-        return None
-
-
 class EarlierNode(shoal.Node):
-    def _make_core(self, *args: Any, **options: Any) -> Earlier:
-        return Earlier(*args, **options)
+    """A node of version 0.1, which encrypts only gossip."""
+
+    def __init__(self, *args, **options):
+        super().__init__(*args, **options)
+        self._core._certify = lambda _keyring: None
 
 
 async def see(condition: Callable[[], bool]) -> None:

@@ -1,5 +1,6 @@
 """`SerfAgent` delivers the events that it accepts, over sockets and over a message transport."""
 
+import os
 import subprocess
 import sys
 from random import Random
@@ -194,4 +195,7 @@ def test_importing_the_agent_loads_no_io_module():
         "print([name for name in ('asyncio', 'socket', 'selectors') if name in sys.modules])"
     )
 
-    assert subprocess.check_output([sys.executable, "-c", program], text=True) == "[]\n"
+    # Coverage, which CI starts in every subprocess, imports `socket` itself.
+    plain = {name: value for name, value in os.environ.items() if not name.startswith("COVERAGE")}
+
+    assert subprocess.check_output([sys.executable, "-c", program], env=plain, text=True) == "[]\n"

@@ -100,3 +100,27 @@ def test_the_file_of_an_overtaken_snapshot_is_deleted():
     server.finished(task, file, 0.0)
 
     assert [each.obsolete_files for each in of(Persist, persist_all(server))] == [(file.name,)]
+
+
+def test_a_paused_leader_reads_the_requested_chunk_when_it_resumes(monkeypatch):
+    config = Config(trailing_entries=0, snapshot_chunk_size=50)
+    service = Service(Lagging, config=config, streaming=True, snapshot_bytes=100)
+    service.crash("n3")
+    commands = [b"command %d" % number for number in range(8)]
+    for command in commands:
+        service.request("n1", "submit", command)
+    read, paused = service._read_chunk, []
+
+    def pause_at_the_first_read(name, *arguments):
+        if not paused:
+            paused.append(name)
+            service.pause(name)
+            service.at(service.now + 0.01, lambda *_: service.resume(name), name, None, None)
+        read(name, *arguments)
+
+    monkeypatch.setattr(service, "_read_chunk", pause_at_the_first_read)
+    service.restart("n3")
+    service.run(2.0)
+
+    assert paused == ["n1"]
+    assert service.ledger("n3") == commands

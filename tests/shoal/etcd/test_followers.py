@@ -97,6 +97,6 @@ def test_a_dead_member_is_listed_and_calls_that_require_a_leader_fail(cluster):
         strict("KV/Range", key=b"a", serializable=True)
     plain("KV/Range", key=b"a", serializable=True)
     assert (
-        "knows of no leader"
+        "has no known leader"
         in (cluster.directory / "n0.log").read_text().rpartition("serves clients")[2]
     )
