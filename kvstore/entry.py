@@ -40,7 +40,7 @@ NO_LOCK_AND_TTL: Final[LockAndTtl] = (0, "", 0, "", None)
 # The last fields of an `Entry` whose record has neither lock nor TTL, and so no deadline either.
 BARE: Final = (*NO_LOCK_AND_TTL, None)
 
-#:The tuple constructor. `Entry(...)` takes twice as long, because it binds its arguments.
+#: The tuple constructor. `Entry(...)` takes twice as long, because it binds its arguments.
 new_tuple: Final = tuple.__new__
 
 

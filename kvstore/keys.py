@@ -28,7 +28,7 @@ from typing import Final
 
 #: The first character of hidden keys.
 HIDDEN: Final = "\0"
-#:The smallest string that sorts after all hidden keys.
+#: The smallest string that sorts after all hidden keys.
 VISIBLE: Final = "\x01"
 
 

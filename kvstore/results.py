@@ -75,7 +75,7 @@ class DeleteOk:
 
     @property
     def previous(self) -> tuple[Entry, ...]:
-        """The deleted entries in key order, if they were asked for."""
+        """The deleted entries in key order, if they were requested."""
         return tuple(map(make_entry, self.previous_records))
 
 

@@ -77,13 +77,13 @@ _RIGHTS: Final[Mapping[Right | None, str]] = {
     None: "tick rebase noop",
 }
 
-#:The permission that each operation requires; None if it is open to every actor.
+#: The permission that each operation requires; None if it is open to every actor.
 OPERATIONS: Final[Mapping[str, Right | None]] = MappingProxyType(
     {name: right for right, names in _RIGHTS.items() for name in names.split()}
 )
 
-#:Grants everything through rules, so other policies can still deny access. In contrast, a token
-#:with `management` cannot be denied anything.
+#: Grants everything through rules, so other policies can still deny access. In contrast, a token
+#: with `management` cannot be denied anything.
 MANAGEMENT_POLICY: Final = Policy(
     GLOBAL_MANAGEMENT,
     tuple(
@@ -93,7 +93,7 @@ MANAGEMENT_POLICY: Final = Policy(
     "may do everything, and always exists",
 )
 
-#:Maximum number of cached authorizers; beyond that, the oldest is evicted.
+#: Maximum number of cached authorizers; beyond that, the oldest is evicted.
 _AUTHORIZERS_MAX: Final = 1024
 
 _ANONYMOUS: Final = Token(ANONYMOUS)

@@ -26,14 +26,14 @@ from kvstore.keys import prefix_end
 
 _DENY, _READ, _WRITE = Level.DENY, Level.READ, Level.WRITE
 _LEVELS: Final = tuple(Level)
-#:Maximum number of keys whose level an authorizer caches, and maximum length of a cached key. A
-#:full cache is cleared. Clients choose the keys, so these limits bound memory use to about a
-#:megabyte.
+#: Maximum number of keys whose level an authorizer caches, and maximum length of a cached key. A
+#: full cache is cleared. Clients choose the keys, so these limits bound memory use to about a
+#: megabyte.
 _MEMO_SIZE: Final = 4096
 _MEMO_LENGTH: Final = 128
 
-#:The resources that can be checked: those that have rules, and service intentions, whose level can
-#:be derived from the service's level.
+#: The resources that can be checked: those that have rules, and service intentions, whose level can
+#: be derived from the service's level.
 RESOURCES: Final = frozenset((*LABELLED, *UNLABELLED, "intention"))
 
 

@@ -51,7 +51,7 @@ _ESCAPES: Final = {
     "/": "/",
 }
 
-#:Longer numbers are rejected: no 64-bit number needs more digits, and parsing them is slow.
+#: Longer numbers are rejected: no 64-bit number needs more digits, and parsing them is slow.
 _DIGITS_MAX: Final = 40
 
 

@@ -19,7 +19,7 @@ from kvstore.acl.hcl import Item, Reader, Value
 from kvstore.acl.rules import LABELLED, RULES_MAX, UNLABELLED, Level, Rule
 from kvstore.errors import RulesError
 
-#:Maximum length of the input in characters, and maximum nesting depth of objects.
+#: Maximum length of the input in characters, and maximum nesting depth of objects.
 TEXT_LENGTH_MAX: Final = 1 << 20
 DEPTH_MAX: Final = 8
 

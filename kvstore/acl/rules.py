@@ -16,11 +16,11 @@ from unicodedata import ucd_3_2_0
 
 from attrs import Attribute, converters, field, frozen
 
-#:Maximum sizes: of a label, a name or an ID in UTF-8 bytes, and of a description.
+#: Maximum sizes: of a label, a name or an ID in UTF-8 bytes, and of a description.
 LABEL_SIZE_MAX: Final = 4096
 NAME_SIZE_MAX: Final = 256
 DESCRIPTION_LENGTH_MAX: Final = 4096
-#:Maximum number of rules in a policy, and of links from a token or role.
+#: Maximum number of rules in a policy, and of links from a token or role.
 RULES_MAX: Final = 10_000
 LINKS_MAX: Final = 1000
 

@@ -31,7 +31,7 @@ from kvstore.results import (
 
 #: The minimum size of an encoded record without its key and its value.
 _RECORD_SIZE: Final = 9
-#:The maximum encoded size of a number, or of the header of a string or an array.
+#: The maximum encoded size of a number, or of the header of a string or an array.
 _HEAD_SIZE: Final = 9
 #: The maximum size of a message without the fields of its refusal.
 _MESSAGE_SIZE: Final = 32

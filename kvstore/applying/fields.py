@@ -13,10 +13,10 @@ from kvstore.config import INTEGER_MAX, KEY_SIZE_LIMIT, UNSIGNED_MAX, Config
 from kvstore.keys import HIDDEN, prefix_end
 from kvstore.refusals import Malformed, Refusal, TooLarge
 
-#:The first key of a range, and its exclusive end or None.
+#: The first key of a range, and its exclusive end or None.
 Bounds: TypeAlias = tuple[str, str | None]
 
-#:Limits: items in a list of keys or names, bytes in a name, and pairs in `meta`.
+#: Limits: items in a list of keys or names, bytes in a name, and pairs in `meta`.
 ITEMS_MAX = 100_000
 NAME_SIZE_MAX = 4096
 META_MAX = 64

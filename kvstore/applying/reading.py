@@ -48,7 +48,7 @@ _SORTS: Final = {
 _TARGETS: Final = ("key", *_SORTS)
 _NOT_BY_KEY: Final = Malformed("after", "goes on in the order of keys only")
 
-#:Bounds on the number of keys read in one batch while names are grouped into directories.
+#: Bounds on the number of keys read in one batch while names are grouped into directories.
 _BATCH_MIN: Final = 8
 _BATCH_MAX: Final = 512
 

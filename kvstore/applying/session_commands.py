@@ -36,9 +36,9 @@ from kvstore.state.state import State
 _SESSION: Final = int(Cause.SESSION)
 _TTL: Final = int(Cause.TTL)
 
-#:Maximum number of bindings of a session.
+#: Maximum number of bindings of a session.
 _BINDINGS_MAX: Final = 1000
-#:Maximum number of expired lock delays that one command removes.
+#: Maximum number of expired lock delays that one command removes.
 _DELAYS: Final = 1000
 
 

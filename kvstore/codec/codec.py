@@ -36,8 +36,8 @@ MESSAGE_SIZE_MAX: Final = 1 << 26
 #: A decoded command, its time, and the id of the actor: the arguments of `Store.apply`.
 Proposal: TypeAlias = "tuple[Command, int | None, str | None]"
 
-#:The reason given for every unreadable log entry. Replicas must return the same result, and
-#:different versions of msgpack may report different causes.
+#: The reason given for every unreadable log entry. Replicas must return the same result, and
+#: different versions of msgpack may report different causes.
 UNREADABLE: Final = "this release cannot read it"
 
 

@@ -14,8 +14,8 @@ import msgpack
 
 from kvstore.errors import DecodeError
 
-#:Maximum length of an array, which is more than any value has fields. msgpack limits nesting to
-#:about a thousand levels, so nested arrays together reserve less than a megabyte.
+#: Maximum length of an array, which is more than any value has fields. msgpack limits nesting to
+#: about a thousand levels, so nested arrays together reserve less than a megabyte.
 ARRAY_LENGTH_MAX: Final = 64
 
 pack: Final[Callable[[object], bytes]] = msgpack.Packer(use_bin_type=True).pack

@@ -22,9 +22,9 @@ from kvstore.errors import DecodeError
 
 Value = TypeVar("Value")
 
-#:Maximum nesting depth of lists: one more than the upper bound of `Config.depth_max`.
+#: Maximum nesting depth of lists: one more than the upper bound of `Config.depth_max`.
 DEPTH_MAX: Final = 129
-#:Maximum number of type combinations that a form caches; a full cache is cleared.
+#: Maximum number of type combinations that a form caches; a full cache is cleared.
 _SHAPES_MAX: Final = 1024
 
 #: Types that a field can have.

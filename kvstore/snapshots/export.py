@@ -67,11 +67,11 @@ Scalar: TypeAlias = "int | str | bool | None"
 #: The name of a section, and some of its rows.
 Batch: TypeAlias = "tuple[str, list[Any]]"
 
-#:The number of rows in one batch; a batch takes about a millisecond.
+#: The number of rows in one batch; a batch takes about a millisecond.
 BATCH: Final = 1024
 
-#:Tables up to this size are sorted in one step. With more deadlines than this, the export finds
-#:them by scanning all keys.
+#: Tables up to this size are sorted in one step. With more deadlines than this, the export finds
+#: them by scanning all keys.
 SORTED_MAX: Final = 10_000
 
 #: The names in a header, without those of the configuration.

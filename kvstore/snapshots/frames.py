@@ -26,7 +26,7 @@ from typing import Final, TypeAlias
 from kvstore.errors import DecodeError
 
 MAGIC: Final = b"shoalkv\x01"
-#:Maximum size of a frame's payload before compression, in bytes.
+#: Maximum size of a frame's payload before compression, in bytes.
 FRAME_SIZE_MAX: Final = 1 << 18
 #: The greatest ratio of a frame's size to its compressed size, so that reading a stream costs
 #: memory in proportion to its bytes. The few frames that exceed it are not compressed.

@@ -27,7 +27,7 @@ _NO_LOCK_AND_TTL: Final = {type(None)}
 _TYPES: Final = ({str}, {bytes}, {int}, {int}, {int}, {int}, None, {int})
 #: Rows that are checked together.
 _ROWS_MAX: Final = 4096
-#:If a directory has this many consecutive keys, bisection finds the end of the run faster.
+#: If a directory has this many consecutive keys, bisection finds the end of the run faster.
 _RUN: Final = 16
 
 

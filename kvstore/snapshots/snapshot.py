@@ -61,9 +61,9 @@ Restored_co = TypeVar("Restored_co", covariant=True)
 
 #: The minor version that this release writes.
 MINOR: Final = 1
-#:Rows are flushed to a frame, and frames to a piece, once they reach this many bytes.
+#: Rows are flushed to a frame, and frames to a piece, once they reach this many bytes.
 PIECE_SIZE: Final = 96 * 1024
-#:Maximum number of row batches in one piece.
+#: Maximum number of row batches in one piece.
 PIECE_BATCHES: Final = 4
 
 HEADER: Final = 1

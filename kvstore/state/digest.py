@@ -23,8 +23,8 @@ _pack: Final = msgpack.Packer(use_bin_type=True, strict_types=False).pack
 
 
 #: Sections of the export that the digest excludes, because they follow from the entries and the
-#:history. A store's #: digest has the entries from `EntriesDigest`, and all others from
-#:`View.small_batches`.
+#: history. A store's digest has the entries from `EntriesDigest`, and all others from
+#: `View.small_batches`.
 LEFT_OUT: Final = frozenset({"directories", "changes"})
 
 

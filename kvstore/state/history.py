@@ -20,8 +20,8 @@ from typing import Final, cast
 from kvstore.change import LINK, NO_LINK, OLD, REVISION, Change
 from kvstore.entry import MOD_REVISION, SEQUENCE, Record
 
-#:The maximum number of changes that one command frees, and the minimum number that are trimmed
-#:together from a limited history.
+#: The maximum number of changes that one command frees, and the minimum number that are trimmed
+#: together from a limited history.
 FREED_MAX: Final = 1024
 
 #: The number of marks within `Config.history_age`: a change is discarded at most one mark too late.

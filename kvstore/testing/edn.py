@@ -24,11 +24,11 @@ from typing import Final, Literal, TypeAlias
 
 __all__ = ["OTHER", "EdnError", "Value", "read_maps", "read_values"]
 
-#:Maximum nesting depth of collections. An operation has about five levels, or a few more with an
-#:exception.
+#: Maximum nesting depth of collections. An operation has about five levels, or a few more with an
+#: exception.
 DEPTH_MAX: Final = 100
 
-#:Maximum number of digits in a number: far more than 64 bits need, but still fast to parse.
+#: Maximum number of digits in a number: far more than 64 bits need, but still fast to parse.
 _DIGITS_MAX: Final = 40
 
 

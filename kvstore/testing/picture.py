@@ -1,6 +1,6 @@
 """Renders a linearizability report as one HTML page.
 
- The page is self-contained (no scripts, no fonts, nothing loaded) and the same for the same report.
+The page is self-contained (no scripts, no fonts, nothing loaded) and the same for the same report.
 It is ASCII, so it can be written in any encoding. For each part that is not legal it draws a
 timeline with a row for each client and a column for each call or return, so that order is preserved
 and idle time takes no space:

@@ -18,12 +18,12 @@ from kvstore.testing.windows import Window
 
 __all__ = ["Part", "Report", "Verdict"]
 
-#:Maximum number of items that the text of a report lists.
+#: Maximum number of items that the text of a report lists.
 PARTS_TOLD_MAX: Final = 5
 OPERATIONS_TOLD_MAX: Final = 12
 STATES_TOLD_MAX: Final = 8
 
-#:Maximum length of the description of an operation or a state.
+#: Maximum length of the description of an operation or a state.
 LENGTH_MAX: Final = 60
 
 

@@ -16,7 +16,7 @@ from kvstore.change import CHANGED_KEY, NEW, OLD, REVISION, Change, make_event
 from kvstore.state.history import History
 from kvstore.watches.values import BOTH, WatchBatch, WatchSpec
 
-#:Maximum number of changes that one poll reads from the history.
+#: Maximum number of changes that one poll reads from the history.
 SCAN: Final = 4096
 
 # A position before the start of every history.

@@ -20,15 +20,15 @@ from kvstore.watches.values import WatchSpec
 
 WatchT = TypeVar("WatchT")
 
-#:A range's first key, its exclusive end or None, and its watch.
+#: A range's first key, its exclusive end or None, and its watch.
 _Range: TypeAlias = tuple[str, str | None, WatchT]
 
 _EMPTY: Final[Mapping[int, Any]] = MappingProxyType({})
 
-#:Maximum number of watches cached for a directory, unless it shares its parent's list.
+#: Maximum number of watches cached for a directory, unless it shares its parent's list.
 TOGETHER_MAX: Final = 64
 
-#:Minimum number of ranges added or removed before all ranges are sorted again.
+#: Minimum number of ranges added or removed before all ranges are sorted again.
 CHANGES_MIN: Final = 16
 
 #: Stands for "not looked up yet"; a list, as it must not equal an empty tuple.

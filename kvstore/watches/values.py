@@ -21,7 +21,7 @@ BatchKind: TypeAlias = Literal["events", "progress", "lost", "closed"]
 
 BOTH: tuple[Kind, ...] = ("put", "delete")
 
-#:Maximum absolute value of a time, in seconds. Larger floats are too coarse for deadlines.
+#: Maximum absolute value of a time, in seconds. Larger floats are too coarse for deadlines.
 TIME_MAX: Final = 1e12
 
 

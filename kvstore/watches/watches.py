@@ -46,7 +46,7 @@ from kvstore.watches.wait import Query, Wait, selected_by
 #: A watch or a wait, as the hub holds it.
 Watcher: TypeAlias = WatchCursor | Wait
 
-#:Published changes are distributed to watches once this many have accumulated.
+#: Published changes are distributed to watches once this many have accumulated.
 GATHER: Final = 256
 
 

@@ -37,10 +37,10 @@ from kvstore.results import (
 )
 from kvstore.store import Store
 
-#:Maximum number of operations in a transaction.
+#: Maximum number of operations in a transaction.
 OPERATIONS_MAX: Final = 64
 
-#:Maximum size of a transaction's request body, in bytes.
+#: Maximum size of a transaction's request body, in bytes.
 REQUEST_SIZE_MAX: Final = 512 * 1024
 
 _WITH_VALUE: Final = ("get", "get-or-empty", "get-tree")

@@ -20,16 +20,16 @@ from kvstore.dialects.etcd.messages import (
 )
 from kvstore.dialects.etcd.sizes import LOG_OVERHEAD, request_size
 
-#:Maximum number of operations or comparisons in a transaction; nested ones share the limit.
+#: Maximum number of operations or comparisons in a transaction; nested ones share the limit.
 OPERATIONS_MAX: Final = 128
 
-#:Maximum size of a write in etcd's log, in bytes.
+#: Maximum size of a write in etcd's log, in bytes.
 REQUEST_SIZE_MAX: Final = 1_572_864
 
 #: Bytes by which a gRPC message may exceed the limit for writes.
 GRPC_OVERHEAD: Final = 512 * 1024
 
-#:Maximum size of any gRPC request, in bytes.
+#: Maximum size of any gRPC request, in bytes.
 MESSAGE_SIZE_MAX: Final = REQUEST_SIZE_MAX + GRPC_OVERHEAD
 
 _Range = tuple[str, str | None]

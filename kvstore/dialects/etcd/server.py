@@ -61,10 +61,10 @@ from kvstore.store import Store
 
 ResultT = TypeVar("ResultT")
 
-#:Maximum lease TTL, in seconds.
+#: Maximum lease TTL, in seconds.
 LEASE_TTL_MAX: Final = 9_000_000_000
 
-#:Minimum lease TTL in seconds, given etcd's default election timeout of one second.
+#: Minimum lease TTL in seconds, given etcd's default election timeout of one second.
 LEASE_TTL_MIN: Final = 2
 
 # The base of generated lease IDs; few programs choose such large IDs themselves.

@@ -25,14 +25,14 @@ from kvstore.store import Store
 from kvstore.watches.values import TIME_MAX, WatchBatch, WatchSpec
 from kvstore.watches.watches import Watches
 
-#:Maximum number of revisions in one response while a watch catches up.
+#: Maximum number of revisions in one response while a watch catches up.
 BATCH_REVISIONS: Final = 1000
 
-#:Maximum number of changes kept for one watch across a compaction; a watch that lags further is
-#:cancelled.
+#: Maximum number of changes kept for one watch across a compaction; a watch that lags further is
+#: cancelled.
 PENDING_MAX: Final = 10_000
 
-#:Milliseconds after which an idle watch reports progress, if it set `progress_notify`.
+#: Milliseconds after which an idle watch reports progress, if it set `progress_notify`.
 PROGRESS_INTERVAL: Final = 600_000
 
 #: The id in responses that belong to no watch: a refused watch, and the progress of the whole

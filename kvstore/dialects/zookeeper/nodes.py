@@ -35,10 +35,10 @@ from kvstore.entry import KEY
 from kvstore.keys import prefix_end
 from kvstore.store import Store
 
-#:The lifetime of a container. Other lifetimes are TTLs in milliseconds; 0 means no expiry.
+#: The lifetime of a container. Other lifetimes are TTLs in milliseconds; 0 means no expiry.
 CONTAINER: Final = -1
 
-#:Maximum TTL, in milliseconds.
+#: Maximum TTL, in milliseconds.
 TTL_MAX: Final = 2**40 - 1
 
 #: The prefix of the keys that list containers and nodes with a time to live.

@@ -60,8 +60,8 @@ from kvstore.refusals import QuotaExceeded, Refusal, SessionExists, TxnFailed
 from kvstore.results import Applied, SessionOk, TickOk
 from kvstore.store import Store
 
-#:The tick length in milliseconds, from ZooKeeper's sample configuration. A session timeout is 2 to
-#:20 ticks.
+#: The tick length in milliseconds, from ZooKeeper's sample configuration. A session timeout is 2 to
+#: 20 ticks.
 TICK_TIME: Final = 2000
 
 CONFIG: Final = Config(

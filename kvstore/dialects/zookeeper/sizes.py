@@ -10,7 +10,7 @@ from typing import Final
 
 from kvstore.dialects.zookeeper.values import CreateRequest, Request, SetDataRequest
 
-#:Maximum size of a packet in bytes, `jute.maxbuffer`.
+#: Maximum size of a packet in bytes, `jute.maxbuffer`.
 PACKET_SIZE_MAX: Final = 1_048_575
 
 _INT: Final = 4
