@@ -1,8 +1,8 @@
-"""What the store and the naive model answered, in a form in which the two can be compared.
+"""Normalises the results of the store and the naive model so that they can be compared.
 
-Records become entries: where a change stands in the history, and the number of a directory, are
-the store's own. The words of a `Malformed` are too. An index to wait with may be any that loses
-no change and is not in the future, so it is compared apart (`waiting_indexes`).
+Records become entries, because sequence numbers and directory numbers are specific to the store, as
+is the text of a `Malformed`. The index for a blocking query may be any value that loses no change
+and is not in the future, so `waiting_indexes` compares it separately.
 """
 
 from __future__ import annotations

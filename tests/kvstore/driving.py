@@ -1,4 +1,4 @@
-"""How the tests of the store speak: a few commands, an answer, what is left."""
+"""Helpers for the store's tests: apply commands, and inspect results and the remaining state."""
 
 from __future__ import annotations
 

@@ -118,7 +118,7 @@ def test_a_proposer_whose_clock_is_wrong_is_made_good_by_a_rebase() -> None:
 
 
 @pytest.mark.parametrize("now", [None, 0, 4_999, 5_000])
-def test_time_that_stands_or_goes_back_ends_nothing(now: int | None) -> None:
+def test_a_clock_that_stops_or_goes_back_expires_nothing(now: int | None) -> None:
     store = made(SessionOpen("s", 1_000), now=5_000)
 
     assert done(store, Tick(), TickOk, now=now).sessions == ()
@@ -186,7 +186,7 @@ def changed(value: Any, rng: Random) -> Any:
 
 
 @pytest.mark.slow
-def test_a_snapshot_that_lies_is_refused_or_tells_a_store_that_works(seed: int) -> None:
+def test_a_forged_snapshot_is_refused_or_yields_a_working_store(seed: int) -> None:
     rng = Random(seed)
     for _ in range(60):
         header, rows = told(busy_store())
@@ -290,7 +290,7 @@ def test_waits_that_ended_early_leave_no_timers_behind() -> None:
 
 
 @pytest.mark.slow
-def test_what_is_over_leaves_nothing_behind(seed: int) -> None:
+def test_finished_work_leaves_no_state_behind(seed: int) -> None:
     rng = Random(seed)
     store = Store(Config(history_changes=100))
     hub = Watches(store)
@@ -373,7 +373,7 @@ def guarded() -> Store:
     return store
 
 
-def test_a_watch_does_not_tell_that_a_secret_changed() -> None:
+def test_a_watch_does_not_reveal_that_a_secret_changed() -> None:
     store = guarded()
     hub = Watches(store)
     secret = hub.watch(WatchSpec(key="secret", actor="alice"), 0.0)
@@ -394,7 +394,7 @@ def test_a_watch_does_not_tell_that_a_secret_changed() -> None:
 
 
 @pytest.mark.parametrize("actor", ["alice", "nobody"])
-def test_a_query_of_a_secret_is_refused_at_once_and_not_when_the_secret_changes(
+def test_a_query_of_a_secret_is_refused_immediately_not_when_the_secret_changes(
     actor: str,
 ) -> None:
     store = guarded()
@@ -409,7 +409,7 @@ def test_a_query_of_a_secret_is_refused_at_once_and_not_when_the_secret_changes(
 
 
 @pytest.mark.parametrize("query", [Range(""), Count(""), Keys("")])
-def test_a_list_without_the_right_to_list_is_refused_at_once(query: Any) -> None:
+def test_a_list_without_the_list_permission_is_refused_immediately(query: Any) -> None:
     store = guarded()
     store.state.reconfigure(Config(acl=AclMode.DENY, list_needs_right=True))
     hub = Watches(store)
@@ -431,7 +431,9 @@ def test_a_query_of_what_may_be_read_waits() -> None:
 
 
 @pytest.mark.parametrize("query", [Range("", limit=1), Count(""), Keys(""), Range("", sort="mod")])
-def test_who_may_read_little_costs_little(query: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_read_is_cheap_for_an_actor_that_may_read_few_keys(
+    query: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     store = guarded()
     for key in (*(f"others/{number}" for number in range(1000)), "a/b", "a/c", "z"):
         store.apply(Put(key), actor="root")
@@ -451,7 +453,7 @@ def test_who_may_read_little_costs_little(query: Any, monkeypatch: pytest.Monkey
         assert getattr(result, "filtered", None) is (actor is not None)
 
 
-def test_who_may_not_write_learns_nothing_of_names_that_were_given() -> None:
+def test_an_actor_without_write_permission_learns_nothing_of_sequential_names() -> None:
     store = guarded()
     for number in range(3):
         store.apply(Put(f"a/{number:010}"), actor="root")
@@ -465,7 +467,7 @@ def test_who_may_not_write_learns_nothing_of_names_that_were_given() -> None:
 
 
 @pytest.mark.slow
-def test_who_may_read_nothing_fills_no_memory_by_asking() -> None:
+def test_denied_reads_do_not_fill_memory() -> None:
     store = guarded()
     store.query(Get("warm up"))
     tracemalloc.start()

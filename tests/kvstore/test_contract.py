@@ -123,7 +123,7 @@ def test_c8_two_replicas_give_the_same_answers_digests_and_bytes(log: list[LogEn
 
 @pytest.mark.slow
 @given(kv.logs(min_size=10), st.integers(0, 30))
-def test_c8_a_replica_restored_anywhere_goes_on_the_same(log: list[LogEntry], place: int) -> None:
+def test_c8_a_replica_restored_anywhere_continues_the_same(log: list[LogEntry], place: int) -> None:
     whole, first = Store(), Store()
     run(first, log[:place])
     run(whole, log[:place])

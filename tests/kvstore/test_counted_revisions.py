@@ -49,7 +49,7 @@ def test_only_changes_are_counted() -> None:
     assert (store.revision, store.applied_index) == (3, 6)
 
 
-def test_a_read_tells_a_revision_from_whose_next_one_no_change_is_missed() -> None:
+def test_a_read_reports_a_revision_from_whose_next_one_no_change_is_missed() -> None:
     store = made(Put("a"), store=Store(COUNTED))
 
     read = done(store, Get("a"), GetOk)
@@ -125,7 +125,7 @@ def test_names_made_of_the_revision_do_not_come_again() -> None:
     assert names == [f"q/{number:020d}" for number in (2, 3, 4)]
 
 
-def test_a_store_with_a_past_goes_on_from_its_index() -> None:
+def test_a_store_with_a_past_continues_from_its_index() -> None:
     store = made(Put("a", b"1"), Noop(), Noop())
     watches = Watches(store)
     watch = watches.watch(WatchSpec(key="a"), now=0)
@@ -140,7 +140,7 @@ def test_a_store_with_a_past_goes_on_from_its_index() -> None:
     store.check_invariants()
 
 
-def test_counting_is_for_ever() -> None:
+def test_counted_revisions_cannot_be_disabled() -> None:
     store = made(Put("a"), store=Store(COUNTED))
     for config in (Config(feature_level=2), Config(feature_level=2, counted_from=9)):
         assert refused(store, Configure(config), Malformed).field == "counted_from"

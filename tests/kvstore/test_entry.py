@@ -1,4 +1,4 @@
-"""Entries: what a record says, by names, and for ever."""
+"""Entries: immutable, named access to the fields of a record."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from kvstore.entry import NO_LOCK_AND_TTL, Entry, make_entry, make_lock_and_ttl, shared
 
 
-def test_an_entry_tells_what_its_record_says() -> None:
+def test_an_entry_has_the_fields_of_its_record() -> None:
     plain = ("web/port", b"80", 5, 7, 9, 2, None, 4, -1)
     bound = ("web/lock", b"", 0, 7, 9, 2, (1, "s1", 9, "s2", 5000), 4, -1)
 

@@ -73,7 +73,7 @@ def test_names_and_changes_of_the_whole_store_leave_them_out() -> None:
     assert keys(store) == ["a", "b/c"]
 
 
-def test_they_are_keys_like_all_others_to_who_names_them() -> None:
+def test_hidden_keys_behave_like_other_keys_when_named_explicitly() -> None:
     store = filled()
 
     assert done(store, Get(f"{HIDDEN}n1"), GetOk).entry.value == b"1"  # type: ignore[union-attr]
@@ -128,7 +128,7 @@ def test_the_index_of_the_whole_store_never_goes_back_when_the_past_is_forgotten
     assert store.floor <= indexes[-1] <= store.revision
 
 
-def test_who_watches_the_whole_store_is_not_told_of_them() -> None:
+def test_a_watch_of_the_whole_store_omits_hidden_keys() -> None:
     store = Store()
     hub = Watches(store)
     watches = [hub.watch(WatchSpec(prefix=""), 0.0), hub.watch(WatchSpec(start=""), 0.0)]
@@ -150,7 +150,7 @@ def test_who_watches_the_whole_store_is_not_told_of_them() -> None:
     assert isinstance(hub.poll(wait), WaitDone)
 
 
-def test_directories_that_are_numbered_anew_do_not_tell_of_them() -> None:
+def test_reused_directory_numbers_do_not_reveal_hidden_keys() -> None:
     store = Store(Config(history_changes=0))
     hub = Watches(store)
     watch = hub.watch(WatchSpec(prefix=""), 0.0)
@@ -164,7 +164,7 @@ def test_directories_that_are_numbered_anew_do_not_tell_of_them() -> None:
     assert batch is None or not batch.events  # type: ignore[union-attr]
 
 
-def test_rules_for_keys_give_no_right_on_them() -> None:
+def test_key_rules_grant_no_permission_on_hidden_keys() -> None:
     store = made(
         SetPolicy(Policy("all-keys", (Rule("key", "", Level.WRITE, prefix=True),))),
         SetPolicy(Policy("operator", (Rule("operator", level=Level.WRITE),))),

@@ -218,7 +218,7 @@ def test_a_check_of_a_wrong_type_is_refused_where_it_stands(check: Check) -> Non
 @pytest.mark.slow
 @pytest.mark.parametrize("age", [None, 1000])
 @pytest.mark.parametrize("command", COMMANDS, ids=short)
-def test_a_program_that_applies_it_hears_of_its_mistake_at_once(
+def test_a_program_that_applies_a_malformed_command_gets_an_exception(
     command: Command, age: int | None
 ) -> None:
     store = seed()
@@ -295,6 +295,6 @@ def test_the_ends_of_what_can_be_are_done_or_refused_and_outlive_a_snapshot(
 
 
 @pytest.mark.parametrize("value", [value for value in VALUES if type(value) is not str])
-def test_what_nobody_can_read_is_told_in_texts_only(value: Any) -> None:
+def test_the_fields_of_an_unknown_command_must_be_strings(value: Any) -> None:
     for command in (Unknown(value), Unknown("text", value)):
         assert refused(Store(), command, Malformed).field in {"kind", "reason"}

@@ -16,7 +16,7 @@ CLASSES = [
 ]
 
 
-def test_values_with_equal_fields_are_equal_and_hash_alike() -> None:
+def test_values_with_equal_fields_are_equal_and_hash_equally() -> None:
     assert Get("a") == Get("a")
     assert len({Get("a"), Get("a"), Get("b")}) == 2
     assert Get("a") != Get("a", revision=1)

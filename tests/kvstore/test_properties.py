@@ -1,4 +1,4 @@
-"""Properties of the store over random logs: whatever is in them, it is the naive model."""
+"""Properties over random logs: the store behaves like the naive model."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def test_the_store_is_the_naive_model_under_access_control(log: list[LogEntry]) 
     assert_same_log(log)
 
 
-def test_reads_in_a_transaction_tell_the_deadlines_that_it_set() -> None:
+def test_reads_in_a_transaction_report_the_deadlines_that_it_set() -> None:
     store = Store()
     store.apply(SessionOpen("s"), now=1_000)
     store.apply(Put("a", ttl=100))

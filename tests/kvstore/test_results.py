@@ -1,4 +1,4 @@
-"""Answers: they make entries when they are asked for, and are equal where replicas agree."""
+"""Results: they build entries on request, and compare equal across replicas."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def elsewhere(record: Record) -> Record:
     return (*record[:-1], 99)
 
 
-def test_answers_tell_entries() -> None:
+def test_results_provide_entries() -> None:
     entry = Entry("a", b"1", 2, 3, 4, 5)
     bound = Entry("b", b"", 0, 3, 4, 5, 1, "s", 4, "o", 90, 500)
 
@@ -67,7 +67,7 @@ def test_lock_and_ttl_have_one_form() -> None:
     assert make_lock_and_ttl(1, "", 0, "", None) == (1, "", 0, "", None)
 
 
-def test_an_event_tells_a_change_with_what_was_asked_for() -> None:
+def test_an_event_reports_a_change_with_what_was_asked_for() -> None:
     change = (9, "b", BOUND, RECORD, 1, -1)
 
     assert make_event(change) == Event("put", "b", 9, make_entry(BOUND), None, Cause.LOCK)

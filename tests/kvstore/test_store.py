@@ -1,4 +1,4 @@
-"""The store as a whole: the one way in, direct reads, and what never goes back."""
+"""The store as a whole: `apply`, direct reads, and the indexes that never decrease."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def test_a_mistake_of_the_program_raises_and_changes_nothing(
     assert (contents(store), store.applied_index, store.clock) == before
 
 
-def test_what_is_no_command_raises() -> None:
+def test_invalid_command_raises() -> None:
     store = Store()
 
     for call in (store.apply, store.query, store.read):
@@ -161,7 +161,7 @@ def test_a_selection_that_is_none_raises(misuse: Callable[[Any], object]) -> Non
         misuse(store)
 
 
-def test_a_stale_index_tells_what_it_had_to_be_above() -> None:
+def test_a_stale_index_reports_what_it_had_to_be_above() -> None:
     store = made(Noop(), Noop())
 
     with pytest.raises(StaleIndex) as caught:
@@ -187,7 +187,7 @@ def test_a_refusal_moves_the_index_and_the_clock_and_nothing_else() -> None:
     assert (store.applied_index, store.clock, store.revision) == (2, 200, 1)
 
 
-def test_what_was_applied_tells_its_changes() -> None:
+def test_what_was_applied_reports_its_changes() -> None:
     store = made(Put("a", b"1"))
 
     applied = store.apply(Put("a", b"2"))
@@ -234,7 +234,7 @@ def test_a_query_that_may_change_something_is_refused(command: Any) -> None:
 # --- direct reads
 
 
-def test_direct_reads_tell_what_commands_tell() -> None:
+def test_direct_reads_match_read_commands() -> None:
     store = made(SessionOpen("s"), Put("a/1", b"1", owner="s", ttl=50), Put("a/2"), now=100)
 
     entry = store.get("a/1")
@@ -455,7 +455,7 @@ def test_changes_replayed_from_any_revision_lead_to_the_present(seed: int) -> No
 # --- what else there is
 
 
-def test_sizes_are_told() -> None:
+def test_sizes_are_reported() -> None:
     store = made(SessionOpen("s"), Put("a/b", ttl=5), Put("c"), now=1)
 
     with store.view():

@@ -1,4 +1,4 @@
-"""Tokens, roles and policies: who may do what, as the tables are at that moment."""
+"""Tokens, roles and policies: access decisions follow the current tables."""
 
 from __future__ import annotations
 
@@ -122,7 +122,9 @@ def test_an_authorizer_is_compiled_once_for_each_state_of_the_tables(acl: Acl) -
         ("noop", "", True),
     ],
 )
-def test_an_operation_needs_its_right(acl: Acl, operation: str, label: str, allowed: bool) -> None:
+def test_an_operation_needs_its_permission(
+    acl: Acl, operation: str, label: str, allowed: bool
+) -> None:
     assert acl.explain("alice", operation, label).allowed is allowed
     assert acl.explain("root", operation, label).allowed
 
@@ -184,7 +186,7 @@ def test_an_unknown_operation_is_a_mistake(acl: Acl) -> None:
         acl.explain("alice", "sudo")
 
 
-def test_every_right_is_on_something_that_rules_are_about(acl: Acl) -> None:
+def test_every_permission_names_a_resource_that_has_rules(acl: Acl) -> None:
     for operation in OPERATIONS:
         assert acl.explain("root", operation, "a").allowed
 
@@ -220,7 +222,7 @@ def test_a_policy_that_comes_back_counts_again(acl: Acl) -> None:
     assert acl.explain("alice", "put", "web/a").allowed
 
 
-def test_dropping_tells_whether_there_was_something(acl: Acl) -> None:
+def test_dropping_reports_whether_there_was_something(acl: Acl) -> None:
     assert acl.drop_policy("web")
     assert not acl.drop_policy("web")
     assert acl.drop_role("operators")

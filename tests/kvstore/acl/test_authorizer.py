@@ -1,4 +1,4 @@
-"""What rules add up to: precedence, ranges, merging, defaults, and the rule that is named."""
+"""The combined effect of rules: precedence, ranges, merging, defaults and explanations."""
 
 from __future__ import annotations
 
@@ -143,7 +143,7 @@ def test_an_exact_rule_and_a_prefix_rule_of_one_label_are_two() -> None:
     assert not acl.allows_key("ab", READ)
 
 
-def test_of_equal_rules_the_policy_of_the_least_name_is_told() -> None:
+def test_among_equal_rules_the_first_policy_by_name_is_reported() -> None:
     rules = parse_rules('key "a" { policy = "read" }')
 
     for names in (("x", "y"), ("y", "x")):
@@ -151,7 +151,7 @@ def test_of_equal_rules_the_policy_of_the_least_name_is_told() -> None:
         assert acl.decide("key", "a", READ).policy == "x"
 
 
-def test_intentions_follow_the_service_unless_told() -> None:
+def test_intentions_follow_the_service_unless_specified() -> None:
     acl = authorizer("""
         service "open" { policy = "write" }
         service "closed" { policy = "deny" }

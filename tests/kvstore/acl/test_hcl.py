@@ -1,4 +1,4 @@
-"""HCL as the original reads it: the rules of its own tests, and any text written in it."""
+"""The HCL parser: the cases of HashiCorp's own tests, and generated documents."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ def test_json_stands_for_the_same_and_may_have_comments(text: str) -> None:
         ('{"a": 1} b = 2', (1, 10), "text after its end"),
     ],
 )
-def test_what_is_no_hcl_is_refused_with_its_place(
+def test_invalid_hcl_is_refused_with_its_position(
     text: str, place: tuple[int, int], reason: str
 ) -> None:
     with pytest.raises(RulesError) as caught:

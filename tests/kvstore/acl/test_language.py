@@ -1,4 +1,4 @@
-"""The language of rules: what HCL and JSON mean in both generations, and where they are wrong."""
+"""The rule language: current and legacy syntax in HCL and JSON, and error positions."""
 
 from __future__ import annotations
 
@@ -150,7 +150,7 @@ def test_rules_of_one_label_are_all_kept() -> None:
         ('key "a" { policy = "read" }' * (RULES_MAX + 1), 1, 270_001, "more than 10000 rules"),
     ],
 )  # fmt: skip
-def test_a_refusal_tells_what_is_wrong_and_where(
+def test_a_refusal_reports_what_is_wrong_and_where(
     text: str, line: int, column: int, reason: str
 ) -> None:
     with pytest.raises(RulesError) as caught:

@@ -1,4 +1,4 @@
-"""Access control of 2014: entries whose id is the secret, clients and managers."""
+"""Legacy ACLs: client and management entries whose ID is their secret."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def test_a_manager_may_do_everything() -> None:
     assert acl.tokens["root"].rules == ()
 
 
-def test_the_anonymous_entry_is_for_those_who_show_none() -> None:
+def test_the_anonymous_entry_applies_to_clients_without_a_token() -> None:
     acl = Acl(AclMode.DENY)
     acl.set_token(legacy_token("anonymous", rules='key "open/" { policy = "read" }'))
 
@@ -83,7 +83,7 @@ def test_an_entry_needs_an_id() -> None:
         legacy_token("")
 
 
-def test_levels_are_those_of_the_present() -> None:
+def test_legacy_levels_match_the_current_ones() -> None:
     token = legacy_token("a", rules='key "" { policy = "list" }')
 
     assert token.rules[0].level is Level.LIST

@@ -1,8 +1,8 @@
-"""Every command of these tests is given to the naive model too, which must answer the same.
+"""Applies every command of these tests to the naive model too, which must return the same result.
 
-So each test says what both do. The model takes well-formed commands only: where the store refuses
-one for its form, the model passes it over. A store that begins with a past, as restored ones do,
-is left alone.
+Each test therefore covers both. The model accepts only well-formed commands, so it skips those that
+the store refuses as malformed. A store that starts with a history, such as a restored one, is not
+compared.
 """
 
 from __future__ import annotations

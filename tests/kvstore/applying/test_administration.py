@@ -1,4 +1,4 @@
-"""Commands on the store as a whole: time, history, rights, configuration."""
+"""Commands on the store as a whole: time, history, access control and configuration."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_doing_nothing_carries_an_index_and_a_time() -> None:
     assert (store.applied_index, store.revision, store.clock) == (1, 0, 500)
 
 
-def test_what_cannot_be_read_is_refused_by_all_alike() -> None:
+def test_an_unreadable_command_is_refused_identically_everywhere() -> None:
     refusal = refused(Store(), Unknown("put/9", "of a newer version"), Unsupported)
 
     assert (refusal.kind, refusal.reason) == ("put/9", "of a newer version")
@@ -71,7 +71,7 @@ def test_time_never_goes_back() -> None:
     assert store.clock == 1000
 
 
-def test_a_new_leader_goes_on_from_the_time_of_the_old_one() -> None:
+def test_a_new_leader_continues_from_the_time_of_the_old_one() -> None:
     store = made(SessionOpen("s", 2000), now=10_000)
 
     result = done(store, Rebase(), RebaseOk, now=500_000)
@@ -281,7 +281,7 @@ def test_a_malformed_field_is_refused_and_named(command: Any, field: str) -> Non
         Configure(Config()),
     ],
 )
-def test_everything_but_time_needs_a_right(command: Any) -> None:
+def test_everything_but_time_needs_a_permission(command: Any) -> None:
     store = made(SessionOpen("s"), Configure(Config(acl=AclMode.DENY)))
 
     refusal = refused(store, command, Denied)

@@ -1,4 +1,4 @@
-"""An answer is as long as whoever sends it on allows, and says what became of the command."""
+"""Result size limits: a result fits `answer_max`, and still shows whether the command succeeded."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Checks: what is compared, of keys and of selections, there or not."""
+"""Checks on keys and selections, both existing and absent."""
 
 from __future__ import annotations
 
@@ -92,5 +92,5 @@ def test_a_malformed_check_is_refused_where_it_stands(check: Check, field: str) 
         assert error.refusal.field == field
 
 
-def test_a_check_stands_in_transactions_only() -> None:
+def test_a_check_is_valid_only_in_a_transaction() -> None:
     assert refused(Store(), Check("a"), Malformed).field == "command"

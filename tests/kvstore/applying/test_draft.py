@@ -1,4 +1,4 @@
-"""Drafts: what is rolled back never was, and what is committed is one change for each key."""
+"""Drafts: a rollback leaves no trace, and a commit makes one change for each key."""
 
 from __future__ import annotations
 

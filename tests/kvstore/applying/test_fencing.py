@@ -1,4 +1,4 @@
-"""Fencing tokens: a later holder has a greater one, however the lock before ended."""
+"""Fencing tokens: a later holder has a greater token, however the previous lock ended."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def test_each_holder_has_a_greater_token_than_all_before(end: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["snapshot-store-1.0.bin", "snapshot-store-1.1.bin"])
-def test_a_store_of_an_earlier_release_goes_on_above_what_it_had(name: str) -> None:
+def test_a_store_of_an_earlier_release_continues_above_what_it_had(name: str) -> None:
     reader = SnapshotReader(Store.importer)
     reader.feed((GOLDEN / name).read_bytes())
     store = reader.finish()
@@ -85,7 +85,7 @@ def test_a_store_of_an_earlier_release_goes_on_above_what_it_had(name: str) -> N
     assert done(store, Lock("job", session), LockOk).fencing.revision > max(had)
 
 
-def test_a_session_whose_time_is_over_takes_nothing_that_it_would_lose_at_the_next_tick() -> None:
+def test_an_expired_session_acquires_nothing_before_the_next_tick() -> None:
     store = made(SessionOpen("late", ttl=5_000), SessionOpen("other"), Put("k"), now=0)
 
     for command in (
@@ -100,7 +100,7 @@ def test_a_session_whose_time_is_over_takes_nothing_that_it_would_lose_at_the_ne
     assert done(store, Lock("job", "other"), LockOk, now=5_000).fresh
 
 
-def test_a_session_that_is_renewed_before_a_tick_came_goes_on() -> None:
+def test_a_session_that_is_renewed_before_a_tick_came_continues() -> None:
     store = made(SessionOpen("late", ttl=5_000), Lock("job", "late"), now=0)
 
     done(store, SessionRenew(("late",)), RenewOk, now=9_000)
@@ -111,7 +111,7 @@ def test_a_session_that_is_renewed_before_a_tick_came_goes_on() -> None:
 
 
 @pytest.mark.parametrize(("resets", "counts"), [(True, [0, 0, 1]), (False, [1, 1, 2])])
-def test_plain_writes_may_count_locks_anew_but_tokens_go_on(
+def test_plain_writes_may_reset_the_lock_count_but_fencing_tokens_increase(
     resets: bool, counts: list[int]
 ) -> None:
     """Consul's do; a fencing token is the revision of the lock, which nothing resets."""

@@ -54,7 +54,7 @@ def test_a_new_key_has_its_index_as_every_stamp() -> None:
     assert store.get("a") == result.entry
 
 
-def test_a_write_moves_the_stamps_of_change_and_keeps_that_of_creation() -> None:
+def test_a_write_advances_mod_revision_and_keeps_create_revision() -> None:
     store = made(Put("a", b"1", 7), Put("other"))
 
     result = done(store, Put("a", b"2"), PutOk)
@@ -63,7 +63,7 @@ def test_a_write_moves_the_stamps_of_change_and_keeps_that_of_creation() -> None
     assert (result.created, result.previous) == (False, None)
 
 
-def test_a_write_that_changes_nothing_moves_no_revision_and_tells_nobody() -> None:
+def test_a_write_that_changes_nothing_creates_no_revision_or_event() -> None:
     store = made(Put("a", b"1", 7))
 
     applied = store.apply(Put("a", b"1", 7))
@@ -81,7 +81,7 @@ def test_a_forced_write_always_makes_a_revision() -> None:
     assert store.revision == 2
 
 
-def test_the_previous_entry_is_told_when_it_is_asked_for() -> None:
+def test_the_previous_entry_is_reported_when_it_is_asked_for() -> None:
     store = made(Put("a", b"1"))
 
     result = done(store, Put("a", b"2", want_previous=True), PutOk)
@@ -191,7 +191,7 @@ def test_creating_needs_an_absent_key() -> None:
 # --- delete
 
 
-def test_deleting_tells_how_many_were_there() -> None:
+def test_deleting_reports_how_many_were_there() -> None:
     store = made(Put("a", b"1"))
 
     result = done(store, Delete("a", want_previous=True), DeleteOk)
@@ -254,7 +254,7 @@ def test_a_range_of_nothing_moves_nothing() -> None:
 # --- touch
 
 
-def test_touching_begins_a_ttl_anew_without_a_revision() -> None:
+def test_touching_restarts_a_ttl_without_a_revision() -> None:
     store = made(Put("a", ttl=100), Put("b"), now=1000)
 
     applied = store.apply(Touch(("a", "a", "b", "absent")), now=1030)
@@ -369,7 +369,7 @@ def test_a_locked_key_that_is_deleted_is_free() -> None:
     assert store.session_keys("s") == ()
 
 
-def test_a_ttl_goes_on_through_locking_and_unlocking() -> None:
+def test_a_ttl_continues_through_locking_and_unlocking() -> None:
     store = made(SessionOpen("s"), Put("a", ttl=100), now=1000)
 
     assert done(store, Lock("a", "s"), LockOk, now=1010).entry.expires == 1110
@@ -461,7 +461,7 @@ def test_what_is_too_large_is_refused_with_its_limit(command: Command, what: str
     assert refusal.size > refusal.limit > 0
 
 
-def test_a_malformed_operation_in_a_transaction_is_refused_with_its_place() -> None:
+def test_a_malformed_operation_in_a_transaction_is_refused_with_its_position() -> None:
     store = Store()
 
     result = store.apply(Txn((), (Put("a"), Put("a", ttl=0)))).result

@@ -1,4 +1,4 @@
-"""Reads: of one key, of selections, of folded names; now and in the past."""
+"""Reads of one key, of selections and of grouped names, at current and past revisions."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def test_a_selection_is_a_prefix_or_a_range() -> None:
     assert listed(store, Range(start="d", end="b")) == []
 
 
-def test_a_limit_cuts_and_tells_where_to_go_on() -> None:
+def test_a_limit_cuts_and_reports_where_to_continue() -> None:
     store = shop()
 
     first = done(store, Range("", limit=2), RangeOk)
@@ -116,7 +116,7 @@ def test_a_limit_cuts_and_tells_where_to_go_on() -> None:
     assert done(store, Range("", limit=0, after="c"), RangeOk).next == "c"
 
 
-def test_descending_begins_at_the_end_and_goes_on_downwards() -> None:
+def test_descending_begins_at_the_end_and_continues_downwards() -> None:
     store = shop()
 
     first = done(store, Range("", limit=2, descending=True), RangeOk)
@@ -126,7 +126,7 @@ def test_descending_begins_at_the_end_and_goes_on_downwards() -> None:
     assert listed(store, Range(start="b", end="d", after="e", descending=True)) == ["c", "b"]
 
 
-def test_keys_can_be_told_without_values() -> None:
+def test_keys_can_be_read_without_values() -> None:
     store = shop()
 
     entry = done(store, Range("a", keys_only=True), RangeOk).entries[0]
@@ -168,7 +168,7 @@ def test_filters_come_before_sorting_and_sorting_before_limits(
     assert "".join(listed(store, command)) == expected
 
 
-def test_only_the_order_of_keys_tells_where_to_go_on() -> None:
+def test_only_the_order_of_keys_reports_where_to_continue() -> None:
     store = shop()
 
     assert done(store, Range("", sort="mod", limit=2), RangeOk).next is None
@@ -197,14 +197,14 @@ def test_what_changed_since_includes_deletions() -> None:
     assert done(store, Range("b", include_deleted_since=0), RangeOk).deleted == ()
 
 
-def test_what_was_deleted_before_the_floor_cannot_be_told() -> None:
+def test_what_was_deleted_before_the_floor_cannot_be_reported() -> None:
     store = made(Put("a"), Delete("a"), Put("b"), Compact(2))
 
     assert refused(store, Range("", include_deleted_since=1), Compacted).floor == 2
     assert done(store, Range("", include_deleted_since=2), RangeOk).deleted == ()
 
 
-def test_expiring_keys_tell_when() -> None:
+def test_expiring_keys_report_their_deadline() -> None:
     store = made(Put("a", ttl=10), Put("b"), now=100)
 
     entries = done(store, Range(""), RangeOk).entries
@@ -240,7 +240,7 @@ def tree() -> Store:
     )
 
 
-def test_names_are_cut_behind_the_separator_and_told_once() -> None:
+def test_names_are_cut_after_the_separator_and_reported_once() -> None:
     store = tree()
 
     assert named(store, Keys("foo/bar/")) == ["foo/bar/baz", "foo/bar/zip", "foo/bar/zip/"]
@@ -258,7 +258,7 @@ def test_any_text_may_be_the_separator_and_none_folds_nothing() -> None:
     assert len(named(store, Keys("", ""))) == 7
 
 
-def test_names_are_limited_and_go_on() -> None:
+def test_names_are_limited_and_continue() -> None:
     store = tree()
 
     first = done(store, Keys("foo", limit=1), KeysOk)
@@ -369,7 +369,7 @@ def test_reads_in_a_transaction_see_what_it_did_and_what_was() -> None:
     assert again.deleted == ()
 
 
-def test_what_a_transaction_deleted_is_told_where_it_was_and_if_it_was_there() -> None:
+def test_what_a_transaction_deleted_is_reported_where_it_was_and_if_it_was_there() -> None:
     store = made(Put("a"), Put("b"))
 
     result = done(
@@ -417,7 +417,7 @@ def by_alice(store: Store, command: Any) -> Any:
     return store.query(command, actor="alice")
 
 
-def test_what_may_not_be_read_is_left_out_and_told() -> None:
+def test_what_may_not_be_read_is_left_out_and_reported() -> None:
     store = guarded()
 
     result = by_alice(store, Range("", include_deleted_since=0))
@@ -430,7 +430,7 @@ def test_what_may_not_be_read_is_left_out_and_told() -> None:
     assert (names.names, names.filtered) == (("a/1", "a/3"), True)
 
 
-def test_the_anonymous_actor_is_not_told_that_something_was_left_out() -> None:
+def test_filtering_is_not_reported_to_the_anonymous_actor() -> None:
     store = guarded()
     store.state.acl.set_token(Token(ANONYMOUS, policies=("reader",)))
 
@@ -453,7 +453,7 @@ def test_a_single_key_that_may_not_be_read_is_refused_by_its_rule() -> None:
     assert by_alice(store, Get("a/1")).entry.key == "a/1"
 
 
-def test_deleted_keys_that_may_not_be_read_are_not_told_either() -> None:
+def test_deleted_keys_that_may_not_be_read_are_not_reported_either() -> None:
     store = guarded()
     store.apply(Delete("b/1"), actor="root")
 
@@ -461,7 +461,7 @@ def test_deleted_keys_that_may_not_be_read_are_not_told_either() -> None:
     assert store.range("").filtered is False
 
 
-def test_the_right_to_list_can_be_asked_for() -> None:
+def test_the_list_permission_can_be_required() -> None:
     store = guarded(list_needs_right=True)
 
     assert isinstance(by_alice(store, Range("a/")), Denied)
@@ -486,7 +486,7 @@ def test_the_program_itself_reads_everything() -> None:
     assert isinstance(answer(store, Get("b/1")), Denied)
 
 
-def test_rights_are_commands_like_others() -> None:
+def test_acl_changes_are_ordinary_commands() -> None:
     store = Store(Config(acl=AclMode.DENY))
     store.state.acl.set_token(Token("root", management=True))
     policy = Policy("p", (Rule("key", "a", Level.READ, prefix=True),))

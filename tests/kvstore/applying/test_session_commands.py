@@ -27,7 +27,7 @@ from kvstore.store import Store
 from tests.kvstore.driving import done, keys, made, refused
 
 
-def test_a_session_is_told_as_it_was_asked_for() -> None:
+def test_a_session_is_reported_as_it_was_asked_for() -> None:
     store = Store()
     command = SessionOpen("s", 10_000, "delete", 70_000, ("node:web-1",), "web", (("k", "v"),))
 
@@ -73,7 +73,7 @@ def test_a_session_lasts_its_ttl_times_the_grace() -> None:
     assert done(store, SessionOpen("s", 1000), SessionOk, now=100).deadline == 2100
 
 
-def test_renewal_begins_the_ttl_anew_for_many_at_once() -> None:
+def test_one_renewal_restarts_the_ttl_of_many_sessions() -> None:
     store = made(SessionOpen("s", 1000), SessionOpen("t"), now=0)
 
     applied = store.apply(SessionRenew(("s", "gone", "t", "s")), now=700)
@@ -111,7 +111,7 @@ def test_a_session_may_delete_what_it_holds() -> None:
     assert [event.key for event in applied.events] == ["a", "b"]
 
 
-def test_a_key_that_is_held_and_owned_goes_once() -> None:
+def test_a_key_that_is_locked_and_owned_is_deleted_once() -> None:
     store = made(SessionOpen("s"), Lock("a", "s"), Put("a", owner="s"), now=0)
 
     assert done(store, SessionClose("s"), CloseOk, now=0) == CloseOk(("s",), 0, 1)
@@ -170,7 +170,7 @@ def test_bindings_end_every_session_that_has_one() -> None:
     assert done(store, Invalidate(("node:x",)), CloseOk) == CloseOk((), 0, 0)
 
 
-def test_a_key_of_two_sessions_that_end_at_once_changes_once() -> None:
+def test_a_key_of_two_sessions_that_end_together_changes_once() -> None:
     store = made(
         SessionOpen("s", bindings=("n",)),
         SessionOpen("t", bindings=("n",)),
@@ -226,7 +226,7 @@ def test_a_renewed_key_outlives_its_first_deadline() -> None:
     assert done(store, Tick(), TickOk, now=190).keys == 1
 
 
-def test_a_tick_does_a_bounded_part_and_tells_that_there_is_more() -> None:
+def test_a_tick_does_a_bounded_part_and_reports_that_there_is_more() -> None:
     store = made(*(SessionOpen(f"s{number}", 1000) for number in range(3)), now=0)
     made(*(Put(f"k{number}", ttl=1000) for number in range(3)), store=store, now=0)
 
@@ -279,7 +279,7 @@ def test_ended_delays_are_forgotten_in_time() -> None:
     assert not store.state.sessions.delays.table
 
 
-def test_time_goes_on_in_a_transaction_s_index_too() -> None:
+def test_time_continues_in_a_transaction_s_index_too() -> None:
     store = made(Put("a", ttl=10), Txn((), (Touch(("a",)),)), now=100)
 
     assert store.next_deadline == 110

@@ -39,7 +39,7 @@ def paths(refusal: TxnFailed) -> list[tuple[tuple[str | int, ...], str]]:
     return [(error.path, error.code) for error in refusal.errors]
 
 
-def test_results_stand_where_their_operations_do() -> None:
+def test_results_have_the_positions_of_their_operations() -> None:
     store = made(Put("a", b"1"))
 
     result = done(store, Txn((), (Get("a"), Delete("absent"), Put("b"), Get("b"))), TxnOk)
@@ -100,7 +100,7 @@ def test_checks_of_a_branch_that_is_not_taken_do_not_matter() -> None:
 # --- all or nothing
 
 
-def test_every_refusal_is_told_with_its_place() -> None:
+def test_every_refusal_is_reported_with_its_position() -> None:
     store = made(SessionOpen("s"), Put("a"), Lock("held", "s"))
     inner = Txn((Check("absent"),), (), (Put("x"), Delete("a", cas=9)))
 
@@ -290,7 +290,7 @@ def test_nesting_is_bounded_at_any_depth() -> None:
         deep = deep.then[0]  # type: ignore[assignment]
 
 
-def test_a_transaction_that_stands_in_many_places_is_not_walked_through_for_each() -> None:
+def test_a_repeated_nested_transaction_is_not_traversed_for_each_occurrence() -> None:
     few = Txn((), (Get("a"),))
     for _ in range(20):
         few = Txn((), (few, few, few))
@@ -309,7 +309,7 @@ def test_of_operations_and_levels_the_first_level_that_is_too_much_counts() -> N
     assert refused(store, Txn((), (Get("a"), Get("b"), deep)), TooManyOperations).got == 3
 
 
-def test_what_is_no_operation_is_refused_with_its_place() -> None:
+def test_invalid_operation_is_refused_with_its_position() -> None:
     wrong: Any = Noop()
     store = Store()
 

@@ -1,4 +1,4 @@
-"""Commands and results as bytes: both ways, one form for each, and refusal of all else."""
+"""The codec: round trips, one canonical encoding for each value, and rejection of invalid bytes."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def test_fields_that_have_their_defaults_take_no_room() -> None:
     assert data == msgpack.packb([VERSION, 1, None, None, "a", b"b"])
 
 
-def test_the_local_number_of_a_directory_is_not_told() -> None:
+def test_the_local_number_of_a_directory_is_not_reported() -> None:
     one, other = (*PLAIN[:8], 5), (*PLAIN[:8], 6)
 
     assert encode_result(PutOk(one, None, True)) == encode_result(PutOk(other, None, True))
@@ -283,7 +283,7 @@ def deep(kind: int, head: list[object], depth: int) -> bytes:
     ],
     ids=str,
 )  # fmt: skip
-def test_what_is_no_command_is_refused_by_its_reason(data: bytes, reason: str | None) -> None:
+def test_invalid_command_is_refused_with_its_reason(data: bytes, reason: str | None) -> None:
     if reason is None:
         assert decode_command(data)
         return
@@ -324,7 +324,7 @@ def errors_bytes(paths: list[object], refusals: list[object]) -> bytes:
     ],
     ids=str,
 )
-def test_what_is_no_result_is_refused_by_its_reason(data: bytes, reason: str | None) -> None:
+def test_invalid_result_is_refused_with_its_reason(data: bytes, reason: str | None) -> None:
     if reason is None:
         assert decode_result(data) is not None
         return

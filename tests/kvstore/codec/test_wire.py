@@ -148,7 +148,7 @@ def test_fields_that_are_often_there_are_always_written() -> None:
     assert form.write(Fish("nemo")) == ("nemo", None)
 
 
-def test_a_form_can_be_told_how_to_get_the_fields() -> None:
+def test_a_form_accepts_a_custom_field_getter() -> None:
     fields = [Field("name", TEXT), Field("length", INTEGER, 1)]
     form = Form(Fish, fields, get=lambda fish: (fish.name.upper(), fish.length))
 

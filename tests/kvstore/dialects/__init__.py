@@ -1,1 +1,1 @@
-"""Tests of the façades: what each says, without its peer. Beside the peers: tests/interop."""
+"""Tests of the dialects alone. tests/interop compares them with the real servers."""

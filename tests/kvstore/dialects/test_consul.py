@@ -1,4 +1,4 @@
-"""What our Consul says: the rules of its state store and the words of its endpoints."""
+"""The Consul dialect: the rules of Consul's state store and the messages of its endpoints."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_an_absent_key_has_an_index_and_no_entry() -> None:
     assert Consul().kv_get("a") == (1, ())
 
 
-def test_an_entry_tells_its_indexes() -> None:
+def test_an_entry_reports_its_indexes() -> None:
     consul = Consul()
     consul.kv_put("a", b"1", flags=42)
     consul.kv_put("a", b"2", flags=43)
@@ -145,7 +145,7 @@ def test_a_tree_is_a_prefix_not_a_path() -> None:
     assert consul.kv_keys()[1] == ("fo",)
 
 
-def test_keys_are_folded_behind_the_separator() -> None:
+def test_keys_are_folded_after_the_separator() -> None:
     consul = Consul()
     for key in ("foo/bar/baz", "foo/bar/zip", "foo/bar/zip/zam"):
         consul.kv_put(key)
@@ -212,7 +212,7 @@ def test_the_index_of_a_prefix_does_not_fall_when_its_newest_key_goes() -> None:
         ),
     ],
 )
-def test_a_mistake_is_told_in_consuls_words(
+def test_a_mistake_is_reported_in_consuls_message(
     call: Callable[[Consul], object], status: int, words: str
 ) -> None:
     consul = Consul()
@@ -221,7 +221,7 @@ def test_a_mistake_is_told_in_consuls_words(
     assert consul.kv_keys()[1] == ()
 
 
-def test_what_consul_has_no_words_for_is_told_in_the_stores() -> None:
+def test_an_error_unknown_to_consul_keeps_the_stores_message() -> None:
     consul = Consul()
     consul.store.apply(SetQuota("", max_keys=0))
 
@@ -231,7 +231,7 @@ def test_what_consul_has_no_words_for_is_told_in_the_stores() -> None:
     assert words.startswith("kvstore: ")
 
 
-def test_without_a_right_everything_is_denied() -> None:
+def test_without_a_permission_everything_is_denied() -> None:
     consul = Consul()
     watch = consul.wait("a", 1, 0.0)
     consul.store.apply(Configure(attrs.evolve(CONFIG, acl=AclMode.DENY)))
@@ -292,7 +292,7 @@ def test_a_session_that_ends_releases_or_deletes(behavior: str, left: int) -> No
 # --- sessions
 
 
-def test_a_session_tells_what_it_was_made_of() -> None:
+def test_a_session_reports_what_it_was_made_of() -> None:
     consul = Consul()
 
     session = consul.session_create("web-1", name="x", checks=("serfHealth", "db"), ttl=20)
@@ -398,7 +398,7 @@ def test_a_blocking_query_answers_when_its_key_changes() -> None:
     assert consul.poll(wait) == consul.kv_get("a")
 
 
-def test_a_blocking_query_answers_when_its_time_is_over() -> None:
+def test_a_blocking_query_completes_at_its_timeout() -> None:
     consul = Consul()
     consul.kv_put("a/1")
     before = consul.kv_get("a/", recurse=True)
@@ -469,7 +469,7 @@ def test_a_transaction_answers_each_verb() -> None:
     assert consul.kv_keys()[1] == ("cas", "index", "lock", "set")
 
 
-def test_every_operation_that_fails_is_told_and_nothing_is_done() -> None:
+def test_every_operation_that_fails_is_reported_and_nothing_is_done() -> None:
     consul = Consul()
     holder, other = consul.session_create("n"), consul.session_create("n")
     consul.kv_put("a", b"1")
@@ -512,7 +512,7 @@ def test_every_operation_that_fails_is_told_and_nothing_is_done() -> None:
     assert consul.kv_get("", recurse=True) == before
 
 
-def test_what_is_wrong_on_sight_is_told_alone() -> None:
+def test_pre_check_errors_are_reported_alone() -> None:
     consul = Consul()
     first = consul.session_create("n", now=0)
     consul.kv_put("a", acquire=first)
@@ -534,7 +534,7 @@ def test_what_is_wrong_on_sight_is_told_alone() -> None:
     )
 
 
-def test_what_never_can_be_done_is_told_beside_what_fails_now() -> None:
+def test_malformed_operations_are_reported_along_with_failed_ones() -> None:
     consul = Consul()
     verb: Verb = "upsert"  # type: ignore[assignment]
 
@@ -550,7 +550,7 @@ def test_what_never_can_be_done_is_told_beside_what_fails_now() -> None:
     assert consul.kv_keys()[1] == ()
 
 
-def test_a_quota_is_told_in_the_stores_words() -> None:
+def test_a_quota_is_reported_in_the_stores_message() -> None:
     consul = Consul()
     consul.store.apply(SetQuota("", max_keys=0))
 

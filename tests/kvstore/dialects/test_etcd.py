@@ -1,4 +1,4 @@
-"""What our etcd says. Every claim was true of a real one too: tests/interop holds them together."""
+"""The etcd dialect. Every assertion also held for real etcd; tests/interop compares the two."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def test_what_changes_no_key_is_no_revision() -> None:
     assert etcd.revision == 1
 
 
-def test_a_key_that_comes_back_begins_anew() -> None:
+def test_a_recreated_key_starts_again() -> None:
     etcd = Etcd()
     etcd.put(PutRequest(b"a"))
     etcd.delete_range(DeleteRangeRequest(b"a"))
@@ -124,7 +124,7 @@ def test_a_store_with_a_forgotten_past_keeps_its_numbers_in_order() -> None:
     assert second.txn(compare).succeeded
 
 
-def test_a_later_facade_refuses_what_an_earlier_one_compacted() -> None:
+def test_a_later_dialect_refuses_what_an_earlier_one_compacted() -> None:
     first = Etcd()
     for _ in range(4):
         first.put(PutRequest(b"a"))
@@ -170,7 +170,7 @@ def test_keys_are_in_the_order_of_their_bytes() -> None:
     assert keys(etcd) == sorted(every) == every
 
 
-def test_a_key_of_another_writers_alphabet_is_told_in_utf_8() -> None:
+def test_a_key_with_high_code_points_is_returned_as_utf_8() -> None:
     etcd = Etcd()
     etcd.store.apply(Put("日本"))
 
@@ -188,7 +188,7 @@ def test_one_key_is_not_the_keys_that_begin_with_it() -> None:
 # --- range
 
 
-def test_a_range_tells_its_count_whatever_the_limit() -> None:
+def test_a_range_reports_its_count_whatever_the_limit() -> None:
     etcd = Etcd()
     for key in (b"a", b"b", b"c"):
         etcd.put(PutRequest(key))
@@ -206,7 +206,7 @@ def test_a_count_has_no_keys() -> None:
 
 
 @pytest.mark.parametrize("target", ["VERSION", "CREATE", "MOD", "VALUE"])
-def test_a_limit_of_what_is_sorted_tells_that_there_is_more(target: Any) -> None:
+def test_a_limit_of_what_is_sorted_reports_that_there_is_more(target: Any) -> None:
     etcd = Etcd()
     for key in (b"c", b"b", b"a"):
         etcd.put(PutRequest(key, key))
@@ -329,7 +329,7 @@ def test_a_contradiction_is_refused(request_: RequestOp, code: int, message: str
     assert refusal(Etcd(), request_) == (code, f"etcdserver: {message}")
 
 
-def test_what_etcd_has_no_words_for_is_told_in_the_stores() -> None:
+def test_an_error_unknown_to_etcd_keeps_the_stores_message() -> None:
     etcd = Etcd()
     etcd.store.apply(SetQuota("", max_keys=0))
 

@@ -1,4 +1,4 @@
-"""Our etcd on a store that others serve too, and how much it takes."""
+"""The etcd dialect on a store that several servers share, and its size limits."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.kvstore.driving import restored
 # --- several servers of one store
 
 
-def test_a_stale_comparison_fails_whoever_answers() -> None:
+def test_a_stale_comparison_fails_on_every_server() -> None:
     first = Etcd()
     seen = first.put(PutRequest(b"k", b"1")).revision
     for value in (b"2", b"3"):
@@ -39,7 +39,7 @@ def test_a_stale_comparison_fails_whoever_answers() -> None:
         assert not etcd.txn(stale).succeeded
 
 
-def test_a_fresh_comparison_holds_whoever_answers() -> None:
+def test_a_fresh_comparison_holds_on_every_server() -> None:
     first = Etcd()
     first.lease_grant(60, 1)
     seen = first.put(PutRequest(b"k", b"1")).revision

@@ -1,4 +1,4 @@
-"""What watches of our etcd are told."""
+"""The watch responses of the etcd dialect."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def put_event(key: bytes, revision: int) -> WatchEvent:
     return WatchEvent("PUT", KeyValue(key, revision, revision, 1))
 
 
-def test_a_watch_is_told_what_happens_from_now_on() -> None:
+def test_a_watch_reports_new_changes() -> None:
     etcd = Etcd()
     etcd.put(PutRequest(b"a"))
     stream = etcd.watch()
@@ -64,7 +64,7 @@ def test_a_watch_may_begin_in_the_past() -> None:
     )
 
 
-def test_a_past_without_changes_is_told_by_nothing() -> None:
+def test_a_history_without_changes_produces_no_response() -> None:
     etcd = Etcd()
     etcd.put(PutRequest(b"b"))
     stream = etcd.watch()
@@ -102,7 +102,7 @@ def test_a_watch_is_spared_what_it_filters(kind: FilterType, types: list[str]) -
     assert [event.type for event in polled(stream)[-1].events] == types
 
 
-def test_the_changes_of_one_revision_are_told_together() -> None:
+def test_the_changes_of_one_revision_are_reported_together() -> None:
     etcd = Etcd()
     stream = etcd.watch()
     stream.create(WatchCreateRequest(b"a", b"\0"))
@@ -130,7 +130,7 @@ def test_each_revision_has_a_response_of_its_own() -> None:
 
 
 @pytest.mark.slow
-def test_a_long_past_is_told_in_pieces_of_whole_revisions() -> None:
+def test_a_long_past_is_reported_in_pieces_of_whole_revisions() -> None:
     etcd = Etcd()
     pair = TxnRequest(success=(PutRequest(b"a"), PutRequest(b"b")))
     for _ in range(BATCH_REVISIONS + 1):
@@ -182,7 +182,7 @@ def test_a_compaction_by_others_ends_a_watch_that_was_not_polled_or_noted() -> N
     assert [response.revision for response in polled(slow)] == [3, 4]
 
 
-def test_what_a_watch_did_not_fetch_is_told_before_its_end() -> None:
+def test_what_a_watch_did_not_fetch_is_reported_before_its_end() -> None:
     etcd = Etcd()
     stream = etcd.watch()
     watch = stream.create(WatchCreateRequest(b"a"))
@@ -196,7 +196,7 @@ def test_what_a_watch_did_not_fetch_is_told_before_its_end() -> None:
     ]
 
 
-def test_a_quiet_watch_is_told_how_far_it_is_if_it_asked() -> None:
+def test_an_idle_watch_reports_progress_if_requested() -> None:
     etcd = Etcd(progress_interval=5_000)
     etcd.tick(0)
     stream = etcd.watch()
@@ -248,7 +248,7 @@ def test_no_key_is_the_first_one() -> None:
     assert [response.watch_id for response in polled(stream)[2:]] == [one, every, every]
 
 
-def test_who_wants_neither_puts_nor_deletions_is_told_nothing() -> None:
+def test_a_watch_that_filters_puts_and_deletions_gets_no_events() -> None:
     etcd = Etcd()
     stream = etcd.watch()
     stream.create(WatchCreateRequest(b"a", filters=("NOPUT", "NODELETE")))
@@ -260,7 +260,7 @@ def test_who_wants_neither_puts_nor_deletions_is_told_nothing() -> None:
 
 
 @pytest.mark.slow
-def test_a_large_transaction_is_told_as_one_response() -> None:
+def test_a_large_transaction_is_reported_as_one_response() -> None:
     etcd = Etcd()
     stream = etcd.watch()
     stream.create(WatchCreateRequest(b"a", b"\0"))
@@ -299,7 +299,7 @@ def test_a_watch_whose_past_is_compacted_ends() -> None:
     assert polled(stream) == []
 
 
-def test_a_deletion_at_the_compacted_revision_is_told() -> None:
+def test_a_deletion_at_the_compacted_revision_is_reported() -> None:
     """etcd issue 18089: version 3.4 loses it."""
     etcd = Etcd()
     etcd.put(PutRequest(b"a"))
@@ -313,7 +313,7 @@ def test_a_deletion_at_the_compacted_revision_is_told() -> None:
     assert event == WatchEvent("DELETE", KeyValue(b"a", mod_revision=3))
 
 
-def test_a_cancelled_watch_is_told_so_and_nothing_more() -> None:
+def test_a_cancelled_watch_gets_only_a_confirmation() -> None:
     etcd = Etcd()
     stream = etcd.watch()
     watch = stream.create(WatchCreateRequest(b"a"))
@@ -356,7 +356,7 @@ def test_watches_are_numbered_from_0_where_a_number_is_free() -> None:
     assert stream.create(WatchCreateRequest(b"a")) == 3
 
 
-def test_progress_comes_behind_all_that_happened_before() -> None:
+def test_progress_follows_all_earlier_events() -> None:
     etcd = Etcd()
     stream = etcd.watch()
     watch = stream.create(WatchCreateRequest(b"a"))
@@ -393,7 +393,7 @@ def test_only_the_streams_that_watch_a_changed_key_have_something_to_report() ->
     assert etcd.watched() == ()
 
 
-def test_watches_go_on_with_another_copy_of_the_store_and_miss_nothing() -> None:
+def test_watches_continue_with_another_copy_of_the_store_and_miss_nothing() -> None:
     etcd = Etcd()
     stream = etcd.watch()
     stream.create(WatchCreateRequest(b"a"))
@@ -428,7 +428,7 @@ def test_a_quiet_watch_reports_progress_by_the_servers_own_clock() -> None:
     assert polled(stream) == []
 
 
-def test_who_may_no_longer_read_is_not_told_what_happened_before_the_end() -> None:
+def test_a_watch_that_lost_read_permission_drops_its_pending_events() -> None:
     etcd = Etcd()
     stream = etcd.watch()
     watch = stream.create(WatchCreateRequest(b"a"))

@@ -1,4 +1,4 @@
-"""Logs that façades of an earlier release began, replayed as the manual says: all is as it was."""
+"""Logs from an earlier release's dialects give the same state when replayed as documented."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""ZooKeeper over the store, without a server: nodes, transactions, sessions, and how it keeps.
+"""The ZooKeeper dialect, without a server: nodes, transactions, sessions and storage.
 
-That the answers are those of a real ZooKeeper, tests/interop/test_zookeeper_differential.py holds.
+tests/interop/test_zookeeper_differential.py compares the responses with a real ZooKeeper's.
 """
 
 from __future__ import annotations
@@ -201,7 +201,7 @@ def test_reading_what_is_not_there(session: Session) -> None:
             read_path("/a/")
 
 
-def test_any_character_that_is_no_mark_of_ours_may_stand_in_a_name(session: Session) -> None:
+def test_a_name_may_contain_any_unreserved_character(session: Session) -> None:
     names = ("...", ".a", "a.", " ", "é", "\uffef", "expiring")
     for name in names:
         session.create(f"/{name}", name.encode())
@@ -211,7 +211,7 @@ def test_any_character_that_is_no_mark_of_ours_may_stand_in_a_name(session: Sess
         assert session.get(f"/{name}")[0] == name.encode()
 
 
-def test_several_nodes_are_read_at_once_each_with_an_answer_of_its_own(session: Session) -> None:
+def test_multi_read_returns_one_result_for_each_node(session: Session) -> None:
     session.create("/a", b"1")
     session.create("/a/b")
 
@@ -229,7 +229,7 @@ def test_several_nodes_are_read_at_once_each_with_an_answer_of_its_own(session: 
         session.multi_read([GetDataRequest("/a"), GetDataRequest("/a/")])
 
 
-def test_the_number_of_all_children_is_that_of_every_depth(session: Session) -> None:
+def test_all_children_are_counted_at_every_depth(session: Session) -> None:
     for path in ("/a", "/a/b", "/a/b/c", "/a/d", "/ab"):
         session.create(path)
     session.create("/a/e", mode=CreateMode.CONTAINER)
@@ -255,9 +255,7 @@ def test_a_session_has_its_ephemerals_by_what_their_paths_begin_with(zookeeper: 
         session.get_ephemerals("/a/")
 
 
-def test_nobody_is_behind_so_that_sync_has_nothing_to_do(
-    zookeeper: Zookeeper, session: Session
-) -> None:
+def test_sync_does_nothing_because_no_server_lags(zookeeper: Zookeeper, session: Session) -> None:
     before = zookeeper.store.applied_index
 
     assert session.sync("/no/such/node") == "/no/such/node"
@@ -296,7 +294,7 @@ def test_requests_of_a_transaction_see_those_before_and_share_a_zxid(
     assert session.get_children("/a")[0] == ()
 
 
-def test_a_transaction_that_is_refused_tells_why_of_each(session: Session) -> None:
+def test_a_failed_transaction_has_an_error_for_each_request(session: Session) -> None:
     results = session.multi(
         (CreateRequest("/a"), DeleteRequest("/b"), CreateRequest("/a"), CreateRequest("/c"))
     )
@@ -354,7 +352,7 @@ def test_a_node_created_and_deleted_in_a_transaction_leaves_its_count(session: S
 # --- sessions
 
 
-def test_an_ephemeral_tells_its_owner_and_ends_with_it(zookeeper: Zookeeper) -> None:
+def test_an_ephemeral_reports_its_owner_and_ends_with_it(zookeeper: Zookeeper) -> None:
     one, other = zookeeper.open_session(), zookeeper.open_session()
     one.create("/a")
     one.create("/a/e", mode=CreateMode.EPHEMERAL)
@@ -463,7 +461,7 @@ def test_time_never_goes_back(session: Session) -> None:
     assert session.set("/a", b"").mtime == 10
 
 
-def test_versions_and_times_beyond_what_is_kept_stand_still(
+def test_versions_and_times_saturate_at_their_limits(
     zookeeper: Zookeeper, session: Session
 ) -> None:
     session.create("/a", now=2**45)
@@ -479,7 +477,7 @@ def test_versions_and_times_beyond_what_is_kept_stand_still(
 # --- the store below
 
 
-def test_data_stands_in_the_store_as_it_is(zookeeper: Zookeeper, session: Session) -> None:
+def test_node_data_is_stored_unchanged(zookeeper: Zookeeper, session: Session) -> None:
     session.create("/a", b"plain")
 
     entry = zookeeper.store.get("/a")
@@ -548,7 +546,7 @@ def test_stamps_outlive_the_history(zookeeper: Zookeeper, session: Session) -> N
     assert [stat_of(session, path) for path in ("/a", "/leaf")] == before
 
 
-def test_a_store_with_less_room_says_so() -> None:
+def test_a_store_with_lower_limits_reports_an_error() -> None:
     zookeeper = Zookeeper(Store(attrs.evolve(CONFIG, operations_max=8, value_size_max=99)))
     session = zookeeper.open_session()
     session.create("/a")
@@ -562,7 +560,7 @@ def test_a_store_with_less_room_says_so() -> None:
     assert session.get("/a")[0] == b""
 
 
-def test_quotas_of_the_store_are_told_in_zookeepers_words(
+def test_quotas_of_the_store_are_reported_in_zookeepers_message(
     zookeeper: Zookeeper, session: Session
 ) -> None:
     session.create("/a")
@@ -585,7 +583,7 @@ def test_a_store_made_for_others_serves_too() -> None:
     assert session.get_children("/")[0] == ("a",)
 
 
-def test_who_may_not_do_one_request_does_none_of_them(
+def test_one_denied_request_fails_the_whole_transaction(
     zookeeper: Zookeeper, session: Session
 ) -> None:
     def permit(request: Request) -> None:

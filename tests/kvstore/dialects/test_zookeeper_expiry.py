@@ -1,4 +1,4 @@
-"""When containers, and nodes with a time to live, are deleted, and who finds them."""
+"""The expiry of containers and TTL nodes."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def session(zookeeper: Zookeeper) -> Session:
     return zookeeper.open_session()
 
 
-def test_a_container_goes_once_it_had_children_and_has_none(
+def test_a_container_is_deleted_after_its_last_child(
     zookeeper: Zookeeper, session: Session
 ) -> None:
     for path in ("/unused", "/used", "/full"):
@@ -131,9 +131,7 @@ def test_a_tick_deletes_what_a_new_server_of_the_same_store_would(seed: int) -> 
             assert zookeeper.store.digest() == anew.store.digest()
 
 
-def test_who_has_to_tick_is_told_when_something_may_be_due(
-    zookeeper: Zookeeper, session: Session
-) -> None:
+def test_expiry_reports_when_a_node_may_be_due(zookeeper: Zookeeper, session: Session) -> None:
     assert not zookeeper.expiry.may_be_due(0)
     session.create("/a", mode=CreateMode.PERSISTENT_WITH_TTL, ttl=1000, now=0)
     assert not zookeeper.expiry.may_be_due(1000)

@@ -1,4 +1,4 @@
-"""Quotas, and the figures that they are held against."""
+"""Quotas, and the usage counts that they limit."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def errors(zookeeper: Zookeeper, *requests: Request) -> list[Code]:
     return [each.code for each in results if isinstance(each, ErrorResult)]
 
 
-def test_figures_are_those_of_the_nodes_after_any_changes() -> None:
+def test_usage_matches_the_nodes_after_any_changes() -> None:
     rng = random.Random(7)
     zookeeper = Zookeeper()
     paths = ["/a", "/a/b", "/a/b/c", "/ab", "/a/d"]
@@ -102,7 +102,7 @@ def test_a_transaction_is_judged_by_all_that_it_adds(zookeeper: Zookeeper) -> No
     assert errors(zookeeper, *more) == [Code.OK, Code.QUOTA_EXCEEDED]
 
 
-def test_what_is_no_limit_does_not_limit(zookeeper: Zookeeper) -> None:
+def test_an_invalid_limit_is_ignored(zookeeper: Zookeeper) -> None:
     for text in (
         b"",
         b"\xff",
@@ -125,7 +125,7 @@ def test_what_only_checks_a_node_counts_for_no_quota(zookeeper: Zookeeper) -> No
     assert errors(zookeeper, CreateRequest("/elsewhere")) == []
 
 
-def test_figures_are_counted_anew_after_changes_that_nobody_noted(zookeeper: Zookeeper) -> None:
+def test_usage_is_recounted_after_unrecorded_changes(zookeeper: Zookeeper) -> None:
     session = zookeeper.open_session()
     before = zookeeper.usage.of("/a")
     other = Zookeeper(zookeeper.store).open_session()  # another server on the same store

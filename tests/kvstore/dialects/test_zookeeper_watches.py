@@ -49,7 +49,7 @@ def told(session: Session) -> Told:
     return [(short[event.type], event.path) for event in iter(session.poll, None)]
 
 
-def test_a_watch_of_data_is_told_one_change(session: Session, writer: Session) -> None:
+def test_a_data_watch_fires_once(session: Session, writer: Session) -> None:
     writer.create("/a")
     session.get("/a", watch=True)
     writer.create("/a/b")
@@ -68,7 +68,9 @@ def test_a_watch_may_wait_for_a_node_to_be_created(session: Session, writer: Ses
     assert told(writer) == []
 
 
-def test_a_watch_of_children_is_told_of_one_more_or_less(session: Session, writer: Session) -> None:
+def test_a_child_watch_fires_when_a_child_is_added_or_removed(
+    session: Session, writer: Session
+) -> None:
     writer.create("/a")
     session.get_children("/a", watch=True)
     session.get_children("/", watch=True)
@@ -80,7 +82,7 @@ def test_a_watch_of_children_is_told_of_one_more_or_less(session: Session, write
     assert told(session) == [("children", "/a"), ("children", "/")]
 
 
-def test_a_session_is_told_a_deletion_once(session: Session, writer: Session) -> None:
+def test_a_session_is_notified_of_a_deletion_once(session: Session, writer: Session) -> None:
     writer.create("/a")
     session.get("/a", watch=True)
     session.get_children("/a", watch=True)
@@ -102,7 +104,7 @@ def test_reading_what_is_not_there_leaves_no_watch(session: Session, writer: Ses
     assert told(session) == []
 
 
-def test_a_persistent_watch_is_told_of_a_node_and_its_children_for_ever(
+def test_a_persistent_watch_keeps_firing_for_a_node_and_its_children(
     session: Session, writer: Session
 ) -> None:
     session.add_watch("/a", PERSISTENT)
@@ -123,7 +125,7 @@ def test_a_persistent_watch_is_told_of_a_node_and_its_children_for_ever(
         ]
 
 
-def test_a_recursive_watch_is_told_of_all_below_but_no_lists(
+def test_a_recursive_watch_covers_all_descendants_but_not_child_lists(
     session: Session, writer: Session
 ) -> None:
     session.add_watch("/a", RECURSIVE)
@@ -162,7 +164,7 @@ def test_a_recursive_watch_is_found_however_many_there_are(
     assert told(session) == [("created", "/a/b/c"), ("data", "/a"), ("deleted", "/a/b/c")]
 
 
-def test_a_later_watch_of_a_path_changes_how_it_goes_on(session: Session, writer: Session) -> None:
+def test_a_later_watch_of_a_path_replaces_the_mode(session: Session, writer: Session) -> None:
     writer.create("/a")
     session.add_watch("/a", PERSISTENT)
     session.get("/a", watch=True)
@@ -174,7 +176,7 @@ def test_a_later_watch_of_a_path_changes_how_it_goes_on(session: Session, writer
     assert told(session) == [("data", "/a"), ("children", "/a"), ("children", "/a")]
 
 
-def test_a_recursive_watch_ends_that_of_the_children_of_its_path(
+def test_a_recursive_watch_ends_the_child_watch_of_its_path(
     session: Session, writer: Session
 ) -> None:
     session.get_children("/", watch=True)
@@ -212,7 +214,9 @@ def test_watches_are_removed_by_kind(
     assert refused.value.code == -121
 
 
-def test_every_request_of_a_transaction_is_told_in_order(session: Session, writer: Session) -> None:
+def test_every_request_of_a_transaction_is_reported_in_order(
+    session: Session, writer: Session
+) -> None:
     session.add_watch("/", RECURSIVE)
     session.get_children("/", watch=True)
     writer.multi(
@@ -234,7 +238,7 @@ def test_every_request_of_a_transaction_is_told_in_order(session: Session, write
     ]
 
 
-def test_who_watches_is_told_of_the_end_of_others(zookeeper: Zookeeper, session: Session) -> None:
+def test_a_watch_fires_when_another_session_ends(zookeeper: Zookeeper, session: Session) -> None:
     ending = zookeeper.open_session(4_000, now=0)
     for name in ("b", "a"):
         ending.create(f"/{name}", mode=CreateMode.EPHEMERAL)
@@ -251,7 +255,7 @@ def test_who_watches_is_told_of_the_end_of_others(zookeeper: Zookeeper, session:
     assert told(ending) == []
 
 
-def test_what_others_did_to_the_store_is_told_by_its_net_effect(
+def test_what_others_did_to_the_store_is_reported_by_its_net_effect(
     zookeeper: Zookeeper, session: Session, writer: Session
 ) -> None:
     writer.create("/a")
@@ -279,7 +283,7 @@ def test_what_others_did_to_the_store_is_told_by_its_net_effect(
     ]
 
 
-def test_a_server_can_say_who_watches_what_and_for_whom_events_wait(
+def test_watches_and_pending_events_can_be_listed_by_session(
     zookeeper: Zookeeper, session: Session, writer: Session
 ) -> None:
     writer.create("/a")

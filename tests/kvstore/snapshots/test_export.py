@@ -1,4 +1,4 @@
-"""Snapshots of a store: taken while it goes on, restored, refused, and brought forward."""
+"""Snapshots of a store: taken during writes, restored, rejected, and applied incrementally."""
 
 from __future__ import annotations
 
@@ -150,7 +150,7 @@ def test_an_empty_store_has_a_snapshot() -> None:
 
 @pytest.mark.slow
 @given(kv.logs(min_size=10, access=True), st.data())
-def test_a_copy_goes_on_as_the_original_does(log: list[LogEntry], data: st.DataObject) -> None:
+def test_a_copy_continues_like_its_source(log: list[LogEntry], data: st.DataObject) -> None:
     at = data.draw(st.integers(0, len(log)))
     store = replay(Store(), log[:at])
 
@@ -173,7 +173,7 @@ def test_the_bytes_of_this_version_never_change(rewrite: bool) -> None:
 
 
 @pytest.mark.parametrize("version", ["1.0", "1.1"])
-def test_a_file_of_every_version_is_read_for_ever(version: str) -> None:
+def test_a_file_of_every_version_is_read_forever(version: str) -> None:
     store = restored((GOLDEN / f"snapshot-store-{version}.bin").read_bytes())
 
     assert store.digest() == busy_store().digest()
@@ -191,7 +191,7 @@ def verified(stream: bytes) -> Store:
 
 @pytest.mark.slow
 @given(kv.logs(min_size=10, access=True))
-def test_the_footer_tells_the_digest_of_the_store(log: list[LogEntry]) -> None:
+def test_the_footer_reports_the_digest_of_the_store(log: list[LogEntry]) -> None:
     store = replay(Store(Config(history_changes=5)), log)
     stream = taken(store)
 
@@ -263,7 +263,7 @@ def test_a_large_snapshot_is_of_the_moment_it_was_begun(seed: int) -> None:
     store.check_invariants()
 
 
-def test_several_snapshots_may_be_under_way(seed: int) -> None:
+def test_several_snapshots_may_be_in_progress(seed: int) -> None:
     random = Random(seed)
     store = Store(Config(history_changes=100))
     wholes, writers = [], []
@@ -317,7 +317,7 @@ def test_deadlines_of_many_keys_are_found_by_walking_the_keys(
     assert taken(restored(whole)) == whole
 
 
-def test_an_answer_never_depends_on_a_snapshot_under_way() -> None:
+def test_an_answer_never_depends_on_a_snapshot_in_progress() -> None:
     with_one, without = busy_store(), busy_store()
     writer = SnapshotWriter(with_one.view())
 
@@ -417,7 +417,7 @@ def test_an_increment_brings_a_copy_forward(log: list[LogEntry], data: st.DataOb
     assert taken(copy) == taken(store)
 
 
-def test_an_increment_tells_what_is_new_and_no_more() -> None:
+def test_an_increment_reports_what_is_new_and_no_more() -> None:
     store = Store()
     for i in range(2000):
         store.apply(Put(f"key{i}", bytes(100)))
@@ -433,7 +433,7 @@ def test_an_increment_tells_what_is_new_and_no_more() -> None:
     assert copy.changes_since(2000) == store.changes_since(2000)
 
 
-def test_an_increment_may_tell_nothing() -> None:
+def test_an_increment_may_be_empty() -> None:
     store = busy_store()
     base = restored(taken(store))
 

@@ -65,7 +65,7 @@ def test_what_is_written_is_read_in_pieces_of_any_size(
     assert read(stream, piece) == [*frames, (FOOTER, b"end")]
 
 
-def test_the_layout_is_as_told() -> None:
+def test_the_layout_is_as_documented() -> None:
     """Magic; tag, flags, length, payload, chained checksum; the footer with the hash of all."""
     frame = b"\x02\x00" + pack(">I", 4) + b"rows"
     checksum = zlib.crc32(frame, zlib.crc32(MAGIC))
@@ -115,7 +115,7 @@ def test_each_frame_comes_as_soon_as_it_is_whole() -> None:
     assert reader.ended
 
 
-def test_who_stops_in_the_middle_of_a_piece_goes_on_with_the_next() -> None:
+def test_a_reader_that_stops_within_a_piece_resumes_with_the_next_frame() -> None:
     stream = written(FRAMES)
     reader = FrameReader()
 
@@ -148,7 +148,7 @@ def test_every_truncation_is_found() -> None:
             read(stream[:size])
 
 
-def test_bytes_behind_the_end_are_found() -> None:
+def test_bytes_after_the_end_are_found() -> None:
     stream = written(FRAMES)
     reader = FrameReader()
     list(reader.feed(stream))
@@ -222,7 +222,7 @@ def forged(*frames: tuple[int, int, bytes], magic: bytes = MAGIC) -> bytes:
         (forged((FOOTER, 0, sha256(MAGIC).digest())), None),
     ],
 )
-def test_what_is_no_stream_is_refused_by_its_reason(stream: bytes, reason: str | None) -> None:
+def test_invalid_stream_is_refused_with_its_reason(stream: bytes, reason: str | None) -> None:
     if reason is None:
         assert read(stream) == [(FOOTER, b"")]
         return

@@ -1,4 +1,4 @@
-"""Entries by the thousand: what reading rows one by one gives, and refuses."""
+"""Bulk validation of entries accepts and rejects the same rows as validation row by row."""
 
 from __future__ import annotations
 
@@ -128,13 +128,13 @@ def test_many_rows_of_one_directory_are_looked_at_together(
         ([row("a", lock_and_ttl=(1, "s1", 0, "", None))], "the lock of an entry contradicts"),
     ],
 )  # fmt: skip
-def test_what_is_no_entry_is_refused_wherever_it_is(bad: list[Any], reason: str) -> None:
+def test_invalid_entry_is_refused_wherever_it_is(bad: list[Any], reason: str) -> None:
     for rows in (bad, [*bad, row("\U0010ffff")], [row("A"), *bad]):
         with pytest.raises(ImportRefused, match=reason):
             entries().add(rows)
 
 
-def test_the_order_of_keys_goes_on_from_batch_to_batch() -> None:
+def test_the_order_of_keys_continues_from_batch_to_batch() -> None:
     whole = entries()
     whole.add([row("a"), row("b")])
 

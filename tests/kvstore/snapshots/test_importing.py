@@ -138,7 +138,7 @@ def changes_first(_: Header, rows: Rows) -> None:
 # --- everything
 
 
-def test_a_store_of_every_section_is_told_and_made() -> None:
+def test_a_store_with_every_section_is_exported_and_imported() -> None:
     store = busy_store()
 
     header, rows = told(store)
@@ -286,7 +286,7 @@ BROKEN: list[tuple[str, Edit]] = [
 
 
 @pytest.mark.parametrize(("reason", "edit"), BROKEN)
-def test_what_is_no_state_is_refused(reason: str, edit: Edit) -> None:
+def test_invalid_state_is_refused(reason: str, edit: Edit) -> None:
     header, rows = told(busy_store())
     edit(header, rows)
 
@@ -396,7 +396,7 @@ BROKEN_ON: list[tuple[str, Edit]] = [
 
 
 @pytest.mark.parametrize(("reason", "edit"), BROKEN_ON)
-def test_what_does_not_go_on_is_refused_and_changes_nothing(reason: str, edit: Edit) -> None:
+def test_an_invalid_continuation_is_refused_and_changes_nothing(reason: str, edit: Edit) -> None:
     store, base, since = pair()
     header, rows = told(store, since)
     edit(header, rows)

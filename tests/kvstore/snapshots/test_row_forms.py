@@ -51,7 +51,7 @@ SESSION = ("s", None, "release", 0, b"", "", b"", 4, None)
         ("sessions", pack((*SESSION[:6], b"\xc1", 4)), "malformed"),
     ],
 )
-def test_what_is_no_row_is_refused_by_its_reason(section: str, payload: bytes, reason: str) -> None:
+def test_invalid_row_is_refused_with_its_reason(section: str, payload: bytes, reason: str) -> None:
     with pytest.raises(DecodeError, match=reason):
         decode_rows(section, payload)
 

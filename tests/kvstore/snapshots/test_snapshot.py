@@ -142,7 +142,7 @@ def test_a_store_without_rows_has_a_snapshot() -> None:
     assert read(written(View({}, {}))).rows == {}
 
 
-def test_an_increment_tells_from_where_it_goes_on() -> None:
+def test_an_increment_records_its_base_index() -> None:
     view = View(ROWS)
 
     found = read(written(view, since=7))
@@ -164,7 +164,7 @@ def test_bytes_depend_on_rows_alone_and_not_on_batches() -> None:
     assert written(View(rows, header)) in streams
 
 
-def test_the_layout_is_as_told() -> None:
+def test_the_layout_is_as_documented() -> None:
     frames = list(FrameReader().feed(written(View({"quotas": ROWS["quotas"]}, {"a": 1}))))
 
     assert [tag for tag, _ in frames] == [HEADER, SECTIONS["quotas"], FOOTER]
@@ -227,7 +227,7 @@ def test_another_major_version_is_refused_as_such(major: int) -> None:
 # --- the digest
 
 
-def test_the_footer_tells_the_digest_of_the_rows_and_the_header() -> None:
+def test_the_footer_reports_the_digest_of_the_rows_and_the_header() -> None:
     reader = SnapshotReader(Collected)
     reader.feed(written(View(ROWS)))
 
@@ -236,7 +236,7 @@ def test_the_footer_tells_the_digest_of_the_rows_and_the_header() -> None:
     assert reader.digest == total(*rows, header_hash(HEAD))
 
 
-def test_there_is_no_digest_where_none_is_told() -> None:
+def test_the_digest_is_none_if_the_footer_has_none() -> None:
     older = (GOLDEN / "snapshot-rows-1.0.bin").read_bytes()
 
     for stream in (older, older[:-1], written(View(ROWS))[:-1], written(View(ROWS), since=5)):
@@ -246,7 +246,7 @@ def test_there_is_no_digest_where_none_is_told() -> None:
     assert reader.finish().digest is None
 
 
-def test_who_makes_the_store_is_told_the_digest_only_if_it_shall_be_verified() -> None:
+def test_the_importer_receives_the_digest_only_when_verifying() -> None:
     stream = written(View(ROWS))
 
     careless, careful = (SnapshotReader(Collected, verify=verify) for verify in (False, True))
@@ -277,7 +277,7 @@ def test_pieces_are_neither_small_nor_large() -> None:
     assert len(pieces[-1]) < PIECE_SIZE
 
 
-def test_nobody_waits_long_for_a_piece_where_there_is_little_to_tell() -> None:
+def test_a_piece_takes_bounded_work_even_when_rows_are_sparse() -> None:
     class Idle(View):
         looked_at = 0
 
@@ -331,7 +331,7 @@ def test_a_view_is_closed_with_its_writer(after: int) -> None:
         next(writer)
 
 
-def test_a_view_that_cannot_tell_is_closed_before_anything_is_written() -> None:
+def test_a_view_that_cannot_export_is_closed_before_anything_is_written() -> None:
     view = View(ROWS)
 
     with pytest.raises(ValueError, match="since is -1"):
@@ -340,7 +340,7 @@ def test_a_view_that_cannot_tell_is_closed_before_anything_is_written() -> None:
     assert view.closed
 
 
-def test_what_is_no_view_or_no_index_is_a_mistake() -> None:
+def test_an_invalid_view_or_index_raises() -> None:
     wrong: Any = object()
 
     with pytest.raises(TypeError, match="object is not a view"):
@@ -455,7 +455,7 @@ SESSION = ("s1", None, "release", 0, b"", "", b"", 4, None)
          "bad-field: a session's bindings and meta are lists"),
     ],
 )  # fmt: skip
-def test_what_is_no_snapshot_is_refused_by_its_reason(stream: bytes, error: str | None) -> None:
+def test_invalid_snapshot_is_refused_with_its_reason(stream: bytes, error: str | None) -> None:
     if error is None:
         assert read(stream)
         return
@@ -496,7 +496,7 @@ def test_a_reader_knows_when_all_has_come() -> None:
 
 
 @pytest.mark.parametrize("piece", ["text", None, bytearray(b"x"), 5])
-def test_what_is_no_bytes_is_a_mistake_and_no_damage(piece: Any) -> None:
+def test_a_piece_that_is_not_bytes_raises_and_leaves_the_reader_usable(piece: Any) -> None:
     stream = written(View(ROWS))
     reader = SnapshotReader(Collected)
     reader.feed(stream[:50])

@@ -60,7 +60,7 @@ def test_the_directory_that_holds_a_range() -> None:
     assert directories.enclosing("a", "b/c") == ""
 
 
-def test_what_texts_begin_with_alike() -> None:
+def test_the_common_prefix_of_strings() -> None:
     assert common_prefix("abc", "abd") == "ab"
     assert common_prefix("ab", "abd") == "ab"
     assert common_prefix("x", "y") == ""
@@ -79,7 +79,7 @@ def test_a_directory_is_forgotten_when_its_last_change_is_and_nothing_is_below()
     assert len(directories) == 0
 
 
-def test_numbers_are_given_anew_and_that_is_told() -> None:
+def test_numbers_are_reused_and_the_reuse_is_counted() -> None:
     directories = Directories("/")
     first = directories.number("a/x")
     directories.release("a/", 0)
@@ -108,7 +108,7 @@ def test_a_view_keeps_revisions_as_they_were() -> None:
     assert len(saved) == 2
 
 
-def test_told_directories_fit_keys_or_do_not() -> None:
+def test_reported_directories_fit_keys_or_do_not() -> None:
     directories = Directories("/")
     number = directories.number("a/b/c")
     directories.assign("a/", 9)

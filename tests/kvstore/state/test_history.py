@@ -1,4 +1,4 @@
-"""The history: what is kept, what is forgotten, and what is freed when."""
+"""The history: which changes are kept, compacted and freed, and when."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_the_past_of_a_key_is_walked_back() -> None:
     assert made.trace(None, -1, 5) == (None, -1)
 
 
-def test_a_floor_forgets_and_tells_how_much() -> None:
+def test_a_floor_forgets_and_reports_how_much() -> None:
     made = history(10)
 
     assert made.raise_floor(4) == 4

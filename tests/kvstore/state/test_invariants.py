@@ -1,4 +1,4 @@
-"""What holds between the parts of a state: whatever is broken is found."""
+"""The invariant check detects each kind of inconsistency in a state."""
 
 from __future__ import annotations
 

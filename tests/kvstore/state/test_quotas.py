@@ -83,7 +83,7 @@ def test_what_makes_a_full_subtree_smaller_is_possible() -> None:
     made(Put("a/1", b"1234"), Put("a/2", b"12"), Delete("a/1"), store=store)
 
 
-def test_a_quota_below_what_is_there_is_refused_and_tells_how_much_that_is() -> None:
+def test_a_quota_below_what_is_there_is_refused_and_reports_how_much_that_is() -> None:
     store = made(Put("a/1", b"12345"), Put("a/2"))
 
     refusal = refused(store, SetQuota("a/", max_keys=5, max_bytes=10), OverAlready)

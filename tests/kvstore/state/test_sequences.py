@@ -92,7 +92,7 @@ def test_names_do_not_come_again_after_a_restore_and_a_compaction() -> None:
     assert name(copy, "q/") == name(store, "q/") not in given
 
 
-def test_deleting_a_part_of_a_directory_does_not_begin_anew() -> None:
+def test_deleting_part_of_a_directory_does_not_reset_its_counter() -> None:
     store = Store()
     for _ in range(3):
         name(store, "q/")
@@ -158,7 +158,7 @@ def test_the_stem_may_be_empty() -> None:
     assert name(Store(), "", 1) == "0"
 
 
-def test_numbers_that_are_put_are_told_and_zero_forgets() -> None:
+def test_counters_can_be_set_and_zero_removes_one() -> None:
     sequences = Sequences()
 
     sequences.put("a/", 0)

@@ -1,4 +1,4 @@
-"""Sessions: what hangs on each, and what is left when it is gone."""
+"""Sessions: the keys and bindings of each, and the cleanup when it ends."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_sessions_are_found_by_what_they_are_bound_to() -> None:
     assert sessions.bound(["absent"]) == []
 
 
-def test_a_key_hangs_on_its_holder_and_on_its_owner() -> None:
+def test_a_key_depends_on_its_holder_and_its_owner() -> None:
     sessions = Sessions()
 
     sessions.bind("b", None, HELD)
@@ -52,7 +52,7 @@ def test_a_key_hangs_on_its_holder_and_on_its_owner() -> None:
     assert sessions.parties() == {"holder"}
 
 
-def test_what_each_session_would_gain_is_told_before() -> None:
+def test_what_each_session_would_gain_is_reported_before() -> None:
     moves = [(None, HELD), (OWNED, HELD), (BOTH, None), (HELD, HELD)]
 
     assert Sessions().gains(moves) == {"holder": 2, "owner": -2}

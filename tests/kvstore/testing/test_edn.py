@@ -44,7 +44,7 @@ def test_what_a_register_holds_is_read_and_the_rest_is_other(
         ("#tag", 4, "the text ends too early"),
     ],
 )
-def test_what_is_no_edn_is_refused_with_its_place(text: str, place: int, reason: str) -> None:
+def test_invalid_edn_is_refused_with_its_position(text: str, place: int, reason: str) -> None:
     with pytest.raises(EdnError) as caught:
         read_values(text)
 

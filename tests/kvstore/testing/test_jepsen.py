@@ -164,7 +164,7 @@ def test_key_value_logs_of_porcupine_are_read() -> None:
     assert check(Registers(""), read_jepsen_log(log % "")).verdict is Verdict.ILLEGAL
 
 
-def test_maelstroms_compare_and_set_tells_why_it_failed() -> None:
+def test_maelstroms_compare_and_set_reports_why_it_failed() -> None:
     log = """\
 {:type :invoke, :f :cas, :value [4 [1 2]], :process 0}
 {:type :fail, :f :cas, :value [4 [1 2]], :process 0, :error [:precondition-failed "it is 3"]}
@@ -199,9 +199,7 @@ def test_maelstroms_compare_and_set_tells_why_it_failed() -> None:
         (EDN.replace(":f :read", ":f :txn"), 4, "registers have no operation :txn"),
     ],
 )  # fmt: skip
-def test_what_is_no_history_is_refused_with_line_and_reason(
-    text: str, line: int, reason: str
-) -> None:
+def test_invalid_history_is_refused_with_line_and_reason(text: str, line: int, reason: str) -> None:
     with pytest.raises(LogError) as caught:
         read_jepsen_log(text)
 
@@ -223,7 +221,7 @@ def test_a_file_that_cannot_be_unpacked_is_refused() -> None:
         "   ",
     ],
 )
-def test_whatever_stands_before_the_process_is_skipped(prefix: str) -> None:
+def test_whatever_precedes_the_process_is_skipped(prefix: str) -> None:
     log = f"{prefix}7 :invoke :write 3\n{prefix}7\t:ok\t:write\t3\n"
 
     assert fields(log) == [(7, Write(3), 1, 2, None)]
@@ -252,7 +250,7 @@ def test_a_register_holds_numbers_words_and_texts(text: str, value: object) -> N
     assert fields(f"0 :invoke :write {text}")[0][1] == Write(value)
 
 
-def test_registers_of_several_keys_are_told_apart() -> None:
+def test_registers_of_several_keys_are_distinguished() -> None:
     log = """\
         0 :invoke :write [7 3]
         1 :invoke :read [7 nil]
@@ -297,7 +295,7 @@ def test_the_answer_to_a_write_need_not_be_a_value() -> None:
     assert fields("0 :invoke :write 1\n0 :ok :write {:version 5}") == [(0, Write(1), 1, 2, None)]
 
 
-def test_a_process_may_go_on_after_any_end_of_its_operation() -> None:
+def test_a_process_may_continue_after_any_end_of_its_operation() -> None:
     log = "".join(f"0 :invoke :write 1\n0 :{end} :write 1\n" for end in ("ok", "fail", "info"))
 
     assert [each[2:4] for each in fields(log)] == [(1, 2), (5, None)]

@@ -317,7 +317,7 @@ def test_a_check_stops_at_the_first_violation() -> None:
 
 
 @pytest.mark.slow
-def test_a_check_goes_on_after_a_violation_if_told_to() -> None:
+def test_a_check_continues_after_a_violation_with_find_all() -> None:
     report = check(Registers(), a_lie_between_hard_keys(), steps=50_000, find_all=True)
 
     assert report.steps >= 50_000
@@ -331,7 +331,7 @@ def test_a_part_of_which_nothing_returned_is_legal() -> None:
     assert report.parts[0].linearizations == ((),)
 
 
-def test_the_longest_linearizations_are_told_where_none_is_whole() -> None:
+def test_the_longest_linearizations_are_reported_where_none_is_whole() -> None:
     history = [
         Operation("a", Write(1), 0, 10),
         Operation("b", Write(2), 1, 9),
@@ -344,7 +344,7 @@ def test_the_longest_linearizations_are_told_where_none_is_whole() -> None:
     assert part.stuck == history[2]
 
 
-def test_no_more_than_five_of_the_longest_linearizations_are_told() -> None:
+def test_no_more_than_five_of_the_longest_linearizations_are_reported() -> None:
     writes = [Operation(client, Write(client), 0, 10) for client in range(7)]
 
     (part,) = check(Registers(), [*writes, Operation("c", Read(), 11, 12, 9)]).parts

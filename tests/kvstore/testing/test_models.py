@@ -103,7 +103,7 @@ def test_a_queue_gives_first_what_came_first() -> None:
     assert run(Queues(), (Dequeue(), None)) == ([True], ())
 
 
-def test_a_set_tells_what_is_new_and_what_was_there() -> None:
+def test_a_set_reports_what_is_new_and_what_was_there() -> None:
     assert run(Sets(), (Add(1), True), (Add(1), False)) == ([True] * 2, {1})
     assert run(Sets(), (Remove(1), False), (Add(1), True), (Remove(1), True)) == ([True] * 3, set())
     assert run(Sets(), (Add(1), True), (Contains(1), True), (Contains(2), False))[0] == [True] * 3
@@ -112,7 +112,7 @@ def test_a_set_tells_what_is_new_and_what_was_there() -> None:
 
 
 @pytest.mark.parametrize(("model", "requests", "outputs", "states"), CASES)
-def test_an_unknown_answer_is_legal_and_changes_what_the_right_one_changes(
+def test_an_unknown_output_is_legal_and_has_the_effect_of_the_correct_one(
     model: Model[Any, Any, Any], requests: list[Any], outputs: list[Any], states: list[Any]
 ) -> None:
     for request in requests:

@@ -137,7 +137,7 @@ def test_a_directory_counts_the_names_it_gave(store: Any) -> None:
     assert names == ["queue/job-000", "queue/job-001", "queue/job-002", "job0", "queue/job-004"]
 
 
-def test_a_new_proposer_lets_time_go_on_from_where_it_is(store: Any) -> None:
+def test_a_new_proposer_lets_time_continue_from_where_it_is(store: Any) -> None:
     do(store, Put("a", ttl=100), now=1_000)
 
     assert do(store, Rebase(), now=50) == RebaseOk(950)
@@ -207,7 +207,7 @@ def test_links_of_access_lead_somewhere_when_they_are_made(store: Any) -> None:
     assert do(store, DropPolicy("p"), DropToken("t")) == Ok()
 
 
-def test_a_list_can_need_a_right_of_its_own(store: Any) -> None:
+def test_a_list_can_need_a_permission_of_its_own(store: Any) -> None:
     rules = (Rule("key", "", Level.READ, prefix=True),)
     do(store, SetPolicy(Policy("p", rules)), SetToken(Token("alice", policies=("p",))), Put("a"))
     do(store, Configure(Config(acl=AclMode.DENY, list_needs_right=True)))
@@ -219,7 +219,7 @@ def test_a_list_can_need_a_right_of_its_own(store: Any) -> None:
     assert store.apply(Get("a"), actor="alice").result.entry is not None
 
 
-def test_revisions_are_counted_for_ever_once_they_are(store: Any) -> None:
+def test_revisions_are_counted_forever_once_they_are(store: Any) -> None:
     config = Config(feature_level=2, counted_from=1)
     do(store, Put("a"), Noop(), Configure(config))
 

@@ -108,7 +108,7 @@ def test_every_operation_up_to_the_end_has_its_bar_and_what_never_returned_has_n
         assert label in page.text
 
 
-def test_the_longest_orders_can_be_chosen_and_tell_the_state_after_each_step() -> None:
+def test_the_longest_orders_can_be_chosen_and_report_the_state_after_each_step() -> None:
     history = [Operation(name, Write(name), 0, 5) for name in ("alice", "bob")]
     report = check(Registers(), [*history, Operation("carol", Read(), 6, 7, "never written")])
     page = page_of(report)
@@ -243,7 +243,7 @@ def test_a_window_that_begins_before_what_is_drawn_is_shaded_as_far_as_it_goes()
 
 
 @pytest.mark.slow
-def test_many_possible_states_are_not_all_told() -> None:
+def test_many_possible_states_are_not_all_reported() -> None:
     writes = [Operation(n, Write(n), 0, 100) for n in range(10)]
 
     page = page_of(check(Registers(), [*writes, Operation("r", Read(), 1, 2, "never")]))

@@ -10,7 +10,7 @@ from kvstore.testing.search import Search
 from tests.kvstore.testing.histories import register_history
 
 
-def test_a_search_in_pieces_finds_what_a_search_at_once_finds(seed: int) -> None:
+def test_a_paused_search_finds_the_same_as_an_uninterrupted_one(seed: int) -> None:
     history = register_history(Random(seed), 300, values=2)
     history.append(Operation("late", Read(0), 1e9, 2e9, "never written"))
     whole, pieces = Search(Registers(), history), Search(Registers(), history)
@@ -27,7 +27,7 @@ def test_a_search_in_pieces_finds_what_a_search_at_once_finds(seed: int) -> None
     assert pieces.longest == whole.longest
 
 
-def test_a_search_that_is_over_does_nothing_more() -> None:
+def test_a_finished_search_does_nothing_more() -> None:
     search = Search(Registers(), [Operation("a", Write(1), 0, 1)])
     search.run(100)
     steps = search.steps

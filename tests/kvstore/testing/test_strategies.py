@@ -32,7 +32,7 @@ def test_commands_of_every_kind_are_drawn(kind: type) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", get_args(Operation), ids=lambda kind: kind.__name__)
-def test_operations_of_every_kind_stand_in_transactions(kind: type) -> None:
+def test_operations_of_every_kind_appear_in_transactions(kind: type) -> None:
     def holds(command: Txn) -> bool:
         return any(isinstance(each, kind) for each in command.then)
 
@@ -80,11 +80,11 @@ def test_a_log_begins_with_sessions_or_not_and_has_a_bounded_rest(log: list[LogE
 
 
 @given(strategies.logs())
-def test_a_new_proposer_always_tells_its_time(log: list[LogEntry]) -> None:
+def test_a_new_proposer_always_reports_its_time(log: list[LogEntry]) -> None:
     assert all(now is not None for command, now, _ in log if isinstance(command, Rebase))
     assert all(now is None or now >= 0 for _, now, _ in log)
 
 
 @given(strategies.operations())
-def test_operations_may_stand_in_a_transaction(operation: Operation) -> None:
+def test_operations_may_appear_in_a_transaction(operation: Operation) -> None:
     assert isinstance(operation, get_args(Operation))

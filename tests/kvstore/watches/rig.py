@@ -1,4 +1,4 @@
-"""How the tests of watches speak: a store with its hub."""
+"""A helper for the watch tests: a store with its hub."""
 
 from __future__ import annotations
 

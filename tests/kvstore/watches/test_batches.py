@@ -94,7 +94,7 @@ def test_a_slow_watcher_holds_up_nobody_and_is_lost_when_history_is_forgotten() 
         rig.hub.poll(slow)
 
 
-def test_a_watch_that_is_lost_has_reached_no_more_than_it_was_told() -> None:
+def test_a_lost_watch_has_reached_no_more_than_it_reported() -> None:
     rig = Rig(history_changes=10)
     slow, reset = rig.watch(prefix="", pending_max=5), rig.watch(prefix="")
 
@@ -108,7 +108,7 @@ def test_a_watch_that_is_lost_has_reached_no_more_than_it_was_told() -> None:
     assert rig.batch(slow).kind == rig.batch(reset).kind == "lost"
 
 
-def test_a_watch_that_fell_behind_what_is_kept_has_reached_what_it_was_told() -> None:
+def test_a_watch_behind_the_floor_has_reached_what_it_reported() -> None:
     rig = Rig(history_changes=10)
     slow = rig.watch(prefix="", pending_max=5)
 
@@ -120,7 +120,7 @@ def test_a_watch_that_fell_behind_what_is_kept_has_reached_what_it_was_told() ->
     assert rig.batch(slow).kind == "lost"
 
 
-def test_a_revision_whose_rest_is_forgotten_is_not_told_as_if_it_was_whole() -> None:
+def test_a_revision_whose_rest_is_forgotten_is_not_reported_as_if_it_was_whole() -> None:
     rig = Rig()
     watch = rig.watch(prefix="", pending_max=1)
     rig.do(Txn((), (Put("a"), Put("b"))))
@@ -162,7 +162,7 @@ def test_a_step_that_ends_within_a_revision_waits_for_the_rest_of_it() -> None:
 # --- compaction
 
 
-def test_a_watch_from_the_compacted_revision_is_told_that_it_lost_a_delete() -> None:
+def test_a_watch_from_the_compacted_revision_reports_that_it_lost_a_delete() -> None:
     """etcd 3.4.23 tells such a watch nothing, and the delete is gone (etcd issue 18089)."""
     rig = Rig()
     rig.do(Put("a"), Delete("a"), Compact(2))
@@ -172,7 +172,7 @@ def test_a_watch_from_the_compacted_revision_is_told_that_it_lost_a_delete() -> 
     assert rig.batch(watch) == WatchBatch(watch, "lost", 2, final=True)
 
 
-def test_a_delete_at_the_compacted_revision_reaches_who_watched_before() -> None:
+def test_a_delete_at_the_compacted_revision_reaches_an_existing_watch() -> None:
     rig = Rig()
     watch, late = rig.watch(key="a"), rig.watch(key="a", from_revision=1)
 

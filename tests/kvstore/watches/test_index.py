@@ -1,4 +1,4 @@
-"""Who watches a key, against asking every watch."""
+"""The watch index, compared with a scan of all watches."""
 
 from __future__ import annotations
 

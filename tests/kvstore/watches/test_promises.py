@@ -152,14 +152,14 @@ def test_events_are_ordered(run: Run) -> None:
 
 
 @given(runs)
-def test_no_event_is_told_twice(run: Run) -> None:
+def test_no_event_is_reported_twice(run: Run) -> None:
     places = [(one.revision, one.key) for one in run.told]
 
     assert len(places) == len(set(places))
 
 
 @given(runs)
-def test_no_event_is_left_out_before_one_that_is_told(run: Run) -> None:
+def test_no_event_is_left_out_before_one_that_is_reported(run: Run) -> None:
     told = run.told
 
     assert told == run.truth[: len(told)]
@@ -183,7 +183,7 @@ def test_the_events_of_a_revision_come_together_or_are_marked(run: Run) -> None:
 
 
 @given(runs)
-def test_a_watch_resumes_behind_any_batch_without_a_hole(run: Run) -> None:
+def test_a_watch_resumes_after_any_batch_without_a_gap(run: Run) -> None:
     bookmarks = [0, *(batch.revision for batch in run.batches if batch.kind != "lost")]
 
     for revision in bookmarks:
@@ -197,7 +197,7 @@ def test_a_watch_resumes_behind_any_batch_without_a_hole(run: Run) -> None:
 
 
 @given(runs)
-def test_a_bookmark_promises_that_everything_up_to_it_was_told(run: Run) -> None:
+def test_a_bookmark_promises_that_everything_up_to_it_was_reported(run: Run) -> None:
     count = bookmark = 0
     for batch in run.batches:
         count += len(batch.events)

@@ -1,4 +1,4 @@
-"""What a watch can be asked for: what is malformed is refused before there is a watch."""
+"""Watch specifications: a malformed one is rejected before a watch is created."""
 
 from __future__ import annotations
 

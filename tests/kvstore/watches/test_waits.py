@@ -1,4 +1,4 @@
-"""Blocking queries: what wakes them, and what they answer."""
+"""Blocking queries: what wakes them, and what they return."""
 
 from __future__ import annotations
 
@@ -34,7 +34,9 @@ from tests.kvstore.watches.rig import Rig
         (Keys("a/"), KeysOk),
     ],
 )
-def test_a_query_waits_for_news_and_answers_as_a_read_does(query: Any, kind: type) -> None:
+def test_a_query_waits_for_a_change_and_returns_the_result_of_a_read(
+    query: Any, kind: type
+) -> None:
     rig = Rig()
     rig.do(Put("a/b"), Put("z"))
     wait = rig.hub.wait(query, 2, 0.0)
@@ -55,7 +57,7 @@ def test_a_query_waits_for_news_and_answers_as_a_read_does(query: Any, kind: typ
 @pytest.mark.parametrize(
     "query", [Get("a/b"), Range("a/"), Range("a/b"), Range(start="a/b", end="a/c"), Count("")]
 )
-def test_a_query_whose_news_is_there_already_does_not_wait(query: Any) -> None:
+def test_a_query_with_an_outdated_index_does_not_wait(query: Any) -> None:
     rig = Rig()
     rig.do(Put("x"), Put("a/b"))
 
@@ -76,7 +78,7 @@ def test_a_stranger_next_door_wakes_no_query() -> None:
     assert rig.hub.poll(wait) is None
 
 
-def test_when_the_time_is_over_the_answer_is_told_as_it_is() -> None:
+def test_a_timeout_returns_the_current_result() -> None:
     rig = Rig()
     rig.do(Put("a"))
     wait = rig.hub.wait(Get("a"), 1, 5.0, timeout=10.0)
@@ -93,7 +95,7 @@ def test_when_the_time_is_over_the_answer_is_told_as_it_is() -> None:
     assert rig.hub.next_timeout() is None
 
 
-def test_news_that_came_before_the_end_are_no_timeout() -> None:
+def test_a_change_before_the_deadline_is_not_a_timeout() -> None:
     rig = Rig()
     wait = rig.hub.wait(Get("a"), 0, 0.0, timeout=10.0)
     rig.do(Put("a"))

@@ -1,4 +1,4 @@
-"""Watches and blocking queries: who hears of what, and when."""
+"""Watches and blocking queries: which changes each receives, and when."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ from tests.kvstore.watches.rig import Rig
 # --- what is told
 
 
-def test_a_watch_tells_what_comes_after_it() -> None:
+def test_a_watch_reports_what_comes_after_it() -> None:
     rig = Rig()
     rig.do(Put("a", b"0"))
     watch = rig.watch(prefix="a")
@@ -83,7 +83,7 @@ def test_keys_prefixes_and_ranges_are_watched(fields: dict[str, Any], expected: 
         assert sorted(key for _, key, _ in rig.told(watch)) == expected
 
 
-def test_the_past_is_told_from_any_revision_that_is_kept() -> None:
+def test_the_past_is_reported_from_any_revision_that_is_kept() -> None:
     rig = Rig()
     rig.do(Put("a", b"1"), Put("b"), Put("a", b"2"), Delete("a"))
 
@@ -92,7 +92,7 @@ def test_the_past_is_told_from_any_revision_that_is_kept() -> None:
     assert rig.told(rig.watch(key="a", from_revision=5)) == []
 
 
-def test_a_replica_that_lags_waits_for_the_revision_that_another_told() -> None:
+def test_a_replica_that_lags_waits_for_the_revision_that_another_reported() -> None:
     rig = Rig()
     watch = rig.watch(prefix="", from_revision=3, may_lag=True)
 
@@ -101,7 +101,7 @@ def test_a_replica_that_lags_waits_for_the_revision_that_another_told() -> None:
     assert rig.told(watch) == [("put", "c", 3), ("put", "d", 4)]
 
 
-def test_a_mark_from_before_a_restore_is_lost_at_once() -> None:
+def test_a_watch_from_before_a_restore_is_lost_immediately() -> None:
     rig = Rig()
     rig.do(Put("a"), Put("b"))
     backup = restored(rig.store)
@@ -135,7 +135,7 @@ def test_what_another_store_answered_is_refused_until_the_hub_is_reset() -> None
     assert rig.batch(watch).kind == "lost"
 
 
-def test_what_is_published_late_or_after_it_was_forgotten_is_its_own_still() -> None:
+def test_a_late_or_compacted_publish_is_still_accepted() -> None:
     rig = Rig(history_changes=0)
     watch = rig.watch(prefix="")
     first, second = (rig.store.apply(Put(key)) for key in "ab")
@@ -150,7 +150,7 @@ def test_what_is_published_late_or_after_it_was_forgotten_is_its_own_still() -> 
     assert rig.store.state.tree.history.freed > 0
 
 
-def test_the_entry_before_can_be_told_and_values_left_out() -> None:
+def test_the_entry_before_can_be_reported_and_values_left_out() -> None:
     rig = Rig()
     rig.do(Put("a", b"1"))
     watch = rig.watch(key="a", previous=True, keys_only=True)
@@ -218,7 +218,7 @@ def test_coalescing_makes_room_where_it_can() -> None:
     assert rig.told(few) == [("put", "a", 499), ("put", "b", 500)]
 
 
-def test_causes_are_told() -> None:
+def test_causes_are_reported() -> None:
     rig = Rig()
     watch = rig.watch(prefix="")
 
@@ -241,7 +241,7 @@ def test_causes_are_told() -> None:
 # --- progress
 
 
-def test_progress_promises_that_everything_up_to_it_was_told() -> None:
+def test_progress_promises_that_everything_up_to_it_was_reported() -> None:
     rig = Rig()
     watch, filtered = rig.watch(prefix="a"), rig.watch(prefix="", kinds=("delete",))
     rig.do(Put("b"), Put("a"), Put("b", b"1"))
@@ -253,7 +253,7 @@ def test_progress_promises_that_everything_up_to_it_was_told() -> None:
     assert rig.hub.progress(watch) == 4
 
 
-def test_a_quiet_watch_tells_how_far_it_is() -> None:
+def test_an_idle_watch_reports_progress() -> None:
     rig = Rig()
     watch = rig.watch(prefix="a", progress_interval=10.0)
     rig.do(Put("b"), Put("b", b"1"))
@@ -267,7 +267,7 @@ def test_a_quiet_watch_tells_how_far_it_is() -> None:
     assert rig.hub.next_timeout() == 20.0
 
 
-def test_a_watch_that_told_something_is_not_quiet() -> None:
+def test_a_watch_that_reported_something_is_not_quiet() -> None:
     rig = Rig()
     watch = rig.watch(prefix="a", progress_interval=10.0)
     rig.do(Put("a"))
@@ -285,7 +285,7 @@ def test_a_watch_that_told_something_is_not_quiet() -> None:
 # --- the hub
 
 
-def test_ready_tells_who_has_something_in_the_order_it_came() -> None:
+def test_ready_lists_watches_in_the_order_they_became_ready() -> None:
     rig = Rig()
     first, second, third = (rig.watch(prefix=prefix) for prefix in "abc")
 
@@ -359,7 +359,7 @@ def test_what_was_not_published_is_found_in_the_history() -> None:
     assert rig.hub.poll(idle) is None
 
 
-def test_a_watch_that_is_behind_goes_on_where_it_is_if_something_was_not_published() -> None:
+def test_a_watch_that_is_behind_continues_where_it_is_if_something_was_not_published() -> None:
     rig = Rig()
     watch = rig.watch(prefix="", pending_max=1)
     rig.do(Put("a"), Put("b"), Put("c"))
@@ -370,7 +370,7 @@ def test_a_watch_that_is_behind_goes_on_where_it_is_if_something_was_not_publish
     assert [key for _, key, _ in rig.told(watch)] == ["a", "b", "c", "d"]
 
 
-def test_what_is_published_late_is_told_once_and_wakes_no_strangers() -> None:
+def test_a_late_publish_is_reported_once_and_wakes_no_unrelated_watch() -> None:
     rig = Rig()
     watch, stranger = rig.watch(prefix="a/"), rig.watch(prefix="b/")
     applied = [rig.store.apply(Put(f"a/{number}")) for number in range(3 * GATHER)]
@@ -386,7 +386,7 @@ def test_what_is_published_late_is_told_once_and_wakes_no_strangers() -> None:
     assert rig.hub.poll(stranger) is None
 
 
-def test_what_was_published_is_told_though_it_was_compacted_since() -> None:
+def test_what_was_published_is_reported_though_it_was_compacted_since() -> None:
     rig = Rig()
     watch = rig.watch(prefix="a/")
 
@@ -396,7 +396,7 @@ def test_what_was_published_is_told_though_it_was_compacted_since() -> None:
     assert rig.told(watch) == [("put", "a/1", 1), ("delete", "a/1", 3)]
 
 
-def test_who_could_have_heard_what_was_forgotten_unpublished_is_lost() -> None:
+def test_a_watch_is_lost_if_unpublished_changes_were_compacted() -> None:
     rig = Rig(history_changes=10)
     watch, behind = rig.watch(prefix="a/"), rig.watch(prefix="", pending_max=1)
     wait = rig.hub.wait(Get("a/7"), 1, 0.0)
@@ -415,7 +415,7 @@ def test_who_could_have_heard_what_was_forgotten_unpublished_is_lost() -> None:
     assert rig.hub.poll(idle) is None
 
 
-def test_what_was_published_twice_is_told_once() -> None:
+def test_what_was_published_twice_is_reported_once() -> None:
     rig = Rig()
     watch = rig.watch(prefix="")
     applied = rig.store.apply(Put("a"))
@@ -455,7 +455,7 @@ def test_another_separator_changes_nothing_for_watches() -> None:
     assert len(rig.told(exact)) == 1
 
 
-def test_directories_whose_numbers_are_given_anew_are_not_mixed_up(seed: int) -> None:
+def test_directories_whose_numbers_are_reused_are_not_mixed_up(seed: int) -> None:
     rng = Random(seed)
     rig = Rig(history_changes=0)
     deep = "d/" * 40
