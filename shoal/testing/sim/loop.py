@@ -365,11 +365,18 @@ class Loop(BaseSelectorEventLoop):
 
     # --- sockets
 
-    def _watch(self, event: int, file: Any, callback: Callable[..., object], *args: Any) -> Any:
+    def _watch(
+        self,
+        event: int,
+        file: Any,
+        callback: Callable[..., object],
+        args: tuple[Any, ...],
+        context: Context | None,
+    ) -> Any:
         endpoint = self._sockets.find(file)
         if endpoint is None:
             refuse("a real file descriptor", self)
-        handle = asyncio.Handle(callback, args, self, self.adopt(None))
+        handle = asyncio.Handle(callback, args, self, self.adopt(context))
         self._unwatch(event, file)
         interest = endpoint.watchers[event] = _Interest(self, endpoint, event, handle)
         interest()
@@ -382,11 +389,15 @@ class Loop(BaseSelectorEventLoop):
             interest.cancel()
         return interest is not None
 
-    def _add_reader(self, file: Any, callback: Callable[..., object], *args: Any) -> Any:
-        return self._watch(READ, file, callback, *args)
+    def _add_reader(
+        self, file: Any, callback: Callable[..., object], *args: Any, context: Context | None = None
+    ) -> Any:
+        return self._watch(READ, file, callback, args, context)
 
-    def _add_writer(self, file: Any, callback: Callable[..., object], *args: Any) -> Any:
-        return self._watch(WRITE, file, callback, *args)
+    def _add_writer(
+        self, file: Any, callback: Callable[..., object], *args: Any, context: Context | None = None
+    ) -> Any:
+        return self._watch(WRITE, file, callback, args, context)
 
     def _remove_reader(self, file: Any) -> bool:
         return self._unwatch(READ, file)
