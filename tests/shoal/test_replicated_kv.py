@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 import resource
 import signal
@@ -167,7 +168,9 @@ def test_a_directory_of_an_earlier_release_is_left_alone(served: Served) -> None
     assert (process.returncode, "is of an earlier release" in errors) == (2, True)
 
 
-def test_a_full_disk_ends_a_server_with_one_clear_line(served: Served) -> None:
+def test_a_full_disk_ends_a_server_with_one_clear_line(served, monkeypatch):
+    for name in [name for name in os.environ if name.startswith("COVERAGE")]:
+        monkeypatch.delenv(name)  # coverage would report that it cannot write either
     process = served.start("--found")
     served.use(putting(1))
     (segment,) = served.segments

@@ -337,7 +337,7 @@ def test_records_have_names_in_place_of_servers_ids_and_no_keys(tmp_path: Path) 
     servers = {"n1.f95a16096e5a": SimpleNamespace(name="n1")}
     machine: Any = SimpleNamespace(membership=membership, events=heard, servers=servers)
 
-    node = SimpleNamespace(look=lambda ask: ask(SimpleNamespace(machine=machine)))
+    node = SimpleNamespace(inspect=lambda ask: ask(SimpleNamespace(machine=machine)))
     with recorded(cast("Any", node), tmp_path / "web.jsonl"):
         while machine.events.poll() is not None:
             pass

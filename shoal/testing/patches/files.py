@@ -70,6 +70,16 @@ def _host() -> Host:
     return host
 
 
+def _is_killed() -> bool:
+    """Return whether the running process was killed.
+
+    Reads then go straight to the real system. They change nothing, and tools such as coverage read
+    source files on whichever stack is running, including the one that is killing the process.
+    """
+    process = program()
+    return process is not None and process.is_dead
+
+
 def _locate(path: Any, *, listing: bool = False) -> Path | None:
     """Return the absolute path if it lies on the running host's disk."""
     if not isinstance(path, str | bytes | os.PathLike):
@@ -79,6 +89,8 @@ def _locate(path: Any, *, listing: bool = False) -> Path | None:
 
 def _opening(path: Any, flags: int, open_file: Callable[[], Any]) -> Any:
     """Open a file, and report it to the disk if it is opened for writing."""
+    if not flags & _WRITING and _is_killed():
+        return open_file()
     found, host = _locate(path), _host()
     if found is not None and flags & _WRITING:
         host.disk.track(found, is_durable=True, truncates=bool(flags & os.O_TRUNC))
@@ -190,7 +202,7 @@ def _reading(name: str, *, listing: bool = False) -> Change:
     original = getattr(os, name)
 
     def read(path: Any = ".", *args: Any, **options: Any) -> Any:
-        if options.get("dir_fd") is None:
+        if options.get("dir_fd") is None and not _is_killed():
             _locate(path, listing=listing)
         return original(path, *args, **options)
 

@@ -7,12 +7,12 @@ import time
 from collections.abc import Callable
 from itertools import count, pairwise
 from random import Random
-from typing import Any
 from unittest.mock import patch
 
 import pytest
 
 import shoal
+from shoal.coordination.key_lock import ExclusiveKeyLock
 from shoal.testing import Cluster
 from shoal.testing.runner.decorator import play
 from shoal.testing.sim.fault_plan import CALM, KINDS, Fault, plan
@@ -223,14 +223,14 @@ def test_a_lock_that_is_granted_late_is_renewed_in_time() -> None:
     async def program(name: str, address: str) -> None:
         async with shoal.Node(name, directory=name, bind=address, expect=1) as node:
             lock = node.lock("job", ttl=4.0)
-            take = lock._take
+            take = ExclusiveKeyLock._take
 
-            async def take_slowly(entry: Any) -> Any:
-                taken = await take(entry)
+            async def take_slowly(*arguments):
+                taken = await take(*arguments)
                 await asyncio.sleep(3.5)  # as when the leader dies before it answers
                 return taken
 
-            with patch.object(lock, "_take", take_slowly):
+            with patch.object(ExclusiveKeyLock, "_take", take_slowly):
                 async with lock:
                     await asyncio.sleep(10.0)
                     print("held:", lock.is_held)
