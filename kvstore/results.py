@@ -244,7 +244,7 @@ class RangeOk:
 
 @attrs.frozen
 class CountOk:
-    """How many keys a selection has.
+    """The number of keys in a selection.
 
     Attributes:
         count: The number of keys that the actor may read.

@@ -75,7 +75,7 @@ class Probe:
         deadline: When the probe is given up, once indirect pings are sent.
         helpers: The members that were sent an indirect ping.
         nackers: Addresses of helpers that have sent a nack.
-        nacks_expected: How many helpers can send a nack.
+        nacks_expected: The number of helpers that can send a nack.
         nacks_due: When the nack of the slowest healthy helper would have arrived.
         stream: State of the stream ping: off, pending, failed, answered.
         failed: Whether the probe was given up: only nacks count from then on.
@@ -235,7 +235,7 @@ class FailureDetector:
     # --- answering ---------------------------------------------------------------------------
 
     def answer(self, ping: bytes, source: Address) -> None:
-        """Answer a ping that names us, or no member.
+        """Acknowledge a ping that is addressed to this member, or has no target name.
 
         Raises:
             DecodeError: The ping is malformed; or `wrong-node`: it names a member that had our
@@ -452,7 +452,7 @@ class FailureDetector:
         self._news.send(relay.requester, encode_ack(relay.asked, b""))
 
     def _send_nack(self, relay: _Relay) -> None:
-        """Send a nack, as no answer came; a late answer is relayed all the same."""
+        """Send a nack, because no ack arrived; a late ack is still relayed."""
         config = self._core.config
         self._news.send(relay.requester, encode_nack(relay.asked))
         rest = config.probe_timeout - nack_delay(config.probe_interval, config.probe_timeout)

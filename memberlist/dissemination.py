@@ -67,7 +67,7 @@ class Dissemination:
         # Accumulates `user_broadcast_share`; at 1 the application goes first in one packet.
         self._credit = 0.0
         self._gossip_timer: Timer | None = None
-        # Whether our farewell was sent as often as it should be.
+        # Whether this member's leave message was sent as often as it should be.
         self.farewell_told = False
 
     def fits_probe(self, name: str) -> bool:
@@ -194,7 +194,7 @@ class Dissemination:
     def _gossip(self, _: object) -> None:
         """Send broadcasts to a few random members, and repeat while any are queued."""
         config = self._core.config
-        leaving = self._core.leaving  # Our farewell goes to suspected members too.
+        leaving = self._core.leaving  # The leave message goes to suspected members too.
         receivers = []
         for node in self._table.sample(config.gossip_nodes, also=self._wants_gossip):
             if node.state is ALIVE or leaving:
@@ -274,7 +274,7 @@ class Dissemination:
         return messages
 
     def _nothing(self, _: object) -> None:
-        """Do nothing: the timer is there to wake the machine."""
+        """Do nothing: the timer only wakes the state machine."""
 
     def _take_user(self, room: int, parts: int, limit: int, times: int) -> list[bytes]:
         collected: list[bytes] = []

@@ -45,7 +45,7 @@ from memberlist.wire.streams import (
 
 #: Seeds of one join that are contacted concurrently.
 JOIN_CONCURRENCY = 8
-#: Seconds without a byte after which an accepted stream gives way to another if there are too many.
+#: Seconds without a byte after which an accepted stream is evicted if there are too many.
 SILENCE_MAX = 1.0
 #: From so many members on, push/pulls become rarer.
 PUSH_PULL_SCALE_THRESHOLD = 32
@@ -78,7 +78,7 @@ SERVE, PUSH_PULL, USER, PING = _Purpose
 class _Join:
     """A join in progress; `outcomes` is filled in any order.
 
-    With `names` each seed is asked for its member first, and contacted only if that answers.
+    With `names` each seed is asked for its member first, and contacted only if that responds.
     """
 
     number: int
@@ -209,7 +209,7 @@ class Exchanges:
         """Begin the periodic push/pulls, at a random offset in the first period.
 
         Deviation: memberlist does not scale the first period. A large cluster whose members start
-        from a snapshot (`known`) would have as many push/pulls at once as it has members.
+        from a snapshot (`known`) would have as many concurrent push/pulls as it has members.
         """
         interval = push_pull_scale(self._core.config.push_pull_interval, len(self._table))
         if interval:

@@ -28,9 +28,9 @@ from memberlist.timers import Timer
 
 #: Seeds that are kept for this; more are forgotten, oldest first.
 SEEDS_MAX: Final = 64
-#: How often each lost member is asked and each seed tried in a round, by all members together.
+#: How often each lost member is pinged and each seed tried in a round, by all members together.
 TRIES: Final = 2
-#: Most lost members that one member asks in a round.
+#: The maximum number of lost members that one member pings in a round.
 ASKED_MAX: Final = 128
 
 
@@ -41,7 +41,7 @@ class _Seed:
     Attributes:
         address: As it was given.
         reached: Whether a member was ever found there. It is in the table since, under its name.
-        failing_since: Since when no member answers there; None if one did last.
+        failing_since: When the address stopped responding; None if the last attempt succeeded.
     """
 
     address: Address
@@ -154,7 +154,7 @@ class Healer:
         self.wake()
 
     def _ask_the_lost(self, share: float) -> None:
-        """Ask some lost members by name, and exchange states with those that answer.
+        """Ping some lost members by name, and exchange states with those that answer.
 
         The number of members pinged grows with the number lost, so that a reachable member is found
         equally fast among many permanently lost members as among few.

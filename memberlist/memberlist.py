@@ -234,7 +234,7 @@ class Memberlist:
 
     @property
     def members(self) -> tuple[Node, ...]:
-        """The members that are alive or suspect, ourselves included, in a stable order. O(n)."""
+        """The members that are alive or suspect, including this member, in a stable order. O(n)."""
         return tuple(node for node in self._table if node.state <= SUSPECT)
 
     @property
@@ -379,7 +379,7 @@ class Memberlist:
             core.reject(source, error.reason, str(error))
 
     def stream_accepted(self, source: Address, now: float) -> int:
-        """Accept a TCP stream that another member opened to us.
+        """Accept a TCP stream that another member opened to this member.
 
         Returns:
             The stream's number, which is odd; -1 if we have left: close the connection.

@@ -26,7 +26,7 @@ _name: Final = attrgetter("name")
 
 
 class MemberTable:
-    """Every known member by name, ourselves included.
+    """Every known member by name, including this member.
 
     The probe rotation is a Fisher-Yates shuffle that takes one step per probe: each round is a
     uniformly random permutation, a newcomer is due at a random position in the current round, and
@@ -68,7 +68,7 @@ class MemberTable:
         self._cursor = 0
         # When each member that is not alive came to its state.
         self._since: dict[str, float] = {}
-        # How many members have which versions, with those that are alive counted apart.
+        # The number of members for each set of versions, with alive members counted separately.
         self._kinds = roster.kinds.copy()
         self.store(own, 0.0)
 

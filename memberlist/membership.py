@@ -116,10 +116,10 @@ class Membership:
         self._former: Node | None = None
         # Packets and streams that had reached our address at the last refutation.
         self._reached = 0
-        # Names whose address is being asked, or was lately, and until when further claims are
+        # Names whose address is being pinged, or was recently, and until when further claims are
         # ignored. Bounded by the table: only names in it get here, and are removed with it.
         self._disputed: dict[str, float] = {}
-        # The claims whose address is being asked now, by name.
+        # The claims whose address is being pinged now, by name.
         self._asking: dict[str, AddressClaim] = {}
         # Invariant: one timer for each dead or left member, ourselves excepted.
         self._reaping: dict[str, Timer] = {}
@@ -238,7 +238,7 @@ class Membership:
         return 0 < self._core.config.dead_reclaim_time <= self._core.now - since
 
     def _dispute(self, claim: AddressClaim) -> None:
-        """Have the address of a claim asked, unless one was asked lately for this name.
+        """Ping the address of a claim, unless an address was pinged recently for this name.
 
         Meanwhile the claimant may raise its incarnation to refute others. Its newest record counts
         then, as it would ignore a suspect message for an older incarnation.
@@ -259,7 +259,7 @@ class Membership:
             self._asking[name] = claim
 
     def _decide_claim(self, claim: AddressClaim, answered: bool) -> None:
-        """Decide a claim, now that the address that was asked answered or kept silent."""
+        """Decide a claim, after the ping to its address was acknowledged or timed out."""
         name = claim.other.name
         known = self._get(name)
         self._disputed.pop(name, None)

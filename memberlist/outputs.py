@@ -236,7 +236,7 @@ class MemberLeft:
 class MemberForgotten:
     """A dead or left member was reaped from the table, `gossip_to_the_dead_time` later.
 
-    When we leave ourselves, members are forgotten without this event.
+    When this member leaves, other members are forgotten without this event.
     """
 
     node: Node
@@ -272,7 +272,7 @@ class NameConflict:
 
 @frozen
 class AccusationRefuted:
-    """Another member announced us as suspect, dead or with wrong data, and we refuted it.
+    """This member refuted a claim that it is suspect or dead, or a claim with wrong data.
 
     Attributes:
         accuser: The member that announced it (its address if the message had no name).
@@ -323,7 +323,7 @@ class DatagramsBlocked:
 
 @frozen
 class AddressUnreachable:
-    """Other members consider us dead, and no packet reaches us at our advertised address.
+    """Other members consider this member dead, and no packet reaches its advertised address.
 
     The event accompanies `AccusationRefuted` for each claim learned on an outbound stream, if no
     packet and no inbound stream arrived since the previous claim. `Memberlist.update_address`

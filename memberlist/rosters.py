@@ -94,7 +94,7 @@ class Roster(tuple[Node, ...]):  # noqa: SLOT001 - a tuple can have none beside 
 
     Attributes:
         directory: The members by name.
-        kinds: How many members have which versions; True means that these are alive.
+        kinds: The number of members for each set of versions; True means that these are alive.
     """
 
     directory: Directory

@@ -25,7 +25,7 @@ class Stats:
         suspicions: Members that came under suspicion here.
         suspicions_expired: Suspicion timers that expired; `suspicions_degraded` of them before all
             expected confirmations had arrived.
-        refutations: How often we had to refute what others announced about us.
+        refutations: The number of claims about this member that it refuted.
         push_pulls: Full state exchanges merged.
         broadcasts_sent: User broadcasts sent often enough. `broadcasts_superseded`: replaced by a
             newer one of their key. `broadcasts_dropped`: still waiting when we had left.

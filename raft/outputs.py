@@ -211,7 +211,7 @@ class Outcome(Enum):
     LOST = "lost"
     """It began, and was replaced by another leader's entries: it will never take effect."""
     EXPIRED = "expired"
-    """No answer came in time: it may or may not take effect."""
+    """No response arrived in time: the proposal may or may not take effect."""
 
 
 @frozen
@@ -273,9 +273,9 @@ class ReadFailure(Enum):
 
     NO_LEADER = "no leader is known"
     LEADER_CHANGED = "the leader changed meanwhile"
-    """Not reported any more, as the next leader is asked; kept for programs that name it."""
+    """No longer reported, because the request goes to the next leader; kept for compatibility."""
     REFUSED = "the asked leader could not tell"
-    """Not reported any more, as the leader is asked again; kept likewise."""
+    """No longer reported, because the request is retried; kept for compatibility."""
     EXPIRED = "no quorum answered in time"
 
 

@@ -21,7 +21,7 @@ from raft.entries import INDEX_MAX, NO_ENTRIES, TERM_MAX, Entries, Mark, TermRun
 from raft.membership.configuration import Configuration
 
 ENTRIES_COLUMNS = 8
-"""How many columns entries have."""
+"""The number of columns of an entry."""
 
 Columns: TypeAlias = tuple[int, bytes, bytes, bytes, bytes, bytes, bytes, bytes]
 """First index; runs as index and term in turn; lengths and blob of payloads; indexes of empty

@@ -43,11 +43,11 @@ from serfevents.wire.messages import (
 _QUERY: Final = Kind.QUERY
 _QUERY_RESPONSE: Final = bytes([MessageType.QUERY_RESPONSE])
 
-#: The lowest memberlist protocol of members that pass answers on.
+#: The lowest memberlist protocol of members that relay responses.
 RELAY_PROTOCOL: Final = 5
 
-#: Most bytes of another member's answer that we pass on, unless our own may be larger: that member
-#: may be configured for larger answers than we are.
+#: Maximum size of a relayed response, unless the local limit is larger: the responding member
+#: may be configured for larger responses than this member is.
 RELAYED_SIZE_MAX: Final = 2048
 
 NEW: Final = "new"
@@ -284,7 +284,7 @@ class Answers:
         return encode_query_response(response)
 
     def _send(self, query: Query, message: bytes) -> None:
-        """Send an answer to the asker, and to others that pass it on."""
+        """Send a response to the query's sender, and to the members that relay it."""
         core = self._core
         if query.source == core.name:
             self._deliver(message, None)
@@ -294,7 +294,7 @@ class Answers:
             return
         core.reply(query.address, query.source, message)
         # Only if there are enough members to pass it on; and only to an asker that is a member:
-        # with a forged address one query would send up to 255 answers there.
+        # with a forged address one query would send up to 255 responses there.
         asker = self._find(query.source, query.address)
         if asker is not None and 0 < query.relay_factor < len(self._roster):
             wrapped = encode_relay(Relay(query.address, query.source, message))
@@ -302,10 +302,10 @@ class Answers:
                 core.reply(helper.member.address, helper.member.name, wrapped)
 
     def _helpers(self, query: Query) -> list[Entry]:
-        """Choose the members that pass an answer on.
+        """Choose the members that relay a response.
 
         Deviation: the asker itself is chosen only if there is no other member. Serf may choose it
-        like any other, so that the answer goes the same way twice.
+        like any other, so that the response goes the same way twice.
         """
         own, asker = self._core.name, query.source
 
@@ -344,7 +344,7 @@ class Answers:
             raise DecodeError("relay-unknown-destination", f"{relay.name!r} at {relay.address}")
         if entry.member.name == core.name:
             return self._deliver(message, source)
-        # Check it first: the next member would blame us for a malformed answer.
+        # Check it first: the next member would blame us for a malformed response.
         decode_query_response(message)
         core.stats.relayed += 1
         core.reply(entry.member.address, entry.member.name, message)

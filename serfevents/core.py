@@ -43,7 +43,7 @@ class Core:
         event_clock: The Lamport clock of user events.
         query_clock: The Lamport clock of queries.
         leaving: Whether `leave` was called: a leave intent about us is then not refuted.
-        member_count: How many members are known, for the depth of queues.
+        member_count: The number of members that are known, for the depth of queues.
         waiting: The kind of each broadcast that is still to be reported, by number.
         backlogs: The events and the queries that are in flight.
         own_broadcasts: The waiting events and queries that originate at this member.

@@ -61,7 +61,7 @@ class QueueFull(SerfEventsError):
 
     Attributes:
         queue: What the queue holds, such as `queries`.
-        limit: How many it holds at most.
+        limit: The capacity of the queue.
     """
 
     def __init__(self, queue: str, limit: int) -> None:

@@ -31,10 +31,10 @@ from serfevents.wire.messages import KeyRequest, KeyResponse, Query
 #: The query that asks for all keys; the others are named for the change that they ask for.
 LIST_KEYS: Final = "list-keys"
 
-#: Least bytes that a key takes in an answer. Source: serf/internal_query.go minEncodedKeyLength.
+#: Minimum size of a key in a response. Source: serf/internal_query.go minEncodedKeyLength.
 ENCODED_KEY_SIZE_MIN: Final = 25
 
-#: Most different keys that are counted in the answers to one query: only a few are in use, but a
+#: Maximum distinct keys counted in the responses to one query: only a few are in use, but a
 #: member may make up thousands.
 KEYS_MAX: Final = 1024
 
@@ -105,7 +105,7 @@ class Keys:
         self._respond(number, self._trim(query, texts))
 
     def _trim(self, query: Query, keys: tuple[str, ...]) -> KeyResponse:
-        """Return an answer with as many keys as fit, and a remark if some don't."""
+        """Return a response with as many keys as fit, and a remark if some don't."""
         limit = self._core.config.query_response_size_limit
         response = KeyResponse(result=True, keys=keys, primary_key=keys[0])
         count = min(limit // ENCODED_KEY_SIZE_MIN + 1, len(keys))
@@ -153,7 +153,7 @@ class KeyManager:
 
 
 class _Operation(Collector):
-    """Adds up the members' answers about their keyrings."""
+    """Adds up the members' responses about their keyrings."""
 
     def __init__(self, name: str, members: int, then: Callable[[KeysAnswered], None]) -> None:
         self._name = name

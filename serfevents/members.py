@@ -91,7 +91,7 @@ def pack_ip(host: str) -> bytes:
 
 @lru_cache(maxsize=4096)
 def unpack_ip(packed: bytes) -> str:
-    """Return the text of an IP of 4 or 16 bytes.
+    """Format a packed IPv4 or IPv6 address as a string.
 
     Raises:
         DecodeError: `bad-address`: `packed` has another length.

@@ -185,8 +185,8 @@ class NameConflictDecided:
         kept: Whether this member keeps its name; True if no member responded. If False, the state
             machine has stopped: stop memberlist too, without leaving, because the name belongs to
             another member.
-        votes: Members that answered with an address.
-        ours: How many of them answered with our address.
+        votes: Members that responded with an address.
+        ours: How many of them responded with our address.
     """
 
     kept: bool
@@ -219,13 +219,13 @@ class QueryReceived:
     """A query for this member, from itself or another member, was received for the first time.
 
     Attributes:
-        query: Our number for it: `respond(query, payload)` answers it, once.
+        query: The query's local number; pass it to `respond(query, payload)`, at most once.
         ltime: Its Lamport time.
         id: The ID that the query's originator chose.
         name: The query's name.
         payload: The application's bytes.
         source: The member that sent the query; empty if it did not send its name.
-        deadline: Until when it can be answered, seconds of the caller's clock.
+        deadline: The time until which a response is accepted, in seconds on the caller's clock.
     """
 
     query: int
@@ -252,7 +252,7 @@ class QueryAcknowledged:
 
 @frozen
 class QueryAnswered:
-    """A member answered our query; once for each member.
+    """A member responded to a query of this member; reported once for each member.
 
     Attributes:
         query: The number that `query` returned.
@@ -272,9 +272,9 @@ class QueryFinished:
     Attributes:
         query: The number that `query` returned.
         expected: The number of members that the query addressed, minus those that failed or left.
-        acks: How many acknowledged it.
-        responses: How many answered.
-        complete: Whether all expected members answered.
+        acks: The number of members that acknowledged the query.
+        responses: The number of members that responded.
+        complete: Whether all expected members responded.
     """
 
     query: int
@@ -294,9 +294,9 @@ class KeysAnswered:
     Attributes:
         operation: The number that the command returned.
         name: The operation: `install-key`, `use-key`, `remove-key` or `list-keys`.
-        members: How many members there are.
-        responses: How many answered.
-        errors: How many of them failed.
+        members: The number of members.
+        responses: The number of members that responded.
+        errors: The number of responses that report an error.
         messages: Pairs of a member's name and its message, in the order of arrival.
         keys: Pairs of a key (base64) and how many members have it.
         primary_keys: Pairs of a key (base64) and how many members encrypt with it.

@@ -37,7 +37,7 @@ PING: Final = INTERNAL_PREFIX + "ping"
 #: Ids are positive 32-bit numbers, as Go's rand.Int31 draws them.
 ID_BITS: Final = 31
 
-#: Most answers of members that were not expected, as they joined meanwhile.
+#: The maximum number of responses from unexpected members, which joined during the query.
 _UNEXPECTED_MAX: Final = 64
 #: How many finished queries are remembered, to distinguish a late answer from a wrong one.
 _OVER_MAX: Final = 1024
@@ -61,7 +61,7 @@ def default_query_timeout(members: int, gossip_interval: float, mult: int) -> fl
     Gossip reaches n members in a number of rounds that grows with the logarithm of n.
 
     Args:
-        members: How many are alive, ourselves included; >= 0.
+        members: The number of alive members, including this member; >= 0.
         gossip_interval: Seconds between two rounds.
         mult: `Config.query_timeout_mult`.
 
@@ -77,7 +77,7 @@ class Collector:
     """Receives the responses to a query: `_Reporter` reports them, internal queries use them.
 
     Attributes:
-        expects_self: Whether we answer the query ourselves, like all other members.
+        expects_self: Whether this member responds to its own query, like all other members.
     """
 
     expects_self = True
@@ -86,7 +86,7 @@ class Collector:
         """Called when a member acknowledged the query."""
 
     def answered(self, query: int, source: str, payload: bytes) -> None:
-        """Called when a member answered."""
+        """Called when a member responded."""
 
     def finished(self, outcome: QueryFinished) -> None:
         """Called when the query has finished."""
@@ -119,7 +119,7 @@ class _Open:
         self.responses: dict[str, None] = {}
         # How many acks and responses of expected members are still to come.
         self.missing = 0
-        # How many more unexpected members may answer.
+        # How many more unexpected members may respond.
         self.room = _UNEXPECTED_MAX
         self.timer: Timer | None = None
 
@@ -130,7 +130,7 @@ class _Open:
 
     @property
     def wants_response(self) -> bool:
-        """Whether members answer, and not only acknowledge."""
+        """Whether members respond, and not only acknowledge."""
         return self.query.name != PING
 
     def expect(self, names: list[str]) -> None:
@@ -321,7 +321,7 @@ class Queries:
         return True
 
     def _has_room(self, opened: _Open, name: str, source: Source) -> bool:
-        """Return whether a member may answer; unexpected ones are limited: names can be forged."""
+        """Return whether a member may respond; unexpected ones are limited: names can be forged."""
         if name in opened.expected or name in opened.acks or name in opened.responses:
             return True
         if not opened.room:
@@ -338,7 +338,7 @@ class Queries:
                 self._finish_if_complete(opened)
 
     def _finish_if_complete(self, opened: _Open) -> None:
-        # If no member is expected, one that we don't know yet may still answer.
+        # If no member is expected, one that we don't know yet may still respond.
         if not opened.missing and opened.expected:
             self._finish(opened)
 
@@ -380,7 +380,7 @@ class Queries:
 
 
 class _Reporter(Collector):
-    """Reports the answers to the application."""
+    """Reports the responses to the application."""
 
     def __init__(self, core: Core) -> None:
         self._core = core

@@ -69,7 +69,7 @@ class Entry:
 
 
 class Roster:
-    """All members, ourselves included.
+    """All members, including this member.
 
     Attributes:
         failed: Names of members that failed, in the order in which they did.
@@ -102,7 +102,7 @@ class Roster:
 
     @property
     def active_count(self) -> int:
-        """How many members are alive or leaving."""
+        """The number of members that are alive or leaving."""
         return len(self._entries) - len(self.failed) - len(self.left)
 
     def add(self, name: str, address: Address, meta: bytes, versions: bytes) -> Entry:

@@ -506,7 +506,7 @@ class SerfEvents:
             tags: Only members whose tags match these expressions (RE2, unanchored), all of them.
             ack: Whether members should acknowledge the query.
             relay_factor: Further members, 0 to 255, through which each response is sent too.
-            timeout: Seconds for which members can answer; by default
+            timeout: Seconds for which members can respond; by default
                 `default_query_timeout(members, ...)`.
             broadcast: Whether it is gossiped. If not, it is sent directly to the members that
                 match, at most `config.direct_query_max`, and none of them passes it on.

@@ -25,7 +25,7 @@ class Stats:
         member_join: Members that joined. `member_update`, `member_left`, `member_failed` and
             `member_reap` likewise.
         member_flap: Members that were back within `Config.flap_timeout` after failing.
-        refutations: Leave intents about ourselves that we refuted.
+        refutations: Leave intents about this member that it refuted.
         rejected: Payloads, and parts of them, that were rejected, by reason.
     """
 

@@ -154,7 +154,7 @@ class UserEvents:
         )
 
     def fire(self, name: str, payload: bytes, *, coalesce: bool) -> int:
-        """Send a new event to all members, ourselves included; return its Lamport time.
+        """Send a new event to all members, including this member; return its Lamport time.
 
         Raises:
             PayloadTooLarge: Name and payload, or their encoding, exceed the limit.

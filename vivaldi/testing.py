@@ -321,7 +321,7 @@ class Simulation:
         model: How long round trips take.
         make: Returns the client of a node; seed each one differently.
         rng: Chooses peers and drives the model's noise.
-        nodes: How many of the model's nodes take part; None means all.
+        nodes: The number of the model's nodes to use; None means all.
         liars: Maps a node to the false coordinate that it reports; such a node makes no updates.
     """
 

@@ -239,8 +239,8 @@ class Tree:
     def visible_revision(self) -> int:
         """Return the index of the last change of a key that is not hidden.
 
-        If only hidden keys changed above the floor, the index is the floor. If no key changed above
-        the floor, it is the last change of any key. Complexity: O(changes to hidden keys since).
+        If the retained history has only hidden keys, return the history's floor. If it is empty,
+        return the index of the last change of any key. Complexity: O(later changes to hidden keys).
         """
         history = self.history
         for sequence in range(history.sequence - 1, history.floor_sequence - 1, -1):

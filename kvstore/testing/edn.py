@@ -111,7 +111,7 @@ def read_maps(text: str) -> Iterator[tuple[int, dict[str, Value]]]:
 
 
 def read_values(text: str) -> tuple[Value, ...]:
-    """Return the top-level values in a text.
+    """Return the top-level values in a string.
 
     Raises:
         EdnError: The text is malformed.

@@ -138,7 +138,7 @@ def _text(log: str | bytes | Iterable[str | bytes]) -> str:
 
 
 def _joined(lines: list[Any], end: Any, nothing: Any) -> Any:
-    """Return lines as one text; they may have their line ends, as those of a file do."""
+    """Join lines into one string; each may end with a newline, as in a file."""
     return (nothing if any(line.endswith(end) for line in lines[:-1]) else end).join(lines)
 
 
@@ -156,7 +156,7 @@ def _line(text: str, place: int) -> int:
 
 
 def _nothing(text: str) -> str:
-    """Return why a text without any step was refused."""
+    """Return why a log without any step was rejected."""
     if not text.strip():
         return "the history is empty"
     if text.startswith("JEPSEN"):

@@ -16,8 +16,8 @@ The search skips the following, because of Lowe's memoization or because they ca
 - a configuration that was seen before, or that differs from a seen one only by having used more
   operations that never returned (so such an operation is never used if it changes nothing);
 - the later of two equal operations that never returned, while the earlier is not placed;
-- every other operation while a pure operation (`Model.is_pure`) is legal. The pure operation
-  changes no state, so it can go first without making any sequence illegal.
+- every other operation while a pure operation (`Model.is_pure`) is legal. A pure operation
+  changes no state, so linearizing it first cannot make the other operations illegal.
 
 Source: Wing and Gong, "Testing and verifying concurrent objects" (1993); Lowe, "Testing for
 linearizability" (2017), section 4; Porcupine checker.go (the same loop over a linked list).

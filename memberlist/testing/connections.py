@@ -33,7 +33,7 @@ class End:
         machine: The state machine itself: a restarted one with the same name is not notified of
             this connection.
         number: The state machine's own number for it; None until it has accepted.
-        peer: The other side; None until that has answered.
+        peer: The other side; None until that has responded.
         sending: Whether this side may still write.
         receiving: Whether it may still be notified of something.
         clock: The earliest time at which bytes that are written now can arrive.
@@ -53,7 +53,7 @@ class Connections:
 
     Attributes:
         opened: The total number of connections opened.
-        bytes: How many bytes were written to them.
+        bytes: The number of bytes that were written to them.
     """
 
     def __init__(self, network: Any, *, chunk: int) -> None:

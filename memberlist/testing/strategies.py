@@ -81,7 +81,7 @@ def calls(method: str, *args: SearchStrategy[Any], members: int = MEMBERS) -> Se
     Args:
         method: The input's name.
         args: A strategy for each argument before the time, which is added.
-        members: How many members there are.
+        members: The number of members.
     """
     return st.builds(Call, _names(members), st.just(method), st.tuples(*args))
 
@@ -111,7 +111,7 @@ def scenarios(
 
     Args:
         uses: Strategies from `calls`, or for your own steps; together as frequent as faults.
-        members: How many members there are.
+        members: The number of members.
         steps_max: Maximum number of steps.
     """
     steps = _one_of(_one_of(*uses), faults(members)) if uses else faults(members)

@@ -69,7 +69,7 @@ SourceFields: TypeAlias = tuple[int, bytes]
 #: The fields of a `Ping`, in their order there.
 PingFields: TypeAlias = tuple[int, str, Address | None, str]
 
-#: Pings are remembered up to this size, as strangers may send long names.
+#: Pings are remembered up to this size, as unknown peers may send long names.
 _PING_KEY_SIZE_MAX: Final = 512
 VERSIONS_SIZE: Final = 6
 

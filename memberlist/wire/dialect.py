@@ -4,8 +4,8 @@ Encoders write the old "raw" family only (no str8, no bin), integers in their sh
 bytes as nil. Decoders accept more: raw, str8 and bin alike, any order, unknown keys, nil for the
 zero value, an array of small integers for bytes. Independent of messages (codec.py).
 
-Stricter than upstream, because no peer writes these: a struct as an array, a map for bytes, an
-integer for a bool, and unknown fields that msgpack's timestamp extension can't represent.
+Unlike go-msgpack, decoders reject forms that no peer writes: an array for a struct, a map for
+bytes, an integer for a bool, and unknown fields that msgpack's timestamp extension can't represent.
 
 Source: hashicorp/go-msgpack, with the options that memberlist gives it.
 """

@@ -287,7 +287,7 @@ class StreamDecoder:
         )
 
     def _read_header(self) -> bool:
-        """Read the header of a push/pull or a user message; what it claims is checked at once."""
+        """Read the header of a push/pull or a user message; its sizes are checked immediately."""
         value = self._take_value()
         if not value:
             return False

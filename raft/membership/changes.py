@@ -132,7 +132,7 @@ class Transition(Enum):
     AUTO = "auto"
     """Joint if there is more than one single change, and then as `IMPLICIT`."""
     IMPLICIT = "implicit"
-    """Joint; the leader leaves it by itself as soon as it can."""
+    """A joint configuration, which the leader leaves automatically as soon as it can."""
     EXPLICIT = "explicit"
     """Joint until `Change.leave_joint()` is proposed."""
 

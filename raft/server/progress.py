@@ -16,9 +16,9 @@ class ProgressState(Enum):
     """How entries are sent to a follower."""
 
     PROBE = "probe"
-    """Where the logs agree is not known: one message, then its answer."""
+    """The match index is unknown: send one message, then wait for its response."""
     REPLICATE = "replicate"
-    """Many messages under way, each behind the last."""
+    """Messages are pipelined: several are in flight, each continuing the previous one."""
     SNAPSHOT = "snapshot"
     """What it lacks is compacted: it gets a snapshot."""
 

@@ -16,7 +16,7 @@ from typing import Any, ClassVar, NoReturn, TypeAlias, assert_never
 import msgpack
 
 OUTSTANDING_MAX = 256
-"""Default of how many commands one session may have under way."""
+"""The default limit on the commands that one session may have in flight."""
 
 _VERSION = 1
 _REGISTER, _CLOSE, _COMMAND = 0, 1, 2

@@ -33,7 +33,7 @@ SESSIONS_MAX = 4096
 """Default of how many sessions a table holds, as in dragonboat."""
 
 RETAINED_BYTES_MAX = 64 * 2**20
-"""Default of how many bytes of answers a table keeps."""
+"""The default limit on the bytes of responses that a table keeps."""
 
 _VERSION = 1
 _COLUMNS = 6

@@ -57,7 +57,7 @@ class Cluster(Network):
         disks: Each server's disk; it outlives crashes.
         trace: Each event as (time, name, output), if `trace` is on.
         steps: Number of inputs that the state machines have handled.
-        messages: How many messages were sent, lost ones included.
+        messages: The number of messages that were sent, lost ones included.
         invariants: The checks, or None.
     """
 

@@ -62,7 +62,7 @@ class Disk:
         return None
 
     def covers(self, index: int, term: int) -> bool:
-        """Return whether an entry is durable here, itself or within the snapshot."""
+        """Return whether an entry is durable on this disk, in the log or in the snapshot."""
         if self.snapshot is not None and index < self.snapshot.index and index <= self._base:
             return True
         return index == 0 or self.term_at(index) == term

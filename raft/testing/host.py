@@ -148,7 +148,7 @@ class Host:
         is_busy: Whether polling of its outputs is delayed.
         is_writing: Whether a disk sync is in progress.
         is_late: Whether the state machine's timeout was still due after `handle_timeout`.
-        fuse: Number of outputs after which it crashes; 0 is never.
+        fuse: The number of outputs after which the process crashes; 0 disables the crash.
     """
 
     def __init__(

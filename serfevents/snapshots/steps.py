@@ -60,7 +60,7 @@ class RenameFile:
 
 @frozen
 class RemoveFile:
-    """Remove a file, if it is there."""
+    """Remove a file, if it exists."""
 
     path: str
 

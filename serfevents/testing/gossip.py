@@ -44,7 +44,7 @@ class GossipQueue:
         """Return payloads for one packet, and the numbers of those that were sent often enough.
 
         Args:
-            members: How many there are, ourselves included.
+            members: The number of members, including this member.
             room: Bytes of the packet.
         """
         limit = self._mult * math.ceil(math.log10(members + 1))

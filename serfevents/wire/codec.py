@@ -233,7 +233,7 @@ def decode_key_request(payload: bytes) -> KeyRequest:
 
 
 def decode_key_response(payload: bytes) -> KeyResponse:
-    """Return a member's answer to a key query.
+    """Return a member's response to a key query.
 
     Raises:
         DecodeError: `payload` is not such a message.

@@ -50,7 +50,7 @@ class QueryFlag(IntFlag):
     NO_BROADCAST = 2
 
 
-# Plain numbers, as every query and answer is tested: `&` of an IntFlag runs Python code.
+# Plain numbers, as every query and response is tested: `&` of an IntFlag runs Python code.
 FLAG_ACK: Final = QueryFlag.ACK.value
 FLAG_NO_BROADCAST: Final = QueryFlag.NO_BROADCAST.value
 
@@ -131,7 +131,7 @@ class QueryResponse:
     Attributes:
         ltime: The query's `ltime`.
         id: The query's `id`.
-        source: The name of the member that answers.
+        source: The name of the member that responds.
         flags: `QueryFlag.ACK` if it is an acknowledgement.
         payload: The response.
     """
@@ -204,7 +204,7 @@ class KeyRequest:
 
 @frozen
 class KeyResponse:
-    """A member's answer to a key query.
+    """A member's response to a key query.
 
     Attributes:
         result: Whether the operation succeeded.

@@ -126,7 +126,7 @@ class Barrier(PublicObject):
 
     @property
     def parties(self) -> int:
-        """How many parties pass the barrier together."""
+        """The number of parties that pass the barrier together."""
         return self._parties
 
     async def wait(self, timeout: float | None = None) -> None:

@@ -128,10 +128,10 @@ class Load:
 
     Attributes:
         recorder: The history of all operations.
-        done: How many operations were answered.
-        unknown: How many operations have an unknown outcome.
-        written_at: When a write was answered last.
-        longest_gap: The longest time without an answer to a write, in seconds.
+        done: The number of operations that were answered.
+        unknown: The number of operations that have an unknown outcome.
+        written_at: The time of the last response to a write.
+        longest_gap: The longest time without a response to a write, in seconds.
     """
 
     def __init__(self, node: shoal.Node) -> None:

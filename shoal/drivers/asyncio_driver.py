@@ -187,7 +187,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         if stream < 0:  # the machine has ended
             writer.close()
             return
-        self._writers[stream] = writer  # before pumping: the machine may close it at once
+        self._writers[stream] = writer  # before pumping: the machine may close it immediately
         self._spawn(stream, self._serve(stream, reader, writer))
         self.pump()
 
@@ -224,7 +224,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
     async def _read(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes:
         """Return the next bytes, or b"" at EOF or error.
 
-        `drain` stops reading from a peer that doesn't read our answers.
+        `drain` stops reading from a peer that doesn't read our responses.
         """
         try:
             await writer.drain()

@@ -1,4 +1,4 @@
-"""Makes message classes from definitions in the notation of protocol buffers.
+"""Builds protobuf message classes from definitions in `.proto` syntax.
 
 It reads what `definitions` uses: messages, enumerations, `oneof` and `repeated`. The classes belong
 to a pool of our own, so that a client of etcd in the same process can have messages of the same

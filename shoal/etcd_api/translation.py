@@ -131,32 +131,32 @@ def _optional(kv: values.KeyValue | None) -> Any:
 
 
 def range_response(response: values.RangeResponse) -> Any:
-    """Return the answer to a read."""
+    """Return the response to a read."""
     kvs = [key_value(kv) for kv in response.kvs]
     return pb.RangeResponse(kvs=kvs, more=response.more, count=response.count)
 
 
 def put_response(response: values.PutResponse) -> Any:
-    """Return the answer to a write."""
+    """Return the response to a write."""
     return pb.PutResponse(prev_kv=_optional(response.prev_kv))
 
 
 def delete_range_response(response: values.DeleteRangeResponse) -> Any:
-    """Return the answer to a deletion."""
+    """Return the response to a deletion."""
     return pb.DeleteRangeResponse(
         deleted=response.deleted, prev_kvs=[key_value(kv) for kv in response.prev_kvs]
     )
 
 
 def txn_response(response: values.TxnResponse) -> Any:
-    """Return the answer to a transaction."""
+    """Return the response to a transaction."""
     return pb.TxnResponse(
         succeeded=response.succeeded, responses=[_response(each) for each in response.responses]
     )
 
 
 def _response(response: values.ResponseOp) -> Any:
-    """Return the answer to an operation of a transaction, whose header has only the revision."""
+    """Return the response to an operation of a transaction, whose header has only the revision."""
     if isinstance(response, values.RangeResponse):
         name, message = "response_range", range_response(response)
     elif isinstance(response, values.PutResponse):

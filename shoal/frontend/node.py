@@ -134,7 +134,7 @@ class FrontendNode(NodeCore):
     async def transfer(self, raft_id: str) -> None:
         """Transfer leadership, and wait until this server is no longer the leader."""
         self._store.transfer(raft_id, asyncio.get_running_loop().time())
-        while self.leads:  # noqa: ASYNC110 - it is over within milliseconds
+        while self.leads:  # noqa: ASYNC110 - the wait ends within milliseconds
             await asyncio.sleep(TRANSFER_PAUSE)
 
     def begin_change(self, request: bytes, read: Decode[T]) -> Awaitable[T]:

@@ -114,7 +114,7 @@ class MemberCore(Running):
         # Weak, so that a stream that the program has dropped gets no more events.
         self._readers: WeakSet[Events] = WeakSet()
         self._answers: WeakValueDictionary[int, QueryResponses] = WeakValueDictionary()
-        #: Called with the reason when it ends though nobody wanted it to.
+        #: Called with the reason when the member stops unexpectedly.
         self.when_ended: Callable[[NotRunning], object] = lambda _: None
 
     @property
@@ -150,7 +150,7 @@ class MemberCore(Running):
 
     @property
     def members(self) -> tuple[Peer, ...]:
-        """All members that are alive, ourselves included."""
+        """All members that are alive, including this member."""
         return self.machine.members
 
     @property
@@ -186,7 +186,7 @@ class MemberCore(Running):
         return render(member_metrics(self.machine))
 
     async def wait_for(self, count: int) -> None:
-        """Wait until at least `count` members are alive, ourselves included.
+        """Wait until at least `count` members are alive, including this member.
 
         Use `asyncio.timeout` to limit the wait.
         """

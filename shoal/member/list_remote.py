@@ -22,7 +22,7 @@ from shoal.drivers.shared import CHUNK
 from shoal.errors import Unreachable, describe_os_error
 from shoal.net.addresses import format_address
 
-#: What an answer may be: as a member accepts it by default. Its `Config` takes longer to load than
+#: Response limits: the same as a member's defaults. Its `Config` takes longer to load than
 #: the exchange.
 LIMITS: Final = StreamLimits(
     frame_size=20 << 20,
@@ -140,7 +140,7 @@ async def list_remote_members(
 
 
 async def _exchange(address: Address, key: bytes | None) -> object:
-    """Return the answer, or None if the other side only closes."""
+    """Return the response, or None if the other side only closes."""
     question = StateRequest(key, os.urandom)
     reader, writer = await asyncio.open_connection(*address)
     try:

@@ -31,7 +31,7 @@ from shoal.parsing.text import printable
 from shoal.serf.agent import WrongPool
 from shoal.serf.journal import Journal
 
-#: How many complaints about other hosts are remembered, so as not to repeat them.
+#: The number of warnings about other hosts that are remembered, to suppress repeats.
 COMPLAINTS_MAX = 256
 
 LEVELS = {
@@ -110,7 +110,7 @@ class MemberLogger(Journal):
                 text = f"{probe.node} is reachable by TCP only: UDP packets are being dropped"
                 self.complain(probe.node, "udp", text)
             case AddressUnreachable(address):
-                # Once is normal: after a restart the others had believed us gone until now.
+                # Once is normal: after a restart the others still considered this member dead.
                 if self._was_gone:
                     where = format_address(address)
                     text = f"no member can reach us at our advertised address {where}"

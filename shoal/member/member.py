@@ -210,7 +210,7 @@ class Member(PublicObject):
 
     @property
     def members(self) -> tuple[Peer, ...]:
-        """All members that are alive, ourselves included."""
+        """All members that are alive, including this member."""
         found: tuple[Peer, ...] = self.inspect(lambda core: core.members)
         return found
 
@@ -240,7 +240,7 @@ class Member(PublicObject):
         return self.inspect(lambda _: self._core.metrics())
 
     async def wait_for(self, count: int) -> None:
-        """Wait until at least `count` members are alive, ourselves included.
+        """Wait until at least `count` members are alive, including this member.
 
         Use `asyncio.timeout` to limit the wait.
         """

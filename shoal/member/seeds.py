@@ -76,7 +76,7 @@ def due(
 
     Args:
         seeds: All seeds.
-        members: How many members are alive, ourselves included.
+        members: The number of members that are alive, including this member.
         known: The addresses of all known members, also failed ones.
         chance: A random number from 0 to 1.
 

@@ -33,7 +33,7 @@ class Distribution:
         clock: Returns the current time in seconds.
 
     Attributes:
-        count: How many values were observed.
+        count: The number of values that were observed.
         sum: Their sum.
     """
 

@@ -97,7 +97,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         compact_every: Minimum number of entries between two snapshots; a subclass may override it.
         mark: A tag that identifies members whose version supports encrypted connections; see
             `TlsPolicy`.
-        roster: The operator's decisions about who votes; set it before the start.
+        roster: The operator's decisions about which servers vote; set it before startup.
         majority_after: See `ServerOptions`.
     """
 
@@ -509,6 +509,6 @@ def is_disk_broken(error: BaseException) -> bool:
 
 
 def _close_log(opening: Future[tuple[LogDirectory, BootstrapFile]]) -> None:
-    """Close a log that was opened after the start had been cancelled."""
+    """Close a log that was opened after startup had been cancelled."""
     if not opening.cancelled() and opening.exception() is None:
         opening.result()[0].close()

@@ -48,7 +48,7 @@ def read_text_file(path: str | PathLike[str]) -> str:
 
     Raises:
         OSError: The file can't be read.
-        ValueError: The file is not text; the message says why.
+        ValueError: The file is not text; the message gives the reason.
     """
     with open(path, "rb") as file:  # noqa: PTH123 - `pathlib` takes a while to load
         return decode_text(file.read())

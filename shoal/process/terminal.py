@@ -56,14 +56,14 @@ def say(line: str) -> None:
 
 
 def width(text: str) -> int:
-    """Return how many columns a text takes in a terminal.
+    """Return the number of columns that a string occupies in a terminal.
 
     >>> width("abc"), width("日本")
     (3, 4)
     """
     if text.isascii():
         return len(text)
-    import unicodedata  # noqa: PLC0415 - few texts need it
+    import unicodedata  # noqa: PLC0415 - few strings need it
 
     wide = sum(unicodedata.east_asian_width(char) in "WF" for char in text)
     return len(text) + wide - sum(unicodedata.combining(char) > 0 for char in text)
@@ -126,7 +126,7 @@ def _lines(cells: Sequence[str], widths: Sequence[int], right: Sequence[bool]) -
 
 
 def _fold(text: str, size: int) -> list[str]:
-    """Return a text in lines of at most `size` columns, broken between words if possible."""
+    """Wrap a string into lines of at most `size` columns, broken between words if possible."""
     if width(text) <= size:
         return [text]
     import textwrap  # noqa: PLC0415 - few tables are folded

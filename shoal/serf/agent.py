@@ -65,7 +65,7 @@ class SerfAgent(Routing):
         coordinates: The `vivaldi` configuration; None disables coordinates.
         recovered: The state from the snapshot of an earlier run.
         incarnation: The highest incarnation of an earlier run, if it is known.
-        known: Members to consider alive at the start.
+        known: Members to consider alive at startup.
         entropy: The source of nonces.
 
     Attributes:

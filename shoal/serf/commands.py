@@ -128,7 +128,7 @@ class Commands:
     def _own(self) -> Member:
         return self._service.own
 
-    # --- members and ourselves ---------------------------------------------------------------
+    # --- members and this agent --------------------------------------------------------------
 
     def _filter_members(self, client: Client, asked: Asked) -> None:
         """List members; an invalid expression ends the connection, as in Serf."""

@@ -45,7 +45,7 @@ class Coordinates:
         """Update our coordinate with the payload of an ack; return whether it moved.
 
         Args:
-            name: The member that answered.
+            name: The member that responded.
             rtt: Seconds from the ping to the ack.
             payload: The ack's payload; ignored if it is not a valid coordinate.
         """

@@ -24,7 +24,7 @@ from attrs import frozen
 
 from shoal.parsing import values
 
-# Not a real key, as somebody would use it.
+# Not a real key, because users would copy it.
 KEYRING_EXAMPLE = '["what `serf keygen` prints"]'
 
 

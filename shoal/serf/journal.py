@@ -17,7 +17,7 @@ LEVELS = ("TRACE", "DEBUG", "INFO", "WARN", "ERR")
 #: The maximum length of a message; a query's name alone may have 100,000 characters.
 LINE_MAX = 16 << 10
 
-#: How many lines are kept for later listeners.
+#: The number of lines that are kept for later listeners.
 KEPT = 512
 
 Sink = Callable[[str], None]

@@ -17,7 +17,7 @@ from serfevents import DecodeError, decode_tags
 
 
 def refusal(tags: Mapping[str, str], others: Iterable[Node]) -> str | None:
-    """Return why a pool of these members would reject us, or None.
+    """Return why a pool of these members would reject this member, or None.
 
     Args:
         tags: Our own tags; only a Consul client's tags, `role=node` and `dc`, are checked.

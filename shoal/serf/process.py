@@ -87,7 +87,7 @@ class Process:
         """Join the members of `-join`.
 
         Raises:
-            CannotStart: None of them answers.
+            CannotStart: None of them responds.
         """
         if seeds := list(filter(None, self.options.start_join)):
             replay = self.options.replay_on_join
@@ -98,10 +98,10 @@ class Process:
             print(f"    Join completed. Synced with {contacted} initial agents", flush=True)
 
     async def _retry_join(self) -> None:
-        """Join the members of `-retry-join`, again and again until one answers.
+        """Join the members of `-retry-join`, retrying until one responds.
 
         Raises:
-            CannotStart: None has answered after `-retry-max` attempts.
+            CannotStart: None has responded after `-retry-max` attempts.
         """
         options, journal = self.options, self.journal
         seeds = list(filter(None, options.retry_join))
@@ -147,7 +147,7 @@ class Process:
             joining.cancel()
 
     async def _end(self, reason: signal.Signals) -> int:
-        """Leave the cluster, if the options say so for this signal; return the exit code."""
+        """Leave the cluster, if the options require it for this signal; return the exit code."""
         options = self.options
         wants = {
             signal.SIGINT: not options.skip_leave_on_interrupt,

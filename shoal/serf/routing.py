@@ -85,7 +85,7 @@ class NotSent:
 
 @frozen
 class WrongPool:
-    """An event: a pool was not joined, as it would reject us.
+    """An event: a pool was not joined, because the pool would reject this member.
 
     Attributes:
         reason: Why; `refusal` has the rules.
@@ -221,7 +221,7 @@ class Routing:
                 self._outputs.append(output)
 
     def _broadcast(self, number: int, payload: bytes, key: str | None, priority: int) -> None:
-        """Gossip a payload; if it is rejected, report that at once."""
+        """Gossip a payload; if it is rejected, report that immediately."""
         try:
             theirs = self.membership.broadcast(payload, self._now, key=key, priority=priority)
         except MemberlistError as error:
@@ -258,7 +258,7 @@ class Routing:
     # --- keys --------------------------------------------------------------------------------
 
     def _change_keyring(self, wanted: ChangeKeyring) -> None:
-        """Change the keys; report it at once, unless they have to be stored first."""
+        """Change the keys; report the change immediately, unless the keys must be stored first."""
         keyring, error = self._keyring, ""
         assert keyring is not None
         try:

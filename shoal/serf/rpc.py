@@ -17,7 +17,7 @@ from shoal.serf.session import Asked, Session
 #: The maximum number of concurrent clients; further ones are disconnected.
 CLIENTS_MAX = 256
 
-#: Seconds for a client's handshake and key; otherwise strangers could use up all places.
+#: Seconds for a client's handshake and key; so that unauthenticated clients free their slots.
 HANDSHAKE_MAX = 10.0
 
 #: The maximum number of bytes that wait for a client that doesn't read; beyond them records are
@@ -76,7 +76,7 @@ class RpcServer:
 
     Args:
         key: The key that clients must send; empty if none is needed.
-        execute: Executes a request and answers it.
+        execute: Executes a request and sends the response.
         journal: The log.
     """
 

@@ -168,7 +168,7 @@ class Service(Running):
         return self._call(method, *args, **options)
 
     async def join(self, addresses: Sequence[str], *, replay: bool) -> tuple[int, list[str]]:
-        """Join, and return how many members answered, and the errors of the others."""
+        """Join, and return how many members responded, and the errors of the others."""
         words = " ".join(addresses)
         self.journal.info("agent", f"joining: [{words}] replay: {str(replay).lower()}")
         seeds, failures = [], []

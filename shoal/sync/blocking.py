@@ -32,7 +32,7 @@ def timeout(seconds: float | None) -> Iterator[None]:
     """Limit a `with` block: its blocking calls raise `TimeoutError` once `seconds` have passed.
 
     A call in flight is then cancelled, so a write may or may not have been applied. Releasing a
-    lock and stopping a member are not limited. None sets no limit.
+    lock and stopping a member ignore the timeout. `seconds=None` sets no limit.
     """
     if not isinstance(seconds, int | float) or not seconds < 0:  # a deadline may have passed
         seconds = check_timeout(seconds)

@@ -113,7 +113,7 @@ class Barrier(_Blocking[barrier.Barrier]):
 
     @property
     def parties(self) -> int:
-        """How many parties pass the barrier together."""
+        """The number of parties that pass the barrier together."""
         return self._original.parties
 
     def wait(self, timeout: float | None = None) -> None:

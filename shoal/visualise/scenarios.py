@@ -175,7 +175,7 @@ def shoot(name: str, *, seed: int = 1, nodes: int | None = None) -> Film:
     Args:
         name: A key of `SCENARIOS`.
         seed: The seed of the simulation.
-        nodes: How many nodes take part; None for the scenario's default.
+        nodes: The number of nodes; None for the scenario's default.
     """
     scenario = SCENARIOS[name]
     film = Film(

@@ -128,7 +128,7 @@ class Settings:
         metrics, admin: The addresses of the Prometheus endpoint and the admin server, or None.
         command_url: The path of the admin server's commands.
         ignored: The given keys that have no effect.
-        warnings: Messages to log at the start.
+        warnings: Messages to log at startup.
     """
 
     directory: Path

@@ -87,7 +87,7 @@ class Sessions(Calls):
         return None if session is None else _entry(session)
 
     def session_list(self, node: str | None = None) -> tuple[SessionEntry, ...]:
-        """Return all sessions, or those of one node, in the order of their IDs."""
+        """Return all sessions, or the sessions of one node, in the order of their IDs."""
         sessions = self.store.sessions()
         return tuple(_entry(each) for each in sessions if node in {None, each.node})
 

@@ -93,7 +93,7 @@ class Zookeeper:
         extended_types: Whether nodes may have a time to live.
         watches: The watches of all sessions, and their pending events.
         expiry: The nodes that may have to be deleted.
-        usage: How many nodes there are, and how large they are.
+        usage: The number and total size of the nodes.
 
     Raises:
         ValueError: `tick_time` is below 1.

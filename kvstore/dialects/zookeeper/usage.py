@@ -1,4 +1,4 @@
-"""How many nodes there are at and below a path, and how many bytes of data they have.
+"""Counts the nodes at and below a path, and their bytes of data.
 
 The usage of a path is counted when it is first requested, and then updated from the store's
 changes. It therefore costs nothing for other paths, and is the same on all replicas.

@@ -144,7 +144,7 @@ class Watches:
 
     @property
     def count(self) -> int:
-        """How many watches there are."""
+        """The number of watches."""
         tables = self._data, self._children
         return sum(len(paths) for table in tables for paths in table.paths.values())
 

@@ -36,7 +36,7 @@ from shoal.process.run import report_if_slow
 from shoal.process.terminal import Progress
 from shoal.remote.client import Client
 
-#: How many keys are written at a time.
+#: The number of keys that are written at a time.
 AT_ONCE = 32
 
 #: The most numbers by which one import advances counters: each number costs one operation.

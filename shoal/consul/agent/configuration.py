@@ -219,7 +219,7 @@ def _misfits(settings: Settings, *, is_bootstrap: bool) -> Iterator[str]:
     if settings.bootstrap_expect < 0:
         reason = "Must be greater than or equal to zero"
         yield f"bootstrap_expect cannot be {settings.bootstrap_expect}. {reason}"
-    if is_bootstrap and settings.bootstrap_expect > 1:  # 1 says the same
+    if is_bootstrap and settings.bootstrap_expect > 1:  # 1 means the same
         yield "'bootstrap_expect > 0' and 'bootstrap = true' are mutually exclusive"
 
 

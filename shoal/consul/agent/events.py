@@ -140,7 +140,7 @@ def decode_event(event: UserEventReceived) -> dict[str, Any] | None:
         id_, name, payload = fields["ID"], fields["n"], fields.get("p") or b""
         version, filters = fields.get("v", 1), {key: fields.get(s, "") for key, s in _FILTERS}
         for text in (id_, name, *filters.values()):
-            text.encode()  # raises if it is not a text, or has lone surrogates
+            text.encode()  # raises if it is not a string, or has lone surrogates
     except (ValueError, TypeError, KeyError, AttributeError):
         return None
     if isinstance(payload, str):

@@ -35,7 +35,7 @@ class KeyringMember(MemberCore):
     Args:
         name: Unique in the pool.
         keyring: The file for the keys after a change. If it exists, it is used instead of `key`.
-        allowed: The networks whose members may take part in gossip; () for all.
+        allowed: The networks whose members may participate in gossip; () for all.
         options: Further arguments of `Member`.
     """
 

@@ -278,7 +278,7 @@ KEYS: Final = (
     Key("telemetry.prometheus_retention_time", "prometheus_retention_time", read_seconds),
 )
 
-#: Keys with services and checks to register at the start, and their names in `Settings`.
+#: Keys with services and checks to register at startup, and their names in `Settings`.
 DEFINITIONS: Final = {
     "service": "services",
     "services": "services",

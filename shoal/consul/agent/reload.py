@@ -1,4 +1,4 @@
-"""The services and checks of configuration files, registered at the start and at each reload."""
+"""The services and checks of configuration files, registered at startup and at each reload."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ from shoal.node.wire.watch_messages import encode_wait
 P = ParamSpec("P")
 T = TypeVar("T")
 
-#: The error if no server answers.
+#: The error if no server responds.
 NO_LEADER: Final = "No cluster leader"
 
 #: The maximum jitter of a blocking query, as a fraction of its wait; it staggers the

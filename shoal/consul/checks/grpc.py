@@ -30,7 +30,7 @@ from shoal.consul.rules.checks import CRITICAL, PASSING, Result, seconds
 TIMEOUT: Final = 10.0
 
 _PATH: Final = "/grpc.health.v1.Health/Check"
-#: The only field of an answer, an enumeration, and its value for SERVING.
+#: The only field of a response, an enumeration, and its value for SERVING.
 _SERVING: Final = b"\x08\x01"
 #: Before each message: whether it is compressed, and its size in four bytes.
 _PREFIX: Final = 5

@@ -65,7 +65,7 @@ async def execute(command: Sequence[str], tail: Tail) -> int:
 
 
 async def kill(process: asyncio.subprocess.Process) -> None:
-    """Kill a program that leads a process group, with the whole group."""
+    """Kill a process group leader and its whole group."""
     with suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
     await process.wait()

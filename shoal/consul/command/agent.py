@@ -76,7 +76,7 @@ def process_id(file: Path | None) -> Iterator[None]:
 
 
 def _described() -> Command:
-    """Return the command with its options, for the help; `Settings` describes them."""
+    """Return the `agent` command, with help texts taken from the docstring of `Settings`."""
     lines = inspect.getdoc(Settings) or ""
     found = re.findall(r"^    (\w+): (.+(?:\n {8}.+)*)", lines, re.MULTILINE)
     abouts = {"bootstrap": "Bootstrap a cluster with only this server."}

@@ -19,7 +19,7 @@ def datacenters(line: Line) -> int:
 
 
 def nodes(line: Line) -> int:
-    """List the nodes, or those of a service."""
+    """List all nodes, or the nodes that provide a service."""
     options = {"near": line.get("near")} if line.get("near") else {}
     if line.get("filter"):
         options["filter"] = line.get("filter")
@@ -53,7 +53,7 @@ def _detailed(node: dict[str, Any]) -> tuple[str, ...]:
 
 
 def services(line: Line) -> int:
-    """List the services, or those of a node."""
+    """List all services, or the services of one node."""
     if node := line.get("node"):
         known = line.client.get(f"/v1/catalog/node/{node}")
         every = (known or {}).get("Services", {}).values()

@@ -27,7 +27,7 @@ def columns(rows: Sequence[Sequence[str]]) -> str:
 
 
 def pairs(values: dict[str, str] | None) -> str:
-    """Return a mapping in one cell.
+    """Format a mapping as one table cell of sorted `key=value` pairs.
 
     >>> pairs({"b": "2", "a": "1"})
     'a=1, b=2'

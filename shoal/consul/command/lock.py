@@ -164,7 +164,7 @@ class Lock:
         """Wait until the lock may be free."""
         entry, seen = self._entry(index, wait)
         if entry is None or (self._limit == 1 and not entry.get("Session")):
-            time.sleep(min(wait, 0.1))  # the lock may not be taken at once after a crash
+            time.sleep(min(wait, 0.1))  # the lock may not be taken immediately after a crash
             return 0
         return seen
 

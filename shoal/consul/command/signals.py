@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-#: Added to the number of a signal that ended us, for the exit code.
+#: Added to the number of a signal that ended this process, for the exit code.
 _SIGNALLED: Final = 128
 #: The signals by which a supervisor or a person stops a command.
 _STOPPING: Final = frozenset({signal.SIGINT, signal.SIGTERM})

@@ -42,7 +42,7 @@ def save(line: Line) -> int:
 def restore(line: Line) -> int:
     """Restore a snapshot from a file, or import what is supported of a HashiCorp Consul one."""
     data = _read(_file(line))
-    with suppress(BadArchive):  # the agent says what is wrong with it
+    with suppress(BadArchive):  # the agent reports the error
         if is_original(state := unpack(data)[1]):
             return _take_over(line, state)
     line.client.ask("PUT", "/v1/snapshot", data, timeout=None)

@@ -225,7 +225,7 @@ def health_of(agent: Agent, record: Definition | None) -> dict[str, Any]:
     }
 
 
-#: Fields that the agent's checks lack, with their values in Consul's answers.
+#: Fields that the agent's checks lack, with their values in Consul's responses.
 _PLAIN = {
     "ServiceTags": None,
     "Type": "",

@@ -108,7 +108,7 @@ async def delete_method(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/acl/binding-rules")
 @with_acl
 async def list_rules(agent: Agent, request: Request) -> Response:
-    """List all binding rules, or those of an auth method."""
+    """List all binding rules, or the rules of one auth method."""
     reply = await agent.read(request, auth_methods.rules, request.get("authmethod"))
     return json_of(reply.value, headers=reply.headers)
 

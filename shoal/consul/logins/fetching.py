@@ -94,7 +94,7 @@ class KeySets:
         except jwt.PyJWTError as error:
             raise ConsulError(403, f"Permission denied: {error}") from None
         place = settings.keys_url, settings.discovery_url, settings.authority
-        async with self._locks[place]:  # so that many logins ask once
+        async with self._locks[place]:  # so that concurrent logins share one request
             asked_at, known_at, found = self._known.get(place, (-inf, -inf, {}))
             now = time.monotonic()
             if now > known_at + KEPT:

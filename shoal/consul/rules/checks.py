@@ -17,7 +17,7 @@ PASSING, WARNING, CRITICAL = "passing", "warning", "critical"
 #: From the best to the worst.
 ORDER: Final = (PASSING, WARNING, CRITICAL)
 
-#: Bytes of an output that are kept, unless the check says otherwise.
+#: The default number of bytes of a check's output that are kept.
 OUTPUT_MAX: Final = 4096
 #: Seconds between two runs, at least.
 INTERVAL_MIN: Final = 1.0
@@ -40,8 +40,8 @@ class Streak:
     The first result takes effect immediately.
 
     Attributes:
-        successes_needed: How many results in a row make the state better.
-        failures_needed: How many critical results in a row make it critical.
+        successes_needed: Consecutive results needed before the status improves.
+        failures_needed: Consecutive critical results needed before the status is critical.
 
     >>> streak = Streak(0, 2)
     >>> [streak.counts(status) for status in ("passing", "critical", "critical")]

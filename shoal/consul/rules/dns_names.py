@@ -1,4 +1,4 @@
-"""The meaning of names in DNS.
+"""Parses DNS names into lookups of nodes, services, prepared queries and addresses.
 
 NODE.node[.DC]              the name of a node may contain dots
 [TAG.]NAME.service[.DC]     so may a tag

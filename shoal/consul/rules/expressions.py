@@ -18,7 +18,7 @@ class BadExpression(ValueError):
 
 @lru_cache(256)
 def compile_expression(text: str) -> Any:
-    """Return a compiled expression, with a `search` like that of `re`.
+    """Return a compiled expression, whose `search` works like `re.Pattern.search`.
 
     Raises:
         BadExpression: `text` is not a regular expression.

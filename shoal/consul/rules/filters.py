@@ -1,4 +1,4 @@
-"""The language of `?filter=`: expressions over the fields of an answer.
+"""The language of `?filter=`: expressions over the fields of a response.
 
     expr  := expr "or" expr | expr "and" expr | "not" expr | "(" expr ")" | match
     match := SEL ("==" | "!=") VALUE | VALUE ["not"] "in" SEL | SEL ["not"] "contains" VALUE

@@ -38,7 +38,7 @@ class UnknownField(Malformed):
 
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)")
 
-#: Longer whole numbers are read as floats; those of 64 bits are shorter.
+#: Longer integers are read as floats; every 64-bit integer is shorter.
 _DIGITS_MAX: Final = 40
 
 #: A function that reads a value other than null; its second argument names the field in errors.

@@ -45,6 +45,6 @@ def refusal(replica: ConsulReplica, call: Call) -> Any:
         if error.status == 403:
             raise
         return None
-    except Exception:  # noqa: BLE001 - it has not really been done, and the log says what is wrong
+    except Exception:  # noqa: BLE001 - this was only a dry run, and the error is logged
         return None
     return answer if call.name == name_of(transactions.run) and answer[1] else None

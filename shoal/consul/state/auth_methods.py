@@ -161,7 +161,7 @@ def rule(state: Reader, id_: str) -> Found:
 
 
 def rules(state: Reader, name: str) -> Found:
-    """Return all binding rules, or those of an auth method."""
+    """Return all binding rules, or the rules of one auth method."""
     need(state.access, "acl", "", READ)
     every = state.records(_RULES)
     return state.found([each for each in every if not name or each["AuthMethod"] == name], _RULES)

@@ -39,7 +39,7 @@ class _Entry:
         find: Returns the record, or None.
         put: Writes the record.
         delete: Deletes the record.
-        describe: Returns the record in the format of answers.
+        describe: Returns the record in the format of responses.
     """
 
     name: Callable[[Record], str]

@@ -104,7 +104,7 @@ def service_index(state: Reader, name: str, *tables: str) -> tuple[int, Watch]:
     return state.touched(VANISHED) or state.changed(*tables), watch
 
 
-# --- the format of answers
+# --- the format of responses
 
 
 def describe_service(service: Record) -> Record:

@@ -149,7 +149,7 @@ class ConsulReplica(Replica):
             try:
                 request = decode_request(data)
             except ValueError:
-                return None  # it is answered as malformed
+                return None  # the response reports a malformed request
             is_call = not isinstance(request, SessionCommand) or request.payload.startswith(CALL)
             call = request.payload if isinstance(request, SessionCommand) else b""
         else:
@@ -209,7 +209,7 @@ class ConsulReplica(Replica):
     def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
         """Execute an entry; return the encoded response."""
         now = milliseconds if milliseconds is None or milliseconds <= TIME_MAX else None
-        largest = max(ANSWER_BYTES_MAX, 2 * len(data))  # it is kept, in case the client asks again
+        largest = max(ANSWER_BYTES_MAX, 2 * len(data))  # it is kept, in case the client retries
         if data.startswith(CALL):
             return answered(lambda: self._write(index, decode_call(data[1:]), now, largest))
         command, own_time, actor = read_command(data)

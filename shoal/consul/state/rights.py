@@ -174,7 +174,7 @@ def roles_of(state: Reader, token: Record) -> Iterator[Record]:
 
 
 def policies_of(state: Reader, token: Record) -> Iterator[str]:
-    """Yield the ids of a token's policies, including those of its roles."""
+    """Yield the ids of a token's policies, including the policies of its roles."""
     yield from token["Policies"]
     for role in roles_of(state, token):
         yield from role["Policies"]

@@ -110,7 +110,7 @@ def info(state: Reader, id_: str) -> Found:
 
 
 def sessions(state: Reader, node: str) -> Found:
-    """Return all sessions, or those of one node."""
+    """Return all sessions, or the sessions of one node."""
     found = state.matching(node, "sessions") if node else state.records("sessions")
     shown = [session for session in found if state.access.allows("session", session["Node"], READ)]
     return _found(state, shown)

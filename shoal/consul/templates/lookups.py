@@ -42,7 +42,7 @@ class Service:
 
 @define
 class Pair:
-    """A key with its value; `key` lacks the prefix that was asked for, `path` is complete."""
+    """A key and its value: `path` is the full key, and `key` omits the requested prefix."""
 
     key: str
     value: str
@@ -64,7 +64,7 @@ class Request(NamedTuple):
     Attributes:
         path: The path of the endpoint.
         options: The options after the question mark.
-        read: Turns the answer into the value that templates see.
+        read: Turns the response into the value that templates see.
     """
 
     path: str

@@ -154,7 +154,7 @@ class Datacenters:
             origin: The query's own datacenter; "" is ours.
 
         Returns:
-            The datacenter that answered, how many were tried, and what was found, with addresses
+            The datacenter that responded, how many were tried, and what was found, with addresses
             that can be reached from here.
         """
         wanted, origin = query["Service"]["Failover"], origin or self._settings.datacenter

@@ -118,7 +118,7 @@ class Request:
     # --- the options
 
     def has(self, option: str) -> bool:
-        """Return whether an option is there, with or without a value."""
+        """Return whether an option is present, with or without a value."""
         return option in self.options
 
     def get(self, option: str) -> str:

@@ -28,7 +28,7 @@ class Options:
     """The options of the demonstration.
 
     Attributes:
-        members: How many members to run.
+        members: The number of members to run.
         join: Addresses of members of an existing pool.
         pool: What the members of that pool run: `serf`, or plain `memberlist`.
         key: Encrypts everything; None sends plain packets.
@@ -51,7 +51,7 @@ class Options:
 
 
 class CantStart(Exception):
-    """The cluster can't start; the text says why, in one line.
+    """The cluster can't start; the message gives the reason, in one line.
 
     Attributes:
         code: The exit code.
@@ -91,7 +91,7 @@ class Cluster:
         """Start all members, join, and inject faults until cancelled.
 
         Raises:
-            CantStart: An address can't be bound, or no seed answers.
+            CantStart: An address can't be bound, or no seed responds.
         """
         for index, member in enumerate(self.members):
             if self.bind[1]:  # a fixed port is the first one's; others follow
@@ -185,7 +185,7 @@ class Cluster:
             self.timeline.say(f"(gave up waiting for {victim.name} to be {state})")
 
     async def leave(self) -> None:
-        """Have all members leave."""
+        """Make all members leave the cluster."""
         for member in self.members:
             if member.fate == "frozen":
                 member.thaw()

@@ -155,7 +155,7 @@ class Cluster:
         state, raft_id = backend.copy.state, backend.node.raft.id
         request = encoded(pb.EnterRequest(raftID=raft_id, peerURLs=urls))
         while announced(state, raft_id, urls) is not None:
-            with suppress(EtcdError):  # it is tried until the cluster answers
+            with suppress(EtcdError):  # retried until the cluster responds
                 await backend.change("Enter", request, Caller({}, is_server=True))
                 await backend.catch_up()
         backend.member_id = backend.number(raft_id)

@@ -44,5 +44,5 @@ async def compact_always(backend: Backend, retention: Retention) -> None:
             while past and past[0][0] <= now - retention.seconds:
                 revision = past.popleft()[1]
         if backend.node.leads and revision > max(1, backend.etcd.compacted_revision):
-            with suppress(EtcdError):  # somebody else did, or the next leader will
+            with suppress(EtcdError):  # another caller compacted, or the next leader will
                 await backend.do("Compact", Caller({}, is_server=True), revision=revision)

@@ -16,7 +16,7 @@ from shoal.etcd.messages.methods import classes_of
 from shoal.etcd.services.backend import encoded, parsed
 from shoal.etcd.web.calls import Exchange, Method
 
-#: The service's versions: tools ask the new one first.
+#: The service's versions: tools try the newer version first.
 VERSIONS: Final = ("v1", "v1alpha")
 
 # Methods whose clients send more than one message.

@@ -74,7 +74,7 @@ election/observe Election/Observe
 election/resign Election/Resign
 """
 
-#: The versions of the paths; earlier ones are those of older clients.
+#: The versions of the paths; older clients use the earlier versions.
 VERSIONS: Final = ("v3", "v3beta", "v3alpha")
 
 _PACKAGES: Final = {"Lock": "v3lockpb", "Election": "v3electionpb"}

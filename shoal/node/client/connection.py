@@ -28,7 +28,7 @@ ANSWER_MAX: Final = 1 << 30
 
 
 class Unsent(ConnectionError):
-    """The request was not sent; `__cause__` says why."""
+    """The request was not sent; `__cause__` gives the reason."""
 
 
 class ClientConnection(FramedConnection):

@@ -55,7 +55,7 @@ class LocalClient:
         self._timer: Timer | None = None
         self._is_over = False
 
-    # --- at once
+    # --- without waiting
 
     def can_read_now(self, kind: RequestKind) -> bool:
         """Return whether `read_now` can currently serve this kind of read."""

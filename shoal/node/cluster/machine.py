@@ -62,7 +62,7 @@ class ServerOptions:
         takes_tls: Whether the port accepts encrypted connections.
         has_objects: Whether the server runs replicated objects.
         roster: The operator's decisions about who votes; None if the autopilot decides.
-        majority_after: Seconds after the start from which a majority of `expect` servers is enough
+        majority_after: Seconds after startup from which a majority of `expect` servers is enough
             to bootstrap a cluster; None to wait for all of them.
     """
 

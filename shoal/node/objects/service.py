@@ -203,7 +203,7 @@ class ObjectService:
             method = self._definitions[call.name].methods[call.method]
             for data in (call.data, *call.more):
                 method.decode_arguments(data)
-        except KeyError:  # the manifest is that of an earlier process
+        except KeyError:  # the manifest belongs to an earlier process
             return f"server {self._machine.name} lacks the method"
         except Exception as error:  # noqa: BLE001 - `__post_init__` may raise anything
             return f"server {self._machine.name} does not accept the arguments: {error}"

@@ -29,7 +29,7 @@ FAST: Final = 0.002
 #: Seconds after which a write counts as stalled.
 STALLED: Final = 0.1
 
-#: How many recent writes decide whether the disk is fast.
+#: The number of recent writes that decide whether the disk is fast.
 WINDOW: Final = 8
 
 

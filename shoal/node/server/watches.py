@@ -118,7 +118,7 @@ class PendingWatches:
             if timeout is None and isinstance(command, Get):
                 return self._locks.join(command, index, actor, reply)
             number = self._watches.wait(
-                command,  # type: ignore[arg-type]  # it refuses others by itself
+                command,  # type: ignore[arg-type]  # the callee rejects other types
                 index,
                 self._loop.time(),
                 timeout=WAIT_MAX if timeout is None else timeout,

@@ -109,13 +109,13 @@ class ReplicatedStore:
         # The reads of the last query. More reads may join until the machine is polled, because
         # nothing was sent and no write was acknowledged since the query began.
         self._joinable: list[tuple[int, bytes]] | None = None
-        # The term of the last entry that was applied since the start.
+        # The term of the last entry that was applied since startup.
         self._applied_term = 0
         self._expiry = ExpiryProposer(self.machine, self.replica, now)
         # Whether the state may have changed since the last `_upkeep`.
         self._has_applied = True
         if self.raft.snapshot is not None:
-            self._handle(self.machine.poll())  # `Restore`: an unreadable snapshot stops the start
+            self._handle(self.machine.poll())  # `Restore`: an unreadable snapshot aborts startup
             self.watches = Watches(self.replica.store)
 
     # --- the contract
@@ -288,7 +288,7 @@ class ReplicatedStore:
         kind = type(output)
         if kind is SnapshotInstalled:
             self._outputs.append(output)
-            if output.snapshot.index > self.machine.applied_index:  # else restored at the start
+            if output.snapshot.index > self.machine.applied_index:  # else restored at startup
                 self._handle(self.machine.poll())  # the event's task comes next
         elif kind is Query:
             for number, command in output.context:

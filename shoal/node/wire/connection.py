@@ -17,7 +17,7 @@ from shoal.node.wire.tls import TlsStream
 #: tolerates, and clients must retry.
 BACKLOG_MAX: Final = 32 << 20
 
-#: How many connections may wait to be accepted.
+#: The number of connections that may wait to be accepted.
 BACKLOG: Final = 1024
 
 #: Maximum number of frames queued while a connection is being established.

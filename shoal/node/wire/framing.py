@@ -44,7 +44,7 @@ class FrameParser:
 
     Attributes:
         limit: Maximum size of a frame, in bytes; may be changed.
-        gathered: How many bodies came in several pieces, or with others.
+        gathered: The number of bodies that came in several pieces, or with others.
 
     >>> parser = FrameParser()
     >>> [*parser.feed(frame(b"one") + frame(b"two")[:3])], [*parser.feed(frame(b"two")[3:])]

@@ -45,7 +45,7 @@ class Coverage:
 
     Attributes:
         seconds: The virtual duration.
-        injected: How many faults of each kind took effect.
+        injected: The number of faults of each kind that took effect.
         conditions: Whether each condition of `sometimes` was ever true.
         shared_files: The files outside the hosts' directories that programs have written.
         dead_tasks: The number of unawaited tasks that ended with a tolerated error.

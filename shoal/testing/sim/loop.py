@@ -104,7 +104,7 @@ class Loop(BaseSelectorEventLoop):
 
     Attributes:
         enter: Called with a process before its code runs, if another process ran last.
-        is_ending: Whether the test is over and the remaining tasks are being cancelled.
+        is_ending: Whether the test has ended and the remaining tasks are being cancelled.
     """
 
     def __init__(self, network: Network, sockets: Sockets, rng: Random) -> None:

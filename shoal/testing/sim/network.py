@@ -92,7 +92,7 @@ class Network(Cluster):
             super().route(name, output)
 
     def wake_by(self, name: str, due: float | None) -> None:
-        """Have a machine's `handle_timeout` called at `due` at the latest."""
+        """Schedule a state machine's `handle_timeout` for no later than `due`."""
         if due is not None and due < self._armed.get(name, -inf):
             self._armed[name] = due = max(due, self.now)
             self.at(due, self._expire, name, due)

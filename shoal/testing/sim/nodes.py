@@ -64,7 +64,7 @@ class SimulatedDriver(Driver[Any]):
         self._network = host.world.network
 
     def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
-        """Call a method of the machine with the present time, then handle all outputs."""
+        """Call a method of the state machine with the current time, then handle all outputs."""
         result = method(*args, self._network.now, **options)
         self.pump()
         return result
@@ -79,7 +79,7 @@ class SimulatedDriver(Driver[Any]):
         self._network.wake_by(self._name, at)
 
     async def close(self) -> None:
-        """Close everything at once."""
+        """Close everything immediately."""
         world = self._host.world
         if world.members.pop(self._name, None) is not None:
             self._host.members.remove(self._name)
@@ -108,7 +108,7 @@ class Simulated(MemberCore):
 
     @property
     def served(self) -> SimulatedService | None:
-        """What answers requests for the store; None without one."""
+        """The service that handles store requests, or None."""
         return None
 
     async def _drive(self, make: Callable[[Address, float], Any], at: Address) -> None:
@@ -248,11 +248,11 @@ class SimulatedNode(NodeCore, Simulated):
 
     @property
     def served(self) -> SimulatedService | None:
-        """What answers requests for the store; None without one."""
+        """The service that handles store requests, or None."""
         return cast("SimulatedService | None", self._service)
 
     def hear(self, output: object) -> None:
-        """Handle an output of the machine; watches hear of what was committed."""
+        """Handle an output of the state machine, and notify watches of committed changes."""
         if type(output) is not EntriesCommitted:
             super().hear(output)
         elif self._service is not None:
@@ -274,7 +274,7 @@ class SimulatedNode(NodeCore, Simulated):
         self._listener = cast("socket.socket", _Listener((host.address, 8300)))
 
     def make_client(self, local: tuple[str, StoreServer] | None = None) -> StoreClient:
-        """Return an object that asks the servers."""
+        """Return a client that sends requests to the servers."""
         machine, host = self.machine, current()
         return SimulatedRequests(
             self.name,
@@ -300,7 +300,7 @@ async def _loses_watch() -> bool:
 
 
 class SimulatedRequests(StoreClient):
-    """What a node asks other servers, over the simulated network."""
+    """Sends a node's requests to other servers over the simulated network."""
 
     async def read(self, *arguments: Any, **options: Any) -> bytes:
         """Send a read request, unless a fault makes it a lost watch."""

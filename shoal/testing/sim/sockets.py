@@ -86,7 +86,7 @@ class Sockets:
         return descriptor >= FIRST_DESCRIPTOR and descriptor not in self.open
 
     def resolve(self, name: str, asker: Any) -> str:
-        """Return the IP address for a name or an address; refuse those of real hosts."""
+        """Return the IP address for a name or an address; reject real hosts."""
         name = name.lower().removesuffix(".")
         if name in ("", ANY, "::"):
             return ANY

@@ -42,7 +42,7 @@ JOIN_TIMEOUT: Final = 1.0
 
 
 class Killed(BaseException):
-    """The process was killed, or the test is over: none of the process's code may continue."""
+    """The process was killed, or the test has ended: none of the process's code may continue."""
 
 
 class SimulatedThread(Generic[_T]):
@@ -204,7 +204,7 @@ class SimulatedThread(Generic[_T]):
         return result
 
     def _check(self) -> None:
-        """Raise `Killed` if the process is over, and again if the program keeps catching it."""
+        """Raise `Killed` if the process has ended, and again if the program keeps catching it."""
         if self._is_over:
             if self._deaths > CATCHES_MAX:
                 _raise_after(self._deaths % LINES)

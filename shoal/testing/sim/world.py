@@ -92,7 +92,7 @@ class World:
         ambushes: The faults that wait for the next program to reach a point such as `BEFORE`. Each
             is called with the program's host and a description of the place.
         calm: The time from which no fault is injected.
-        injected: How many faults of each kind have taken effect.
+        injected: The number of faults of each kind that have taken effect.
         healed: The time at which the last injected fault ends.
         duration: The time at which the test returned.
         dead_tasks: The number of unawaited tasks that ended with a tolerated error.
@@ -143,7 +143,7 @@ class World:
             yield
 
     def record(self, host: str, kind: Kind, detail: object = "") -> Event:
-        """Add an event to the trace, unless the test is over."""
+        """Add an event to the trace, unless the test has ended."""
         event = Event(self.network.now, host, kind, detail)
         return event if self.loop.is_ending else self.trace.add(event)
 
@@ -259,7 +259,7 @@ class World:
         def reply(found: Answer) -> None:
             request.number = None
             if kind is RequestKind.WRITE and self.on_write(to):
-                request.is_broken = True  # a connection that goes on would bring the answer later
+                request.is_broken = True  # a surviving connection would deliver the response later
                 return
             self.network.carry(to, source, lambda: heard(found))
 

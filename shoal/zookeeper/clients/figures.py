@@ -17,7 +17,7 @@ from shoal.metrics import Family, gauge, render
 from shoal.zookeeper.clients.sessions import Sessions
 from shoal.zookeeper.settings import Settings
 
-#: The version in ZooKeeper's format, which clients parse. The date is that of ZooKeeper 3.8.0.
+#: The version in ZooKeeper's format, which clients parse. The date is ZooKeeper 3.8.0's.
 VERSION: Final = "3.8.0-shoal, built on 02/25/2022 08:49 UTC"
 
 

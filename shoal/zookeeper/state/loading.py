@@ -75,7 +75,7 @@ def load(store: Store, lists: AccessLists, rows: Iterable[Row]) -> int:
         stat = Stat(zxid, zxid, ctime, mtime, *numbers, zxid)
         node = Node(data, stat, lifetime, writes)
         operations += changes(path, before, node, zxid)
-        # That version left the nodes open that every server has from the start.
+        # That version did not protect the built-in nodes.
         acls[path] = tuple(Entry(*entry) for entry in acl) if before is None else OPEN
     applied = store.apply(Txn(then=tuple(operations)))
     assert applied.ok, applied.result
