@@ -1,4 +1,4 @@
-"""What the backends of a remote client have in common: a life on the background thread."""
+"""The base class of a remote client's backends, which run on the background thread."""
 
 from __future__ import annotations
 

@@ -99,7 +99,7 @@ class ShoalServers(ShoalStore, RemoteStore):
         return await self.run(super().send_write(request))
 
     async def skip_lost_revisions(self) -> list[str]:
-        """Make the store continue above all revisions of any cluster that it replaces.
+        """Advance the store's revision beyond every revision of any cluster that it replaces.
 
         Returns:
             The names of the servers that prevent this, because they are unreachable or run an
@@ -118,7 +118,7 @@ class ShoalServers(ShoalStore, RemoteStore):
         return sorted(each.name for each in servers.values())
 
     async def _discover(self, addresses: Sequence[Address]) -> list[Unreachable]:
-        """Update the servers from the first member that knows some; else return all errors."""
+        """Fetch the server list from the first member that has one; otherwise return all errors."""
         waiting, errors = list(addresses), []
         tasks: list[asyncio.Task[Unreachable | None]] = []
         try:
@@ -155,7 +155,7 @@ class ShoalServers(ShoalStore, RemoteStore):
         return None
 
     async def _refresh(self) -> None:
-        """Update the servers regularly, because all of the first ones may be replaced in time."""
+        """Refresh the server list regularly, because every initial server may be replaced."""
         pause = AGAIN
         while True:
             await asyncio.sleep(pause)

@@ -124,7 +124,7 @@ class Scenario:
             time.sleep(60 * self.virtual_minutes)
 
     def _left(self, host: str) -> list[Call]:
-        """Return the calls on a host that are still to come."""
+        """Return a host's remaining calls."""
         now = time.monotonic()
         return [call for call in self.calls if call.host == host and call.at >= now]
 

@@ -24,7 +24,7 @@ _RATE_MAX: Final = 64.0
 async def report_place(
     node: ConsulNode, link: StateClient, token: Callable[[], str], rng: Random
 ) -> None:
-    """Write our coordinate to the state regularly, until cancelled."""
+    """Write this node's coordinate to the state regularly, until cancelled."""
     while True:
         await asyncio.sleep(max(PAUSE, len(node.known) / _RATE_MAX) * rng.uniform(1, 1.5))
         if (own := node.machine.coordinates.own) is not None:

@@ -20,7 +20,7 @@ def several(*errors: str) -> str:
 
 
 def not_joined(reasons: Mapping[str, str]) -> str:
-    """Return why a join has failed, or "" if the only address was our own.
+    """Return why a join has failed, or "" if the only address was this agent's.
 
     Args:
         reasons: The reasons by address, as it was tried.

@@ -104,7 +104,7 @@ class Events:
             self._news = asyncio.Event()
 
     def _is_for_us(self, event: dict[str, Any]) -> bool:
-        """Return whether our node and one of our services match an event's filters."""
+        """Return whether this node and one of its services match an event's filters."""
         try:
             node, service, tag = (
                 compile_expression(event[name]) if event[name] else None for name, _ in _FILTERS

@@ -62,7 +62,7 @@ class LocalCheck:
 
 
 def check_ids(service_id: str, checks: Sequence[Definition]) -> list[str]:
-    """Return the ids that the checks of a service get.
+    """Return the IDs for the checks of a service.
 
     >>> check_ids("web", [{}]), check_ids("web", [{"CheckID": "own"}, {}])
     (['service:web'], ['own', 'service:web:2'])

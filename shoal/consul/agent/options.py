@@ -65,7 +65,7 @@ def seed(address: str, host: str, port: int, default: int) -> str:
 
 
 def lan_seed(settings: Settings, address: str) -> str:
-    """Return the address of an agent of our datacenter to join.
+    """Return the address of an agent of the local datacenter to join.
 
     Raises:
         ValueError: `address` has no host, or a wrong port.

@@ -70,13 +70,13 @@ class Consensus:
 
     @property
     def tolerance(self) -> int:
-        """How many more servers may fail before there is no majority."""
+        """The number of servers that may still fail without loss of the quorum."""
         voters = [server for server in self.servers if server.votes]
         return max(0, sum(server.is_alive for server in voters) - (len(voters) // 2 + 1))
 
 
 async def consensus(agent: Agent, datacenter: str = "") -> Consensus:
-    """Return the state of Raft, from our own server or another one.
+    """Return the state of Raft, from the local server or a remote server.
 
     Raises:
         ConsulError: The datacenter can't be reached.

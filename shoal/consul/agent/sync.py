@@ -122,7 +122,7 @@ class Sync:
                         await self._changed.wait()
 
     def rename(self, node: Definition) -> None:
-        """Replace the record of our node."""
+        """Replace the record of this node."""
         self._node = node
         self._note()
 
@@ -150,7 +150,7 @@ class Sync:
             self._waiting.discard(future)
 
     async def compare(self) -> None:
-        """Read the catalog's records of our node, which others may have changed.
+        """Read the catalog's records of this node, which others may have changed.
 
         Raises:
             ConsulError: There is no leader.

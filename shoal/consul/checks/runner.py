@@ -170,7 +170,7 @@ class Checks:
             await asyncio.sleep(interval)
 
     async def _expire(self, check: LocalCheck, reported: asyncio.Event) -> None:
-        """Make a TTL check critical when there was no report for too long."""
+        """Make a TTL check critical when its TTL expires without an update."""
         ttl = seconds(check.definition, "TTL", 0.0)
         while True:
             reported.clear()

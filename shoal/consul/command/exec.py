@@ -87,7 +87,7 @@ def run_everywhere(line: Line) -> int:
 
 
 def _follow(line: Line, place: str) -> Progress:
-    """Print the output, until nothing new has come for a while."""
+    """Print the output, until the wait for more output times out."""
     progress, index = Progress(seen={f"{place}job"}), 0
     quiet = line.seconds("wait", _QUIET)
     until = time.monotonic() + quiet

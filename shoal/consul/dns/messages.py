@@ -141,7 +141,7 @@ def _fitting(question: Question, answer: Answer, size: int, *, compress: bool) -
 
 
 def _first(answer: Answer, count: int) -> Answer:
-    """Return an answer with its first records, and their additional ones."""
+    """Return an answer with its first records, and their additional records."""
     records = answer.records[:count]
     wanted = {record.data[-1] for record in records if record.type in {"SRV", "CNAME"}}
     additional = [record for record in answer.additional if record.name in wanted]

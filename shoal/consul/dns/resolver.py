@@ -67,7 +67,7 @@ class Resolver:
         self.recursion = Recursion(settings.recursors, self.config.recursor_timeout)
 
     async def answer(self, name: str, kind: str) -> Answer | None:
-        """Return the answer for a name in our domain; None for other names."""
+        """Return the answer for a name in the Consul domain; None for other names."""
         target = read_name(name, self._domains, is_srv=kind == "SRV")
         if target.kind is Kind.FOREIGN:
             return None
@@ -82,7 +82,7 @@ class Resolver:
         return found or Answer(code="NXDOMAIN", authority=[self._soa()])
 
     async def _ours(self, name: str, kind: str, target: Target) -> Answer | None:
-        """Return the answer for a name in our domain; None if the name is unknown."""
+        """Return the answer for a name in the Consul domain; None if the name is unknown."""
         if kind == "AXFR":
             return Answer(code="NOTIMP")
         if kind in {"SOA", "NS"}:

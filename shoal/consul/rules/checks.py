@@ -35,7 +35,7 @@ class Result:
 
 @define
 class Streak:
-    """Decides when results change a check's state: after a number of equal ones in a row.
+    """Decides when results change a check's state: after enough consecutive equal results.
 
     The first result takes effect immediately.
 

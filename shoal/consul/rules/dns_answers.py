@@ -238,7 +238,7 @@ def soa_record(config: DnsConfig, serial: int) -> Record:
 def servers_answer(
     config: DnsConfig, kind: str, serial: int, servers: Iterable[Mapping[str, Any]]
 ) -> Answer:
-    """Return the answer to a question for SOA or NS: the servers of our domain."""
+    """Return the answer to a question for SOA or NS: the servers of the Consul domain."""
     names, addresses = list[Record](), list[Record]()
     for server in servers:
         node, ttl = server["Node"], config.node_ttl

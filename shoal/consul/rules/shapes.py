@@ -120,7 +120,7 @@ FLOAT: Final = _of((int, float), "float64")
 
 
 def any_value(value: Any, field: str) -> Any:  # noqa: ARG001 (the signature of a `Kind`)
-    """Return any value as it is."""
+    """Return any value unchanged."""
     return value
 
 

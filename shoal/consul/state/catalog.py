@@ -108,7 +108,7 @@ def deregister(state: Draft, node: str, service: str, check: str) -> bool:
 
 
 def _prepared(service: Record) -> Record:
-    """Return a service as it is stored."""
+    """Return a service in its stored form."""
     name, id_ = service.get("Service", ""), service.get("ID", "")
     if id_ and not name:
         raise ConsulError(500, "Must provide service name with ID")

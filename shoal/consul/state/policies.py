@@ -158,7 +158,7 @@ def role(state: Reader, id_: str, name: str) -> Found:
 
 
 def roles(state: Reader, policy_id: str) -> Found:
-    """Return all roles, or those with a policy."""
+    """Return all roles, or the roles that link to a policy."""
     need(state.access, "acl", "", READ)
     shown = [
         describe_role(state, record)

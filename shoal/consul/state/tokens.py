@@ -268,7 +268,7 @@ def own(state: Reader, secret: str) -> Found:
 
 
 def tokens(state: Reader, policy: str, role: str) -> Found:
-    """Return all tokens, or those with a policy or a role."""
+    """Return all tokens, or the tokens that link to a policy or a role."""
     need(state.access, "acl", "", READ)
     shown = [
         _shown(state, record)

@@ -158,7 +158,7 @@ class Runner:
                 threading.Thread(target=self._follow, args=(lookup,), daemon=True).start()
 
     def _follow(self, lookup: Lookup) -> None:
-        """Request a piece of data again and again, as long as it is used."""
+        """Keep requesting one dependency, as long as a template uses it."""
         request = request_for(lookup)
         index, failures = 0, 0
         while lookup in self._watched:

@@ -82,7 +82,7 @@ class WanClient:
             raise Refused(answer.reason)
 
     async def pass_on(self, *asked: object) -> Answer:
-        """Send a request to the relay of one of our servers, once.
+        """Send a request to the relay of a server in the local datacenter, once.
 
         Raises:
             ConnectionError: The server may or may not have executed the request.

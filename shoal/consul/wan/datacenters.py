@@ -56,7 +56,7 @@ class Datacenters:
     Args:
         settings: The agent's settings.
         node: The agent's node, in its own datacenter.
-        link: The connection to the state of our own datacenter.
+        link: The connection to the state of the local datacenter.
         pool: The pool of all datacenters' servers; for a client, its view through our servers.
     """
 
@@ -73,18 +73,18 @@ class Datacenters:
         self._links = {settings.datacenter: link, "": link}
 
     async def names(self) -> list[str]:
-        """Return the names of all datacenters, our own first, then by distance."""
+        """Return the names of all datacenters, the local one first, then by distance."""
         if self._pool is None:
             return [self._settings.datacenter]
         await self._pool.refresh()
         return self._pool.datacenters
 
     def is_here(self, name: str) -> bool:
-        """Return whether `name` is our own datacenter; "" means our own."""
+        """Return whether `name` is the local datacenter; "" also means the local datacenter."""
         return name in {"", self._settings.datacenter}
 
     async def link(self, name: str) -> StateClient:
-        """Return the connection to the state of a datacenter; "" is our own.
+        """Return the connection to the state of a datacenter; "" is the local datacenter.
 
         Raises:
             ConsulError: The datacenter can't be reached.
@@ -196,7 +196,7 @@ class Datacenters:
         return [describe(peer) for peer in peers]
 
     def statistics(self) -> dict[str, str]:
-        """Return the pool's values as in `serf info`; {} if we aren't in the pool."""
+        """Return the pool's values as in `serf info`; {} if this agent is not in the pool."""
         return self._pool.statistics() if isinstance(self._pool, WanPool) else {}
 
     def peers(self, name: str) -> list[tuple[str, Any]]:

@@ -67,7 +67,7 @@ class WanPool:
         self._requests: dict[str, StoreClient] = {}
 
     async def start(self) -> int:
-        """Join the pool; return our port.
+        """Join the pool; return the local port.
 
         Raises:
             CannotStart: The port is taken.
@@ -76,7 +76,7 @@ class WanPool:
         return int(self._member.address[1])
 
     async def attach(self, node: ConsulNode) -> None:
-        """Announce our port for servers to the pool."""
+        """Announce this server's port for other servers to the pool."""
         own = next(peer for peer in node.known if peer.name == node.name)
         server = parse_server(own.tags.get(TAG, ""))
         assert server is not None, "only servers are in this pool"
@@ -100,7 +100,7 @@ class WanPool:
 
     @property
     def peers(self) -> tuple[Peer, ...]:
-        """All known servers, also those that failed or left."""
+        """All known servers, including servers that have failed or left."""
         return self._member.known
 
     @property

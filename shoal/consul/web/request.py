@@ -103,7 +103,7 @@ class Request:
 
     @property
     def rest(self) -> str:
-        """The argument in the path: the part after the route, or in place of its star."""
+        """The argument in the path: the part after the route, or the part that matches its `*`."""
         before, _, behind = self.route.partition("*")
         return self.path[len(before) : len(self.path) - len(behind)]
 
@@ -154,7 +154,7 @@ class Request:
 
     @property
     def datacenter(self) -> str:
-        """The datacenter that the request is for, "" for our own."""
+        """The datacenter that the request is for, "" for the local datacenter."""
         return self.get("dc")
 
     def at(self, datacenter: str) -> Request:

@@ -94,6 +94,6 @@ def _select(backend: Backend, request: Any) -> tuple[RangeOk, bool]:
 
 
 async def _encode(found: RangeOk, keys_only: bool) -> bytes:
-    """Return the fields of a `RangeResponse` that a response with only the count lacks."""
+    """Return the `RangeResponse` fields that are missing from a count-only response."""
     parts = [encode_records(part, keys_only=keys_only) async for part in slices(found.records)]
     return b"".join((*parts, encoded(pb.RangeResponse(more=found.more))))

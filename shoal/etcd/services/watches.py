@@ -54,7 +54,7 @@ class Watching:
     async def following(
         self, request: WatchCreateRequest
     ) -> AsyncIterator[Callable[[], Awaitable[WatchResponse]]]:
-        """Watch keys for the server itself; the block gets a function for the next response."""
+        """Watch keys for the server itself; yield a function that returns the next response."""
         stream, wakeup = self._backend.etcd.watch(), asyncio.Event()
 
         async def next_response() -> WatchResponse:

@@ -87,7 +87,7 @@ class BoltWriter:
 
 
 class BucketWriter:
-    """Writes the leaves of one bucket as they get full, and then the branches above them."""
+    """Writes the leaves of one bucket as they fill, and then the branches above them."""
 
     def __init__(self, writer: BoltWriter, name: bytes, flags: int = 0) -> None:
         self._writer = writer

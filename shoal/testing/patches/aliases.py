@@ -74,7 +74,7 @@ def _values(defaults: Any) -> Iterable[object]:
 
 
 def _functions(module: ModuleType) -> Iterator[FunctionType]:
-    """Return the functions of a module, and those of its classes.
+    """Return the functions of a module, and the methods of its classes.
 
     Only the type of each value is inspected, because attribute access on a proxy has side effects.
     """

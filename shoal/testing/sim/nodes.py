@@ -100,7 +100,7 @@ class Member:
 
 
 class Simulated(MemberCore):
-    """What members and nodes have in common."""
+    """The base class of simulated members and nodes."""
 
     def hear(self, output: object) -> None:
         """Handle an output of the machine."""
@@ -201,7 +201,7 @@ class SimulatedService(StoreServer):
             self._schedule_member()
 
     async def listen(self, listener: Any) -> None:
-        """Do nothing: requests come by `submit`."""
+        """Do nothing: requests arrive through `submit`."""
 
     def take(self, output: object) -> None:
         """Handle one output."""

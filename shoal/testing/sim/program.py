@@ -28,7 +28,7 @@ _ARGV: Final = re.compile(r"^(\w+_)?arg(s|v|uments):|\b(list|List|Sequence|Itera
 
 @frozen
 class Program:
-    """What `Cluster.run` was given.
+    """The arguments of `Cluster.run`.
 
     Attributes:
         main: The program's function.

@@ -44,7 +44,7 @@ class KeyStore:
     password: str = field(default="", repr=False)
 
     def read(self) -> tuple[PrivateKeyTypes | None, list[x509.Certificate]]:
-        """Return the private key, if there is one, and the certificates; the key's comes first.
+        """Return the private key, if any, and the certificates, with the key's certificate first.
 
         Raises:
             CannotStart: The file is missing or invalid, or the password is wrong.

@@ -72,7 +72,7 @@ def digest_of(credentials: bytes, algorithm: str = "sha1") -> str:
 
 
 def checked(acl: Acl, identities: Identities, path: str) -> Acl:
-    """Return a new ACL as it is stored, with "auth" expanded to the client's identities.
+    """Return a new ACL in its stored form, with "auth" expanded to the client's identities.
 
     Raises:
         ZookeeperError: The ACL is empty or malformed.
