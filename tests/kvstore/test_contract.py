@@ -361,7 +361,7 @@ def test_c14_a_refused_registration_leaves_no_trace() -> None:
     hub, watch = quiet()
 
     for spec in ({}, {"prefix": "a", "key": "b"}):
-        with pytest.raises(ValueError, match="watch is of"):
+        with pytest.raises(ValueError, match="exactly one of"):
             hub.watch(WatchSpec(**spec), 0.0)  # type: ignore[arg-type]
     with pytest.raises(UnknownWatch):
         hub.cancel(watch + 1)

@@ -83,6 +83,6 @@ def _functions(module: ModuleType) -> Iterator[FunctionType]:
             yield value
         elif issubclass(type(value), type) and value.__module__ == module.__name__:
             for own in list(vars(value).values()):
-                function = getattr(own, "__func__", own)
+                function = own.__func__ if type(own) in (classmethod, staticmethod) else own
                 if type(function) is FunctionType:
                     yield function

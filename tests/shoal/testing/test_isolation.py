@@ -13,11 +13,13 @@ import threading
 import time
 from contextlib import suppress
 from itertools import count
+from types import ModuleType
 
 import pytest
 
 import shoal
 from shoal.testing import faults
+from shoal.testing.patches.aliases import aliases
 from shoal.testing.sim.fault_plan import Fault
 from tests.shoal.testing.support import simulate, story, write_module
 
@@ -193,3 +195,15 @@ def test_a_process_that_does_not_handle_sigterm_is_killed(handler, killed):
         time.sleep(100)
 
     assert (killed, "n1", "is killed") in simulate(program, Fault(10, "terminate", "n1", 3)).story
+
+
+def test_a_lazy_class_attribute_of_a_library_is_not_resolved():
+    class Lazy:
+        def __getattr__(self, name):
+            raise ModuleNotFoundError(name)  # as `six.moves` does for a missing module
+
+    module = ModuleType("library")
+    module.__file__ = "/site-packages/library.py"
+    module.Moves = type("Moves", (), {"gdbm": Lazy(), "__module__": "library"})
+
+    assert list(aliases([module], {})) == []
