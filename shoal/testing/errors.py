@@ -18,6 +18,10 @@ _ADVICE: Final = {
     "a subprocess": _INJECT,
     "a host outside the simulation": "connect to a simulated host (n1, n2, ...), start a stand-in "
     f'server in the test and connect to the host "test", or {_INJECT}',
+    "a grpcio channel or server": "grpcio opens real sockets in C. For etcd, use "
+    f'`shoal.connect("etcd://...")`, which is simulated; for other services, {_INJECT}',
+    "a pyzmq socket": "pyzmq opens real sockets in C. Use asyncio's streams or datagram "
+    f"endpoints, which are simulated, or {_INJECT}",
     "a Unix socket": "use TCP on 127.0.0.1",
     "this type of socket": "use TCP or UDP",
     "a socket made from a descriptor": "pass the socket object itself; for TLS use an asyncio "

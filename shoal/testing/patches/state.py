@@ -7,6 +7,7 @@ from functools import partial, update_wrapper
 from random import Random
 from typing import Any
 
+from shoal.testing.errors import refuse
 from shoal.testing.sim.process import HERE
 
 __tracebackhide__ = True  # pytest shows the program's frames, not the simulator's
@@ -47,6 +48,18 @@ def replacing(
         return (fake if when() else original)(*args, **options)
 
     return owner, name, update_wrapper(_Function(dispatch), original, updated=())
+
+
+def guard(owner: Any, name: str, what: str) -> Change:
+    """Return a patch that raises `CannotSimulate` when simulated code calls a function."""
+    original: Callable[..., Any] = getattr(owner, name)
+
+    def guarded(*args: Any, **options: Any) -> Any:
+        if is_simulated():
+            refuse(what, Running.world.loop)
+        return original(*args, **options)
+
+    return owner, name, guarded
 
 
 class _Function(partial[Any]):

@@ -16,7 +16,7 @@ import subprocess
 import sys
 import tempfile
 import warnings
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from copy import copy
 from importlib.machinery import ModuleSpec
@@ -27,19 +27,19 @@ from unittest.mock import patch
 
 from shoal.engine import mailbox
 from shoal.engine.mailbox import Mailbox
-from shoal.testing.errors import refuse
 from shoal.testing.patches import (
     clocks,
     event_loops,
     exits,
     files,
     imports,
+    native,
     process,
     sockets,
     threads,
 )
 from shoal.testing.patches.aliases import aliases
-from shoal.testing.patches.state import Change, Running, is_simulated, replacing
+from shoal.testing.patches.state import Change, Running, guard, is_simulated, replacing
 from shoal.testing.patches.stdio import STREAMS, Listener, printer, shared_loggers
 from shoal.testing.sim.process import HERE, outside
 from shoal.testing.sim.world import World
@@ -77,6 +77,7 @@ class _Patches:
         modules = {name: each for name, each in sys.modules.items() if name not in self._scanned}
         self._scanned.update(modules)
         changes += aliases(modules.values(), self._fakes)
+        changes += native.guards(modules)
         self._saved += [(owner, name, _swap(owner, name, fake)) for owner, name, fake in changes]
 
     def remove(self) -> list[Change]:
@@ -182,17 +183,6 @@ def _seed(self: Random, a: Any = None, version: int = 2) -> None:
 _REAL_SEED: Final = Random.seed
 
 
-def _guard(owner: Any, name: str, what: str) -> Change:
-    original: Callable[..., Any] = getattr(owner, name)
-
-    def guarded(*args: Any, **options: Any) -> Any:
-        if is_simulated():
-            refuse(what, Running.world.loop)
-        return original(*args, **options)
-
-    return owner, name, guarded
-
-
 class _Mailboxes:
     """One mailbox for each part of a process, so that a paused process blocks no other."""
 
@@ -227,7 +217,7 @@ CHANGES: Final[tuple[Change, ...]] = tuple(
         *sockets.CHANGES,
         *threads.CHANGES,
         (mailbox, "_here", _Mailboxes()),
-        *(_guard(*each) for each in GUARDED if hasattr(*each[:2])),
+        *(guard(*each) for each in GUARDED if hasattr(*each[:2])),
     )
     if hasattr(*change[:2])
 )
