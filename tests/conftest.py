@@ -74,7 +74,7 @@ REQUIRE_PEERS = "SHOAL_REQUIRE_PEERS"
 LEFT_OUT = {
     "simulation": "simulations of many seeds and large clusters",
     "interop": "tests with real peers",
-    "slow": "tests that take seconds each",
+    "slow": "slow tests",
 }
 
 

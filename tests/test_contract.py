@@ -549,6 +549,7 @@ class RendersLate(Beacon):
 TWICE = [call("receive", b"ping 1", "a", now=0.1), call("receive", b"ping 1", "a", now=0.1)]
 
 
+@pytest.mark.slow
 def test_outputs_that_are_built_when_popped_may_be_fewer_if_the_battery_is_told() -> None:
     Battery(make=RendersLate, queries={"silence": ("a",)}, renders=True).check(TWICE)
 

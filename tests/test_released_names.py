@@ -30,6 +30,7 @@ def test_a_moved_module_is_one_module_under_both_names(old: str, new: str) -> No
     assert import_module(old) is import_module(new)
 
 
+@pytest.mark.slow
 def test_programs_in_a_checkout_find_the_examples_without_an_installation(
     tmp_path: Path,
 ) -> None:

@@ -51,6 +51,7 @@ def remembering(seen: list[bytes]) -> Callable[[bytes], str]:
     return feed
 
 
+@pytest.mark.slow
 def test_a_seed_makes_the_same_inputs_again() -> None:
     first, second = list[bytes](), list[bytes]()
 

@@ -301,6 +301,7 @@ def play(store: Store, polled: list[bool], seed: int) -> list[str]:
     return [line for id_ in ids for line in told[id_]]
 
 
+@pytest.mark.slow
 @given(st.lists(st.booleans(), min_size=1), st.integers(0, 3))
 def test_c2_when_a_hub_is_polled_does_not_matter(polled: list[bool], seed: int) -> None:
     assert play(Store(), polled, seed) == play(Store(), [True], seed)

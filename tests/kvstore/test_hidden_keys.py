@@ -150,6 +150,7 @@ def test_a_watch_of_the_whole_store_omits_hidden_keys() -> None:
     assert isinstance(hub.poll(wait), WaitDone)
 
 
+@pytest.mark.slow
 def test_reused_directory_numbers_do_not_reveal_hidden_keys() -> None:
     store = Store(Config(history_changes=0))
     hub = Watches(store)

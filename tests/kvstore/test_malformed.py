@@ -185,6 +185,7 @@ def test_the_command_is_well_formed_to_begin_with(command: Command) -> None:
     assert seed().apply(command).ok
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", COMMANDS, ids=short)
 def test_a_field_of_a_wrong_type_is_refused_and_changes_nothing(command: Command) -> None:
     store = seed()
@@ -197,6 +198,7 @@ def test_a_field_of_a_wrong_type_is_refused_and_changes_nothing(command: Command
         assert refusal.code in {"malformed", "unsupported"}, wrong
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", OPERATIONS, ids=short)
 def test_it_is_refused_in_a_transaction_as_well(command: Operation) -> None:
     store = seed()
@@ -206,6 +208,7 @@ def test_it_is_refused_in_a_transaction_as_well(command: Operation) -> None:
         assert refusal.errors[0].path[:2] == ("then", 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", CHECKS, ids=short)
 def test_a_check_of_a_wrong_type_is_refused_where_it_stands(check: Check) -> None:
     store = seed()
@@ -260,6 +263,7 @@ def test_it_hears_what_to_do(wrong: Command, advice: str) -> None:
         Store().apply(wrong)
 
 
+@pytest.mark.slow
 @given(any_command())
 def test_what_the_codec_reads_is_never_taken_for_a_mistake(command: Command) -> None:
     check_types(read_command(encode_command(command))[0])
@@ -274,6 +278,7 @@ ENDS: Final[tuple[Any, ...]] = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", COMMANDS, ids=short)
 def test_the_ends_of_what_can_be_are_done_or_refused_and_outlive_a_snapshot(
     command: Command,

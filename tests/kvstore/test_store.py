@@ -401,6 +401,7 @@ def test_no_index_ever_goes_back_or_moves_without_a_change_near_it(log: list[Log
 # --- history, from one end to the other
 
 
+@pytest.mark.slow
 def test_every_revision_can_be_read_back_as_it_was(seed: int) -> None:
     rng = Random(seed)
     store = Store(Config(history_changes=None))

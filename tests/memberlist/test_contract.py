@@ -251,6 +251,7 @@ def test_no_packet_breaks_an_invariant(packets: list[tuple[bytes, Any]]) -> None
         a.check_invariants()
 
 
+@pytest.mark.slow
 @given(st.lists(pieces, max_size=8), st.lists(st.integers(1, 60), max_size=8))
 def test_no_stream_breaks_an_invariant(chunks: list[bytes], cuts: list[int]) -> None:
     a = make(random.Random(1), 0.0, talking=True, keys=())

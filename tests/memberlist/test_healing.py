@@ -182,6 +182,7 @@ def test_a_cluster_without_failures_has_no_lost_members() -> None:
     assert timeline(a, 9999.0) == []
 
 
+@pytest.mark.slow
 def test_the_larger_the_cluster_the_less_each_member_asks() -> None:
     """All of them together ask twice a round, three quarters of a minute on average."""
     asked = {}
@@ -250,6 +251,7 @@ def test_a_seed_that_was_never_reached_is_tried_again_until_it_failed_for_too_lo
     assert whom(a, 99_999.0) == set()
 
 
+@pytest.mark.slow
 def test_a_lone_member_never_gives_up_on_its_seeds() -> None:
     a = joined(healer(remembered_time=3600.0), address("x"), NAMED)
 

@@ -415,6 +415,7 @@ def test_a_pause_of_an_hour_suspects_no_member_and_fires_each_timer_once() -> No
 # --- joining ---------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [[], [("10.0.0.2", 0)], [("", 7946)], ["10.0.0.2:7946"], [()]])
 def test_a_join_needs_seeds_that_are_addresses(seeds: Any) -> None:
     a = machine("a", **IDLE)

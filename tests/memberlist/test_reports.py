@@ -44,6 +44,7 @@ class Firewall(Cluster):
             super().send(source, to, method, args)
 
 
+@pytest.mark.slow
 def test_a_member_reachable_only_by_stream_is_reported_at_each_probe() -> None:
     cluster = Firewall(seed=2)
     names = cluster.start(4)

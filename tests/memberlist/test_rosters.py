@@ -54,6 +54,7 @@ def history(nodes: list[Node]) -> list[object]:
     return seen
 
 
+@pytest.mark.slow
 def test_a_table_behaves_identically_whatever_others_have(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("memberlist.members._SHARED_FROM", 100)
     nodes = [node(f"n{index}") for index in range(500)]

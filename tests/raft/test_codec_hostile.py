@@ -178,6 +178,7 @@ def explode(name: str, size: int) -> Callable[[], object]:
 DEEP = b"\x91" * 1000 + b"\xc0"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoded", ENCODED, ids=lambda encoded: f"kind {encoded[2]}")
 def test_a_refusal_names_the_type_of_a_field_and_never_its_value(encoded: bytes) -> None:
     elements = msgpack.unpackb(encoded)

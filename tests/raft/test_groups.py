@@ -28,6 +28,7 @@ def write_to_all(hosts, payload):
     return [(name, payload) for name in sorted(hosts.names)]
 
 
+@pytest.mark.slow
 def test_idle_groups_send_nothing_also_with_a_dead_host_which_later_catches_up():
     hosts = asleep(12)
     assert {hosts.leader(name).id for name in hosts.names} > {"c"}
@@ -66,6 +67,7 @@ def test_reachable_brings_a_sleeping_host_up_to_date():
     assert hosts.applied(cut) == expected
 
 
+@pytest.mark.slow
 def test_writes_to_all_groups_share_their_syncs_and_frames():
     hosts = asleep(20)
     expected = write_to_all(hosts, b"x")

@@ -197,6 +197,7 @@ def test_5_2_a_candidate_ignores_a_leader_of_an_earlier_term() -> None:
     assert server.role is Role.CANDIDATE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [follower, candidate])
 def test_5_2_timeouts_are_drawn_again_from_the_whole_range(make: type, seed: int) -> None:
     rng = random.Random(seed)

@@ -468,6 +468,7 @@ def test_loss_of_synced_data_is_reported_and_bars_the_server_from_voting() -> No
 # --- what can be asked of a run
 
 
+@pytest.mark.slow
 def test_the_same_seed_is_the_same_run() -> None:
     def digest(seed: int) -> str:
         cluster = Cluster(seed=seed)

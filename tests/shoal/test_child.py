@@ -95,6 +95,7 @@ def test_a_command_that_cannot_run_has_the_code_that_shells_have(word: str, code
     assert asyncio.run(supervise([word], os.environ)) == code
 
 
+@pytest.mark.slow
 def test_a_command_reads_from_our_terminal() -> None:
     script = (
         "import asyncio, os; from shoal.process.child_process import supervise;"

@@ -101,6 +101,7 @@ def test_commands_accept_the_same_member_options_as_the_library() -> None:
 # --- how it ends -----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_closed_pipe_ends_the_command_silently() -> None:
     line = [*SHOAL, "coordinates", "--nodes", "10", "--rounds", "200"]
     process = subprocess.Popen(
@@ -117,6 +118,7 @@ def test_a_closed_pipe_ends_the_command_silently() -> None:
     process.stderr.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-"])
 def test_closed_streams_do_no_harm(closed: str) -> None:
     line = f"exec {sys.executable} -m shoal members --help {closed}"
@@ -125,6 +127,7 @@ def test_closed_streams_do_no_harm(closed: str) -> None:
     assert (ended.returncode, ended.stderr) == (0, b"")
 
 
+@pytest.mark.slow
 def test_an_interrupt_ends_the_command_silently() -> None:
     line = [*SHOAL, "coordinates", "--rounds", "1000000"]
     process = subprocess.Popen(
@@ -148,6 +151,7 @@ def test_cluster_and_system_errors_print_one_line(capsys: Captured) -> None:
     assert capsys.readouterr().err == "shoal serve: can't listen on 10.0.0.1:7946\\x1b[2J\n"
 
 
+@pytest.mark.slow
 def test_a_consul_without_its_extra_says_what_to_install() -> None:
     without = "import sys; sys.modules['re2'] = None; from shoal.command.main import main; "
     line = [sys.executable, "-c", f"{without}sys.exit(main(['consul', 'agent', '-dev']))"]

@@ -29,7 +29,7 @@ from shoal.drivers import asyncio_driver, selectors_driver, threads_driver
 from shoal.drivers.shared import bind, local_address
 from tests.shoal.hosts import HOSTS, PATIENCE, Running, Told, Toy
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.real_time, pytest.mark.slow]
 
 Start = Callable[..., Running[Toy]]
 

@@ -135,6 +135,7 @@ def test_read_only_calls_run_in_the_calling_thread(engine: ThreadEngine) -> None
     computing.join()
 
 
+@pytest.mark.slow
 def test_members_run_on_the_callers_own_loop_if_that_was_chosen() -> None:
     async def story() -> None:
         CHOSEN.set(SameLoop())

@@ -58,6 +58,7 @@ async def eventually(condition: Callable[[], bool]) -> None:
 # --- membership -------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_joins_and_leaves_are_seen_by_all_members() -> None:
     async def story() -> None:
         async with member("a", tags={"role": "web"}) as a:
@@ -75,6 +76,7 @@ def test_joins_and_leaves_are_seen_by_all_members() -> None:
     play(story)
 
 
+@pytest.mark.slow
 def test_a_member_that_has_left_may_start_again() -> None:
     async def story() -> None:
         async with member("a") as a:
@@ -89,6 +91,7 @@ def test_a_member_that_has_left_may_start_again() -> None:
     play(story)
 
 
+@pytest.mark.slow
 def test_new_tags_reach_the_others() -> None:
     async def story() -> None:
         async with member("a") as a, member("b", join=[where(a)]) as b:
@@ -105,6 +108,7 @@ def test_new_tags_reach_the_others() -> None:
     play(story)
 
 
+@pytest.mark.slow
 def test_a_cluster_that_starts_later_is_found_by_its_name(monkeypatch: pytest.MonkeyPatch) -> None:
     """The name leads nowhere at first, then to two addresses, of which one is dead."""
     monkeypatch.setattr("shoal.member.discovery.SEARCH_PAUSE", 0.02)
@@ -129,6 +133,7 @@ def test_a_cluster_that_starts_later_is_found_by_its_name(monkeypatch: pytest.Mo
     play(story)
 
 
+@pytest.mark.slow
 def test_an_explicit_join_that_reaches_nobody_says_why_and_what_to_do() -> None:
     async def story() -> None:
         port = free_port()
@@ -142,6 +147,7 @@ def test_an_explicit_join_that_reaches_nobody_says_why_and_what_to_do() -> None:
     play(story)
 
 
+@pytest.mark.slow
 def test_members_with_different_keys_do_not_join_and_log_one_warning(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -160,6 +166,7 @@ def test_members_with_different_keys_do_not_join_and_log_one_warning(
     assert "127.0.0.1" in warning
 
 
+@pytest.mark.slow
 def test_a_client_stays_out_of_a_pool_of_another_data_centre(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -175,6 +182,7 @@ def test_a_client_stays_out_of_a_pool_of_another_data_centre(
     assert any("our tag dc is 'dc2'" in line for line in caplog.messages)
 
 
+@pytest.mark.slow
 def test_a_member_with_a_directory_finds_its_cluster_again(tmp_path: Path) -> None:
     async def story() -> None:
         async with member("a") as a:
@@ -188,6 +196,7 @@ def test_a_member_with_a_directory_finds_its_cluster_again(tmp_path: Path) -> No
     play(story)
 
 
+@pytest.mark.slow
 def test_a_member_continues_at_the_new_address_of_its_host(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -261,6 +270,7 @@ def test_a_host_knows_its_own_addresses() -> None:
     assert not host.has("192.0.2.1")
 
 
+@pytest.mark.slow
 def test_the_nearest_come_first_and_the_unmeasured_last() -> None:
     async def story() -> None:
         async with member("a") as a, member("b", join=[where(a)]) as b:
@@ -279,6 +289,7 @@ def test_the_nearest_come_first_and_the_unmeasured_last() -> None:
 # --- events and queries -----------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_an_event_reaches_every_member_once_and_a_query_gathers_the_answers() -> None:
     async def story() -> None:
         async with member("a") as a, member("b", join=[where(a)]) as b:
@@ -318,6 +329,7 @@ def test_a_slow_reader_loses_the_oldest_events_and_is_reported_how_many() -> Non
     play(story)
 
 
+@pytest.mark.slow
 def test_firing_waits_for_room_instead_of_failing(caplog: pytest.LogCaptureFixture) -> None:
     async def story() -> None:
         limits = LIMITS.changed(queue_depth_max=3)
@@ -447,6 +459,7 @@ def test_a_rejected_start_leaves_the_port_free() -> None:
     play(story)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("asks", [True, False])
 def test_a_start_that_is_cancelled_leaves_nothing_behind(
     monkeypatch: pytest.MonkeyPatch, *, asks: bool
@@ -496,6 +509,7 @@ def test_a_start_may_be_cancelled_at_any_moment() -> None:
     play(story)
 
 
+@pytest.mark.slow
 def test_a_cancelled_call_is_forgotten() -> None:
     async def story() -> None:
         async with member("a") as a:
@@ -514,6 +528,7 @@ def test_a_cancelled_call_is_forgotten() -> None:
     play(story)
 
 
+@pytest.mark.slow
 def test_a_restarted_member_gets_no_address_warning(caplog: pytest.LogCaptureFixture) -> None:
     """The others say once that it is gone, which is no news; who hears it again is cut off."""
 

@@ -25,6 +25,7 @@ async def collect(stream):
 # --- members
 
 
+@pytest.mark.slow
 def test_a_restarted_member_keeps_its_tags_and_searches_again():
     async def story(seed):
         a = member("a", tags={"state": "ready"}, join=[seed])
@@ -200,6 +201,7 @@ def test_a_stream_can_be_closed_from_another_thread():
     play(story)
 
 
+@pytest.mark.slow
 def test_an_abandoned_stream_is_released():
     async def story():
         async with member("a") as a:

@@ -82,6 +82,7 @@ def test_quantiles_are_those_of_the_last_minute() -> None:
     }
 
 
+@pytest.mark.slow
 def test_node_metrics_cover_members_leader_and_disk_latency(tmp_path: Path) -> None:
     async def story() -> None:
         async with node("n1", tmp_path) as one, node("m1", join=[f"127.0.0.1:{one.address[1]}"]):

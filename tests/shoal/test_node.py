@@ -19,7 +19,7 @@ import shoal
 from kvstore import Check, Delete, Put
 from shoal import Node
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.real_time, pytest.mark.slow]
 
 #: Seconds after which a test is stuck; only failures use them up.
 PATIENCE = 60.0

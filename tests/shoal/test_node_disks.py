@@ -107,6 +107,7 @@ def test_a_store_at_rest_survives_a_power_cut_after_its_voters_have_changed(
     assert reading == {"n1", "n2", "n3"}
 
 
+@pytest.mark.slow
 def test_only_a_disk_that_needs_it_is_recovered(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -123,6 +124,7 @@ def test_only_a_disk_that_needs_it_is_recovered(
     assert "has no store" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_server_on_a_copied_directory_refuses_to_serve(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -139,6 +141,7 @@ def test_a_server_on_a_copied_directory_refuses_to_serve(
     assert "copy: n1 runs on a copy of our directory" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_server_whose_disk_was_full_comes_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -175,6 +178,7 @@ def test_a_server_whose_disk_was_full_comes_back(
     play(story)
 
 
+@pytest.mark.slow
 def test_a_server_can_be_closed_while_its_disk_is_full(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -48,6 +48,7 @@ pytestmark = pytest.mark.real_time
 TURNS = 200
 
 
+@pytest.mark.slow
 def test_an_initial_voter_recovers_from_a_crash_before_its_first_entry(tmp_path: Path) -> None:
     """The server has persisted that it is bootstrapping, but its log is still empty."""
     disk = LogDirectory(tmp_path / "n1" / "store")
@@ -63,6 +64,7 @@ def test_an_initial_voter_recovers_from_a_crash_before_its_first_entry(tmp_path:
     play(story)
 
 
+@pytest.mark.slow
 def test_calls_during_close_report_that_the_node_has_left(tmp_path: Path) -> None:
     async def story() -> None:
         one = node("n1", tmp_path)
@@ -205,6 +207,7 @@ def test_a_sent_request_has_an_unknown_outcome_even_if_all_servers_are_gone() ->
     play(story)
 
 
+@pytest.mark.slow
 def test_closing_while_connecting_leaves_no_connection() -> None:
     async def story() -> None:
         ends: list[asyncio.Task[bytes]] = []
@@ -310,6 +313,7 @@ def store_of(server: Node) -> tuple[str, int]:
 # --- locks -----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_any_renewal_failure_cancels_the_block_of_a_lock(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -53,6 +53,7 @@ def test_a_link_follows_its_server_to_another_address() -> None:
     play(story)
 
 
+@pytest.mark.slow
 def test_a_socket_for_ipv6_serves_ipv4_as_well(tmp_path: Path) -> None:
     async def story() -> None:
         ports = [free_address()[1] for _ in "12"]
@@ -133,6 +134,7 @@ class Forgetful:
         return 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("others_have_it", [True, False])
 def test_a_watch_fails_over_to_a_server_that_has_the_history(
     tmp_path: Path, *, others_have_it: bool

@@ -55,6 +55,7 @@ async def ask(address: Address, context: ssl.SSLContext | None = None) -> list[b
     return answers
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encrypts", [False, True], ids=["in plain", "with another certificate"])
 def test_nobody_reads_the_store_without_the_key(tmp_path: Path, *, encrypts: bool) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if encrypts else None
@@ -219,6 +220,7 @@ def write_files(folder: Path, authority: bytes, signer: bytes) -> tuple[Path, Pa
     return files
 
 
+@pytest.mark.slow
 def test_certificates_are_read_again_when_their_files_are_renewed(tmp_path: Path) -> None:
     old, new = b"o" * 16, b"n" * 16
     files = FileCertificates(write_files(tmp_path, old, old))
@@ -239,6 +241,7 @@ def test_a_certificate_with_a_bom_is_rejected_with_the_cause(tmp_path: Path) -> 
         node("n1", tmp_path, tls=files)
 
 
+@pytest.mark.slow
 def test_nodes_with_certificates_need_no_key(tmp_path: Path) -> None:
     files = write_files(tmp_path, KEY, KEY)
 

@@ -31,6 +31,7 @@ def node(tmp_path: Path) -> Iterator[Node]:
         yield one
 
 
+@pytest.mark.slow
 def test_blocking_put_get_and_watch_work(node: Node) -> None:
     entry = node.put("config/a", b"1")
     changes = node.watch_all("config/")
@@ -42,6 +43,7 @@ def test_blocking_put_get_and_watch_work(node: Node) -> None:
     assert node.get("config/a") is None
 
 
+@pytest.mark.slow
 def test_a_watch_times_out_and_can_be_resumed(node: Node) -> None:
     changes = node.watch("quiet")
     with timeout(0.2), pytest.raises(TimeoutError):

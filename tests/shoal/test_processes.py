@@ -54,6 +54,7 @@ def in_child(work: Callable[[], None]) -> int:
 # --- forks: gunicorn --preload, celery, multiprocessing
 
 
+@pytest.mark.slow
 def test_a_node_of_the_parent_refuses_every_call_in_a_forked_child(server: shoal.sync.Node) -> None:
     def use() -> None:
         for call in (lambda: server.get("config"), lambda: server.members, server.events):
@@ -65,6 +66,7 @@ def test_a_node_of_the_parent_refuses_every_call_in_a_forked_child(server: shoal
     assert server.get("config") is not None
 
 
+@pytest.mark.slow
 def test_asyncio_nodes_of_the_parent_refuse_them_too(server: shoal.sync.Node) -> None:
     with asyncio.Runner() as runner:
         one = node("web", join=["{}:{}".format(*server.address)])
@@ -82,6 +84,7 @@ def test_asyncio_nodes_of_the_parent_refuse_them_too(server: shoal.sync.Node) ->
         runner.run(one.close())
 
 
+@pytest.mark.slow
 def test_a_forked_child_has_nodes_of_its_own(server: shoal.sync.Node) -> None:
     place = "{}:{}".format(*server.address)
 
@@ -93,12 +96,14 @@ def test_a_forked_child_has_nodes_of_its_own(server: shoal.sync.Node) -> None:
     assert [entry.value for entry in server.list("from")] == [b"the child"]
 
 
+@pytest.mark.slow
 def test_a_node_is_not_sent_to_another_process(server: shoal.sync.Node) -> None:
     for one in (server, node("n2")):
         with pytest.raises(TypeError, match="a Node belongs to its process: start another"):
             pickle.dumps(one)
 
 
+@pytest.mark.slow
 def test_a_server_starts_again_while_a_forked_child_still_runs(tmp_path: Path) -> None:
     host, port = free_address()
     options = usual(tmp_path, bind=f"{host}:{port}")
@@ -130,6 +135,7 @@ def test_without_asyncio_the_error_names_the_blocking_api() -> None:
         starting.send(None)
 
 
+@pytest.mark.slow
 def test_a_node_serves_every_event_loop_of_its_process(tmp_path: Path) -> None:
     """Fixtures of a whole test session start it on another loop than the tests'."""
     one = node("n1", tmp_path)
@@ -140,6 +146,7 @@ def test_a_node_serves_every_event_loop_of_its_process(tmp_path: Path) -> None:
         second.run(one.close())
 
 
+@pytest.mark.slow
 def test_the_lock_error_tells_this_process_from_another_process(
     server: shoal.sync.Node, tmp_path: Path
 ) -> None:
@@ -164,6 +171,7 @@ def test_an_unknown_host_is_not_reported_as_a_port_error(tmp_path: Path) -> None
         shoal.sync.Node("n1", **usual(tmp_path, bind="192.0.2.1:0")).start()
 
 
+@pytest.mark.slow
 def test_retrying_on_a_stopped_node_yields_to_other_tasks(tmp_path: Path) -> None:
     tries = 0
 

@@ -56,6 +56,7 @@ def test_each_file_starts_a_server_with_flags_that_it_has(words: object) -> None
     assert options.store_port == 8300
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is missing")
 def test_systemd_takes_the_unit(tmp_path: Path) -> None:
     unit = (FOLDER / "shoal.service").read_text()

@@ -202,6 +202,7 @@ def test_an_event_reaches_everybody_once(seed: int) -> None:
     assert pairs == sorted((f"n{n}", f"e{e}") for n in range(1, 6) for e in range(20))
 
 
+@pytest.mark.slow
 def test_only_matching_members_respond_to_a_query(seed: int) -> None:
     cluster = run(seed, tagged)
 
@@ -259,6 +260,7 @@ def test_a_leave_is_not_reported_as_a_failure(seed: int) -> None:
     assert cluster.machine("n2").is_over
 
 
+@pytest.mark.slow
 def test_an_agent_that_left_can_rejoin_with_the_same_object(seed: int) -> None:
     cluster = run(seed)
     cluster.call("n2", "leave")
@@ -329,6 +331,7 @@ def test_an_invalid_time_is_rejected(seed: int) -> None:
         machine.fire("x", b"", float("inf"))
 
 
+@pytest.mark.slow
 def test_a_pruned_member_is_not_contacted_again() -> None:
     cluster = run(1)
     cluster.crash("n2")
@@ -389,6 +392,7 @@ def test_an_agent_rejoins_its_earlier_cluster_by_itself(seed: int) -> None:
     assert {name for name, _ in told(cluster, JoinFinished)} >= {"n2"}
 
 
+@pytest.mark.slow
 def test_an_agent_does_not_rejoin_another_member_at_a_former_peers_address() -> None:
     cluster = run(1, count=3)
     neighbour = Alive("db", ("10.7.7.7", 7946))
@@ -493,6 +497,7 @@ def test_keys_are_stored_before_they_are_reported(seed: int) -> None:
     assert dict(answer.messages) == {"n3": refused}
 
 
+@pytest.mark.slow
 def test_the_loser_of_a_name_conflict_stops(seed: int) -> None:
     cluster = run(seed)
 

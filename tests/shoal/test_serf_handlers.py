@@ -162,6 +162,7 @@ def test_a_payload_ends_with_a_newline_unless_there_is_none() -> None:
 # --- running ----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_scripts_run_in_the_order_of_events(tmp_path: Path) -> None:
     file = tmp_path / "out"
     slow = f"sleep 0.2; echo $SERF_EVENT $SERF_SELF_NAME $SERF_USER_EVENT >> {file}"
@@ -234,6 +235,7 @@ def test_a_nul_in_a_name_keeps_no_script_from_running() -> None:
     assert host.responses == [(79, b"load\n")]
 
 
+@pytest.mark.slow
 def test_a_slow_script_is_logged() -> None:
     host = Host("user=sleep 60")
 

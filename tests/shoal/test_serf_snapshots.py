@@ -79,6 +79,7 @@ def test_what_was_appended_is_recovered(disk: Disk) -> None:
     disk.run(work)
 
 
+@pytest.mark.slow
 def test_lines_are_written_soon(disk: Disk) -> None:
     async def work() -> None:
         disk.open().append(Clock(3))
@@ -117,6 +118,7 @@ def test_a_torn_line_is_cut_off(disk: Disk) -> None:
     assert disk.said("line 2 of the snapshot is dropped: torn b'alive: a 10.0'")
 
 
+@pytest.mark.slow
 def test_a_file_that_has_grown_is_replaced(disk: Disk) -> None:
     async def work() -> None:
         file = disk.open()
@@ -143,6 +145,7 @@ def test_a_replacement_that_was_not_renamed_is_found(disk: Disk) -> None:
     assert disk.path.read_bytes() == b"clock: 9\n"
 
 
+@pytest.mark.slow
 def test_a_replacement_that_fails_leaves_the_file_in_use(disk: Disk) -> None:
     async def work() -> None:
         file = disk.open()

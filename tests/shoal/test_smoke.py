@@ -12,7 +12,7 @@ import shoal.consul.testing
 import shoal.etcd
 import shoal.zookeeper
 
-pytestmark = [pytest.mark.smoke, pytest.mark.real_time]
+pytestmark = [pytest.mark.smoke, pytest.mark.real_time, pytest.mark.slow]
 
 LOCAL = {"bind": "127.0.0.1:0", "profile": "local"}
 

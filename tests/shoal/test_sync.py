@@ -94,6 +94,7 @@ def test_a_failed_start_leaves_no_thread():
         raise AssertionError("it can't be inside")
 
 
+@pytest.mark.slow
 def test_a_timeout_cancels_the_call_and_refuses_later_calls():
     with Toy() as toy:
         with timeout(0.2), timeout(60.0), timeout(None):

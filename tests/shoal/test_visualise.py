@@ -304,6 +304,7 @@ def test_a_failure_before_any_record_is_also_reported(tmp_path: Path) -> None:
 # --- nodes
 
 
+@pytest.mark.slow
 def test_a_full_disk_ends_the_records_and_not_the_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -348,6 +349,7 @@ def test_records_have_names_in_place_of_servers_ids_and_no_keys(tmp_path: Path) 
     assert '"leader":"n1"' in text
 
 
+@pytest.mark.slow
 def test_nodes_record_their_messages_and_events(tmp_path: Path) -> None:
     paths = [tmp_path / "n1.jsonl", tmp_path / "web.jsonl"]
 

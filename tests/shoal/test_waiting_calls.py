@@ -13,6 +13,7 @@ from tests.shoal.test_node import node, play, where
 pytestmark = pytest.mark.real_time
 
 
+@pytest.mark.slow
 def test_a_call_without_any_server_says_that_it_knows_none(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

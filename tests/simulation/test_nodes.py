@@ -108,6 +108,7 @@ def test_a_successor_that_starts_before_the_death_is_known_waits_for_the_vote() 
     assert voters(nodes) == sorted({*NAMES, "n4"} - {dead})
 
 
+@pytest.mark.slow
 def test_a_fourth_voter_that_dies_is_removed() -> None:
     nodes = founded(*NAMES)
     nodes.start("n4", 3, *NAMES)

@@ -31,6 +31,7 @@ for config in (Config(), Config.serf()):
 """
 
 
+@pytest.mark.slow
 def test_c8_the_same_run_gives_the_same_bits_under_any_hash_seed() -> None:
     digests = {
         subprocess.run(

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
+
 from kvstore.applying.draft import Draft
 from kvstore.change import Cause
 from kvstore.commands import Delete, Put, SessionOpen, SetQuota
@@ -47,6 +49,7 @@ def begun(rng: Random) -> Store:
     return store
 
 
+@pytest.mark.slow
 def test_what_is_rolled_back_never_was(seed: int) -> None:
     rng = Random(seed)
     for _ in range(50):

@@ -152,6 +152,7 @@ def test_an_increment_records_its_base_index() -> None:
     assert found.header == HEAD
 
 
+@pytest.mark.slow
 def test_bytes_depend_on_rows_alone_and_not_on_batches() -> None:
     random = Random(1)
     rows = {"entries": [(f"k{i}", random.randbytes(i % 300), 0, i, i, 1, None, i)
@@ -381,6 +382,7 @@ def test_every_truncation_of_a_snapshot_is_found() -> None:
             read(stream[:size])
 
 
+@pytest.mark.slow
 def test_random_damage_to_a_larger_snapshot_is_found(seed: int) -> None:
     random = Random(seed)
     rows = {"entries": [(f"k{i}", random.randbytes(50), 0, i, i, 1, None, i)

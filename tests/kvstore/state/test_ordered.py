@@ -32,6 +32,7 @@ def test_a_limit_takes_the_first_and_in_reverse_the_last() -> None:
     assert keys.between("a", None, 0) == []
 
 
+@pytest.mark.slow
 def test_it_is_a_sorted_list_over_many_random_changes(seed: int) -> None:
     rng = Random(seed)
     keys, model = OrderedKeys(), set[str]()

@@ -212,6 +212,7 @@ def test_a_page_can_be_written_in_any_encoding(encoding: str) -> None:
     assert "client Zo&#235;" in page
 
 
+@pytest.mark.slow
 def test_a_page_is_bounded(seed: int) -> None:
     long = register_history(Random(seed), 2_000, clients=3)
     long.append(Operation("late", Read(0), 1e9, 2e9, "never"))

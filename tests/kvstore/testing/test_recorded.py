@@ -27,6 +27,8 @@ from tests.kvstore.testing.services import (
     update_request,
 )
 
+pytestmark = pytest.mark.slow
+
 CLIENTS = 8
 LOST = [0.0, 0.03]
 

@@ -10,6 +10,7 @@ from kvstore.testing.search import Search
 from tests.kvstore.testing.histories import register_history
 
 
+@pytest.mark.slow
 def test_a_paused_search_finds_the_same_as_an_uninterrupted_one(seed: int) -> None:
     history = register_history(Random(seed), 300, values=2)
     history.append(Operation("late", Read(0), 1e9, 2e9, "never written"))

@@ -65,6 +65,7 @@ def test_the_window_of_every_small_illegal_history_is_the_shortest(count: int) -
     assert illegal == [0, 3, 137, 8491][count]
 
 
+@pytest.mark.slow
 def test_the_windows_of_larger_random_histories_are_the_shortest(seed: int) -> None:
     rng = Random(seed)
     for _ in range(150):

@@ -134,6 +134,7 @@ def test_a_revision_whose_rest_is_forgotten_is_not_reported_as_if_it_was_whole()
     assert (second.kind, second.revision, second.final) == ("lost", 1, True)
 
 
+@pytest.mark.slow
 def test_looking_for_events_takes_bounded_steps() -> None:
     rig = Rig(history_changes=None)
     rig.do(*(Put(f"other/{number}") for number in range(2 * SCAN)), Put("mine"))

@@ -455,6 +455,7 @@ def test_another_separator_changes_nothing_for_watches() -> None:
     assert len(rig.told(exact)) == 1
 
 
+@pytest.mark.slow
 def test_directories_whose_numbers_are_reused_are_not_mixed_up(seed: int) -> None:
     rng = Random(seed)
     rig = Rig(history_changes=0)

@@ -43,6 +43,7 @@ def test_a_deadline_that_moves_away_or_comes_nearer_is_met_where_it_is() -> None
     assert cluster.machine("n2").times("timeout") == [7.5]
 
 
+@pytest.mark.slow
 def test_loss_duplication_and_reordering_happen_as_often_as_asked() -> None:
     cluster = toys(2, idle=True, latency=(0.01, 0.01))
     counts = {}

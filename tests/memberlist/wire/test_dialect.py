@@ -140,6 +140,7 @@ def test_any_bytes_are_fields_or_a_decode_error(data: bytes) -> None:
 # --- extents ---------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(VALUES, st.binary(max_size=20))
 def test_a_value_ends_where_msgpack_says_so(value: object, behind: bytes) -> None:
     for data in (msgpack.packb(value), msgpack.packb(value, use_bin_type=False)):

@@ -118,6 +118,7 @@ def test_any_input_expands_within_the_limit_or_is_a_decode_error(data: bytes, li
     assert len(plain) <= limit
 
 
+@pytest.mark.slow
 def test_what_expands_above_the_limit_is_refused_before_it_is_built() -> None:
     bomb = compress(bytes(1_000_000))
 

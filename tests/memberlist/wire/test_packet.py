@@ -360,6 +360,7 @@ def test_the_expansion_of_all_parts_together_is_limited() -> None:
     assert refusal(codec(decompressed_size=7999).split, encode_compound([part] * 2)) == "too-large"
 
 
+@pytest.mark.slow
 def test_a_bomb_of_bombs_is_refused() -> None:
     inner = encode_compressed(bytes(1_000_000))
     bomb = b"\x09\x82\xa4Algo\x00\xa3Buf\xda" + len(compress(inner)).to_bytes(2, "big")

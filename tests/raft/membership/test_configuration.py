@@ -413,6 +413,7 @@ def test_every_legal_configuration_can_be_rebuilt_by_changes() -> None:
     assert found > 1000
 
 
+@pytest.mark.slow
 def test_whatever_single_changes_do_at_once_they_do_through_a_joint_configuration() -> None:
     """etcd-raft confchange/quick_test.go: both ways lead to the same servers."""
     steps: list[SingleChange] = [

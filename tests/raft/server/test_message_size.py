@@ -17,6 +17,7 @@ def catch_up(servers, name):
     return sizes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("witnesses", [(), ("c" * 200,)], ids=["voter", "witness"])
 @pytest.mark.parametrize("payload", [b"", bytes(10), bytes(1000)], ids=len)
 def test_messages_with_entries_fit_the_limit(payload, witnesses):

@@ -72,6 +72,7 @@ class Model:
                 self.alive.discard(outcome.session)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(REQUESTS, st.binary(max_size=40)), max_size=60))
 def test_whatever_clients_do_each_command_is_executed_at_most_once(
     log: list[tuple[Request, bytes]],

@@ -334,6 +334,7 @@ def test_a_snapshot_that_the_leader_overtook_is_dropped():
     assert installed.index > task.index
 
 
+@pytest.mark.slow
 def test_a_stalled_application_causes_no_election_and_bounds_the_log():
     service = Service(Lagging, unapplied_max=5)
     term = service.machine("n1").term
@@ -371,6 +372,7 @@ def test_a_server_is_added_from_a_snapshot_and_another_is_removed(name):
     assert service.request("n4", "submit", b"a").result == b"11"
 
 
+@pytest.mark.slow
 def test_addresses_and_metadata_are_added_updated_and_kept_in_snapshots():
     service = Service(config=SHORT_LOG, snapshot_entries=2)
     service.add("n4")
@@ -403,6 +405,7 @@ def test_the_id_of_a_removed_server_cannot_be_added_again():
     assert "removed server" in service.request("n2", "add_server", "n3").reason
 
 
+@pytest.mark.slow
 def test_a_learner_is_promoted_only_after_catching_up_even_under_another_leader():
     service = Service()
     service.add("n4")

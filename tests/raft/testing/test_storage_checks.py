@@ -249,6 +249,7 @@ class UnsyncedStorage(MemoryStorage):
         super().__init__(memory)
 
 
+@pytest.mark.slow
 def test_a_storage_that_a_crash_empties_is_found() -> None:
     memory = Memory()
 

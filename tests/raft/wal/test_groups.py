@@ -39,6 +39,7 @@ class OneGroup:
         write(self.storage, *(("g", persist) for persist in persists))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", STORAGE_CHECKS, ids=lambda check: check.__name__)
 def test_a_group_passes_the_storage_checks(check):
     disk = SimulatedDisk(Random(1))

@@ -158,6 +158,7 @@ def test_a_log_damaged_in_one_way_is_refused_or_a_prefix(
         _check(history, segments, rng.choice((0, 1, 13)))
 
 
+@pytest.mark.slow
 @given(st.randoms(use_true_random=False), st.lists(st.sampled_from(DAMAGES), max_size=5))
 def test_a_log_damaged_in_several_ways_is_refused_or_a_prefix(
     rng: Random, damages: list[Callable[[Random, Segments], None]]

@@ -124,6 +124,7 @@ def test_the_storage_rejects_an_empty_write_and_any_write_after_a_failure():
         storage.write([Persist(2, HardState(1), NO_ENTRIES)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", STORAGE_CHECKS, ids=lambda check: check.__name__)
 def test_the_storage_passes_the_storage_checks(check):
     disk = SimulatedDisk(Random(1))

@@ -206,6 +206,7 @@ def test_what_go_refuses_has_a_reason(expression: str, reason: str) -> None:
     assert refusal(expression) == reason
 
 
+@pytest.mark.slow
 def test_nesting_that_go_allows_is_allowed_and_no_deeper() -> None:
     deepest = HEIGHT_MAX - 1
 

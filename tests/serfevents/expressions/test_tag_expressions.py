@@ -24,6 +24,7 @@ def matching_vectors() -> list[dict[str, Any]]:
     return [case for case in cases if "texts" in case]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", matching_vectors(), ids=lambda case: ascii(case["expression"]))
 def test_what_matches_in_go_matches(case: dict[str, Any]) -> None:
     expression = compile_expression(case["expression"])

@@ -53,6 +53,7 @@ def test_an_orbit_holds_what_differs_only_in_case(each: str) -> None:
     assert {tuple(sorted(orbit(code))) for code in expected} == {tuple(sorted(expected))}
 
 
+@pytest.mark.slow
 def test_categories_match_python_wherever_both_know_the_character() -> None:
     different = [
         code

@@ -125,6 +125,7 @@ def test_pieces_of_any_size_add_up_to_the_same(size: int) -> None:
     assert read(*(file[at : at + size] for at in range(0, len(file), size))) == read(file)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cut", range(len(FIRST_AGENT)))
 def test_a_torn_file_is_good_up_to_its_last_line(cut: int) -> None:
     torn = FIRST_AGENT[:cut]

@@ -242,6 +242,7 @@ def written_where_it_stands(content: bytes) -> list[Step]:
     return [WriteFile(PATH, content), SyncFile(PATH)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "steps", [as_serf_does, renamed_before_it_is_synced, written_where_it_stands]
 )

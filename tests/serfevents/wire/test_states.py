@@ -57,6 +57,7 @@ def test_noise_is_refused_or_read_but_nothing_else(data: bytes) -> None:
     assert reason in {"", "malformed", "bad-field", "too-large"}
 
 
+@pytest.mark.slow
 @given(states, st.data())
 def test_a_state_that_is_cut_off_is_refused(state: PushPull, data: st.DataObject) -> None:
     whole = encode_state(state)

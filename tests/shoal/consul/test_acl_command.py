@@ -79,6 +79,7 @@ def test_an_update_of_a_token_changes_what_it_names(
     assert acl.names("token", token, "ServiceIdentities") == services
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "policies", "description"),
     [

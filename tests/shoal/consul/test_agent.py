@@ -93,6 +93,7 @@ def register(agent: ServingAgent, **definition: Any) -> None:
     agent.local.add_service(service, its_checks)
 
 
+@pytest.mark.slow
 def test_files_define_services_and_checks_until_they_are_read_again(tmp_path: Path) -> None:
     read = configured(
         tmp_path,
@@ -114,6 +115,7 @@ def test_files_define_services_and_checks_until_they_are_read_again(tmp_path: Pa
     with_agent(read, then)
 
 
+@pytest.mark.slow
 def test_a_reload_leaves_results_maintenance_and_checks_by_http_as_they_are(
     tmp_path: Path,
 ) -> None:
@@ -161,6 +163,7 @@ def test_a_watch_runs_its_command_on_each_change_until_it_is_reconfigured(tmp_pa
     with_agent(configured(tmp_path, watches=[by_shell]), then)
 
 
+@pytest.mark.slow
 def test_a_reload_gives_watches_the_new_token(tmp_path: Path) -> None:
     seen = tmp_path / "seen"
     watch = {"type": "key", "key": "a", "handler": f"echo $CONSUL_HTTP_TOKEN >> {seen}"}
@@ -177,6 +180,7 @@ def test_a_reload_gives_watches_the_new_token(tmp_path: Path) -> None:
     with_agent(configured(tmp_path, watches=[watch], acl={"tokens": {"agent": "old"}}), then)
 
 
+@pytest.mark.slow
 def test_a_watch_may_send_what_has_changed(tmp_path: Path) -> None:
     request = {"header": {"X-Api": ["k"]}, "method": "PUT", "timeout": "30s"}
     heard: asyncio.Queue[bytes] = asyncio.Queue()
@@ -254,6 +258,7 @@ async def services_are_never_seen(agent: ServingAgent) -> None:
     pytest.fail(f"{agent} has started")
 
 
+@pytest.mark.slow
 def test_what_was_registered_by_http_is_there_after_a_restart(tmp_path: Path) -> None:
     async def before(agent: ServingAgent) -> None:
         register(agent, Name="kept", Check={"TTL": 600_000_000_000})
@@ -292,6 +297,7 @@ def test_a_result_that_comes_while_the_earlier_one_is_written_is_written_as_well
     with_agent(configured(tmp_path), then)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outlives", [True, False])
 def test_a_token_set_over_http_survives_a_restart_with_token_persistence(
     tmp_path: Path, outlives: bool
@@ -308,6 +314,7 @@ def test_a_token_set_over_http_survives_a_restart_with_token_persistence(
     with_agent(configured(tmp_path, acl=acl), after)
 
 
+@pytest.mark.slow
 def test_a_node_keeps_its_services_and_results_under_a_new_name(tmp_path: Path) -> None:
     file = {"check": {"id": "disk", "name": "disk", "ttl": "1h"}}
 
@@ -348,6 +355,7 @@ def test_a_registration_that_a_full_disk_refuses_changes_nothing(
     with_agent(configured(tmp_path), then)
 
 
+@pytest.mark.slow
 def test_the_catalog_is_repaired_after_external_changes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -362,6 +370,7 @@ def test_the_catalog_is_repaired_after_external_changes(
     with_agent(configured(tmp_path, service={"name": "web"}), then)
 
 
+@pytest.mark.slow
 def test_new_check_output_with_an_unchanged_status_is_deferred(tmp_path: Path) -> None:
     async def then(agent: ServingAgent) -> None:
         check = agent.local.checks["c"]
@@ -377,6 +386,7 @@ def test_new_check_output_with_an_unchanged_status_is_deferred(tmp_path: Path) -
     with_agent(configured(tmp_path, check={"name": "c", "ttl": "1m"}), then)
 
 
+@pytest.mark.slow
 def test_failed_work_is_reported_and_restarted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -398,6 +408,7 @@ def test_failed_work_is_reported_and_restarted(
     with_agent(configured(tmp_path), then)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ends", ["taken back", "deregistered"])
 def test_obsolete_deferred_check_output_is_not_waited_for(tmp_path: Path, ends: str) -> None:
     async def then(agent: ServingAgent) -> None:
@@ -505,6 +516,7 @@ def test_the_log_is_as_loud_as_before_when_its_last_follower_has_gone() -> None:
         LOGGER.setLevel(before)
 
 
+@pytest.mark.slow
 def test_obsolete_data_is_cleaned_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(leading, "REPEAT", 0.1)
     ids = [str(uuid4()) for _ in range(2)]

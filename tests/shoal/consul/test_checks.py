@@ -304,6 +304,7 @@ def test_a_grpc_check_queries_the_health_of_a_service(
     assert result == Result(status, output.format(asked))
 
 
+@pytest.mark.slow
 def test_a_stopped_grpc_check_does_not_wait_for_its_response() -> None:
     async def test() -> None:
         asking = asyncio.create_task(grpc.run({"GRPC": place, "Timeout": 20 * SECOND}))

@@ -53,6 +53,7 @@ def shell(
     return Shell(capfdbinary)
 
 
+@pytest.mark.slow
 def test_the_manual_shows_what_the_commands_print(consul: Server, shell: Shell) -> None:
     manual = page("servers/consul.md")
     shown = re.findall(
@@ -189,6 +190,7 @@ def test_a_snapshot_is_saved_inspected_and_restored(shell: Shell, tmp_path: Path
     assert shell("kv", "get", "kept")[1] == "yes\n"
 
 
+@pytest.mark.slow
 def test_a_lock_is_held_while_a_command_runs_and_gone_afterwards(
     shell: Shell, tmp_path: Path
 ) -> None:
@@ -201,6 +203,7 @@ def test_a_lock_is_held_while_a_command_runs_and_gone_afterwards(
     assert shell("kv", "get", "-keys", "locks")[1] == ""
 
 
+@pytest.mark.slow
 def test_stopping_the_lock_process_stops_its_command(shell: Shell) -> None:
     program = [sys.executable, "-m", "shoal", "consul", "lock", "locks/d", "echo in; exec sleep 60"]
     with subprocess.Popen(program, stdout=subprocess.PIPE, text=True) as holder:

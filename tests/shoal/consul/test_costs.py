@@ -133,6 +133,7 @@ def described_session(id_: str, node: str) -> Record:
     return {"ID": id_, "Node": node, "Name": "", "Behavior": "", "TTL": "", "LockDelay": 0} | checks
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job", [write_policies, remove_services, write_queries, list_sessions])
 def test_successive_lookups_read_each_record_only_a_few_times(
     job: Callable[[State, int], None], monkeypatch: pytest.MonkeyPatch

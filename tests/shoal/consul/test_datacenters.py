@@ -22,7 +22,7 @@ from shoal.consul.testing import Server, server
 from shoal.node.wire.responses import Answer, Refused
 from tests.shoal.consul.recorded import RECORDS
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.real_time, pytest.mark.slow]
 
 
 def ask(consul: Server, method: str, path: str, value: Any = None) -> Any:

@@ -22,6 +22,7 @@ def address() -> Iterator[str]:
         yield f"{consul.host}:{consul.port}"
 
 
+@pytest.mark.slow
 def test_a_debug_archive_contains_the_agents_reports(
     address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -40,6 +41,7 @@ def test_a_debug_archive_contains_the_agents_reports(
     assert [*tmp_path.iterdir()] == [tmp_path / "a.tar.gz"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("option", "told"),
     [

@@ -143,6 +143,7 @@ def test_plain_connections_are_accepted_without_encryption_settings(files: dict[
         assert not found.allows_plain
 
 
+@pytest.mark.slow
 def test_a_client_uses_a_server_that_checks_certificates(files: dict[str, Any]) -> None:
     options = files | CHECKED | BY_KEY
     with server(**options) as consul:

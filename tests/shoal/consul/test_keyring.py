@@ -81,6 +81,7 @@ def test_changing_keys_requires_permission(start: Start) -> None:
     assert len(keys(consul, secret)[1][-1]) == 1
 
 
+@pytest.mark.slow
 def test_a_changed_key_counts_after_a_restart(tmp_path: Path) -> None:
     settings: dict[str, Any] = {"encrypt": OLD, "data_dir": tmp_path, "dev_mode": False}
     with server(**settings) as before:

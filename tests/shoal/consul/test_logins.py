@@ -167,6 +167,7 @@ SERVICE = ('"nomad_service" in value', "service", "${value.nomad_service}")
 ROLE = ('"nomad_service" not in value', "role", "nomad-${value.deep}-tasks")
 
 
+@pytest.mark.slow
 def test_a_login_grants_the_permissions_of_matching_rules_until_logout(consul: Server) -> None:
     ask(consul, "PUT", "/acl/role", {"Name": "nomad-default-tasks"})
     add(consul, "nomad", CONFIG, SERVICE, ROLE, MaxTokenTTL="5m")
@@ -384,6 +385,7 @@ def test_the_commands_do_the_same(
     assert shell("acl", "auth-method", "delete", "-name=cli")[0] == 0
 
 
+@pytest.mark.slow
 def test_an_issuer_that_does_not_answer_is_named(consul: Server) -> None:
     with issuer({}) as (url, _):
         method = {"Name": "x", "Type": "jwt", "Config": {"JWKSURL": f"{url}/keys"}}
@@ -392,6 +394,7 @@ def test_an_issuer_that_does_not_answer_is_named(consul: Server) -> None:
     assert (status, text) == (500, f"error fetching {url}/keys: it answers 404")
 
 
+@pytest.mark.slow
 def test_logins_do_not_flood_an_issuer_that_fails(consul: Server) -> None:
     answers: dict[str, Any] = {"/keys": {"keys": [published(KEY, "k1")]}}
     with issuer(answers) as (url, asked):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
+
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Put, Tick
 from shoal.consul.state import catalog, mirroring, policies, queries, sessions, snapshots
@@ -18,6 +20,7 @@ def found(lookups: Lookups, node: str) -> dict[str, list[str]]:
     return {id_: sorted(lookups.keys(id_, "checks", node)) for id_ in ("", "web0", "web1", "web2")}
 
 
+@pytest.mark.slow
 def test_an_index_that_follows_changes_is_the_same_as_a_new_one() -> None:
     state, rng = State(), Random(1)
     for _ in range(300):

@@ -36,6 +36,7 @@ def figures(server: testing.Server) -> dict[str, float]:
     return read(ask(server, "/v1/agent/metrics?format=prometheus").decode())
 
 
+@pytest.mark.slow
 def test_dashboards_find_the_leader_the_members_and_the_servers_health(
     server: testing.Server,
 ) -> None:

@@ -20,6 +20,7 @@ pytestmark = [
         reason="needs the Debian package chromium",
     ),
     pytest.mark.real_time,
+    pytest.mark.slow,
 ]
 
 EVIL = "<img src=x onerror=alert(1)>"

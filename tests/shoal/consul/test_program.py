@@ -56,6 +56,7 @@ def test_the_program_introduces_itself_and_runs(tmp_path: Path) -> None:
     assert not number.exists()
 
 
+@pytest.mark.slow
 def test_an_agent_that_cannot_listen_names_the_flag_to_change() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
@@ -71,6 +72,7 @@ def test_an_agent_that_cannot_listen_names_the_flag_to_change() -> None:
     )
 
 
+@pytest.mark.slow
 def test_the_client_of_that_name_can_still_be_imported() -> None:
     path = os.pathsep.join([str(EXAMPLES), *filter(None, [os.environ.get("PYTHONPATH")])])
     command = [sys.executable, "-c", "import consul; print(consul.Consul.__name__)"]

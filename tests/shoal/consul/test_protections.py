@@ -102,6 +102,7 @@ def speak(consul: Server, context: ssl.SSLContext) -> str:
         return version
 
 
+@pytest.mark.slow
 def test_tls_has_the_least_version_and_the_suites_that_are_set(files: dict[str, Any]) -> None:
     old = ssl.create_default_context(cafile=files["cert_file"])
     old.maximum_version = ssl.TLSVersion.TLSv1_2
@@ -213,6 +214,7 @@ def test_commands_log_in_at_a_proxy_as_the_environment_says(
 # --- checks
 
 
+@pytest.mark.slow
 def test_a_check_by_grpc_trusts_any_certificate_only_if_it_says_so(files: dict[str, Any]) -> None:
     library = pytest.importorskip("grpc")
 

@@ -272,6 +272,7 @@ def test_list_permission_applies_only_to_keys(ask: Ask) -> None:
     assert told == (500, 'Invalid operator policy: "list"')
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/v1/event/list", "/v1/kv/blocked", "/v1/agent/service/web"])
 def test_a_blocking_query_reveals_nothing_after_its_token_is_deleted(
     consul: Server, ask: Ask, web: str, path: str
@@ -318,6 +319,7 @@ def test_the_log_stream_stops_when_its_token_is_deleted(consul: Server, ask: Ask
     reading.close()
 
 
+@pytest.mark.slow
 def test_cached_permissions_at_a_client_agent_do_not_outlast_a_wait(
     consul: Server, ask: Ask
 ) -> None:
@@ -367,6 +369,7 @@ def test_a_blocking_query_reveals_nothing_after_its_token_expires(
     waiting.close()
 
 
+@pytest.mark.slow
 def test_list_permission_omits_unreadable_keys() -> None:
     with server(
         acl_enabled=True,
@@ -386,6 +389,7 @@ def test_list_permission_omits_unreadable_keys() -> None:
         assert ask("GET", "/v1/kv/a/?keys", token=reads) == (403, "Permission denied")
 
 
+@pytest.mark.slow
 def test_an_agent_without_a_token_registers_with_its_services_tokens() -> None:
     with server(
         acl_enabled=True, acl_default_policy="deny", acl_tokens={"master": MASTER}
@@ -402,6 +406,7 @@ def test_an_agent_without_a_token_registers_with_its_services_tokens() -> None:
         assert instances() == 0
 
 
+@pytest.mark.slow
 def test_an_agents_own_token_needs_no_permission_for_its_services() -> None:
     with server(
         acl_enabled=True, acl_default_policy="deny", acl_tokens={"master": MASTER}

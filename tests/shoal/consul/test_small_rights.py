@@ -94,6 +94,7 @@ def ask() -> Iterator[Ask]:
         yield asker(started)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rules", "requests"),
     [(VAULT, _VAULT), (NOMAD, _NOMAD), (PATRONI, _PATRONI)],

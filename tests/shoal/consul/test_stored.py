@@ -21,6 +21,7 @@ def stored(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.slow
 def test_a_server_resumes_from_its_data_directory(stored: Path) -> None:
     before = json.loads((stored / "answers.json").read_text())
 
@@ -28,6 +29,7 @@ def test_a_server_resumes_from_its_data_directory(stored: Path) -> None:
         assert answers(consul.url) == before
 
 
+@pytest.mark.slow
 def test_a_snapshot_is_restored(stored: Path) -> None:
     before = json.loads((stored / "answers.json").read_text())
 

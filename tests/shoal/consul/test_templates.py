@@ -73,6 +73,7 @@ def client(consul: Server) -> Client:
     return Client(Target(address=f"{consul.host}:{consul.port}"))
 
 
+@pytest.mark.slow
 def test_the_examples_make_a_proxys_servers_and_an_ensemble(
     consul: Server, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -94,6 +95,7 @@ def test_the_examples_make_a_proxys_servers_and_an_ensemble(
     ]
 
 
+@pytest.mark.slow
 def test_a_file_follows_what_changes_and_a_command_runs_each_time(
     consul: Server, tmp_path: Path
 ) -> None:
@@ -112,6 +114,7 @@ def test_a_file_follows_what_changes_and_a_command_runs_each_time(
     assert log.read_text() == "red\nblue\n"
 
 
+@pytest.mark.slow
 def test_templates_are_read_again_when_a_supervisor_asks(consul: Server, tmp_path: Path) -> None:
     source, target = tmp_path / "in.j2", tmp_path / "missing" / "folders" / "out"
     source.write_text("{{ key('colour') }}\n")
@@ -129,6 +132,7 @@ def test_templates_are_read_again_when_a_supervisor_asks(consul: Server, tmp_pat
     assert running.returncode == 0
 
 
+@pytest.mark.slow
 def test_any_service_name_works_and_the_target_file_keeps_its_mode(
     consul: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -149,6 +153,7 @@ def test_any_service_name_works_and_the_target_file_keeps_its_mode(
     assert (target.read_text(), modes) == ("8003", [0o664])
 
 
+@pytest.mark.slow
 def test_a_malformed_response_is_retried(
     consul: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -20,6 +20,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
+@pytest.mark.slow
 def test_an_agent_and_its_clients_trust_each_other(folder: Path) -> None:
     for kind in ("-server", "-server", "-cli"):
         assert run(["tls", "cert", "create", kind]) == 0

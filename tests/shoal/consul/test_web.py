@@ -179,6 +179,7 @@ def is_ended(client: socket.socket) -> bool:
     return True
 
 
+@pytest.mark.slow
 def test_an_incomplete_request_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connections, "HEAD_TIME", 0.1)
     with server() as consul:
@@ -266,6 +267,7 @@ def test_a_client_may_have_so_many_connections_only() -> None:
                     assert time.monotonic() < deadline
 
 
+@pytest.mark.slow
 def test_https_is_served_with_certificate_files_after_a_handshake(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

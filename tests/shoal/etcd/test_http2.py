@@ -154,6 +154,7 @@ texts = st.binary(max_size=30)
 headers = st.lists(st.tuples(texts.filter(bool), texts, st.booleans()), max_size=8)
 
 
+@pytest.mark.slow
 @given(st.lists(headers, max_size=8), st.booleans())
 def test_headers_are_read_as_the_client_wrote_them(
     blocks: list[list[tuple[bytes, bytes, bool]]], huffman: bool

@@ -30,6 +30,7 @@ def begun(work: Any) -> SimpleQueue[Any]:
     return results
 
 
+@pytest.mark.slow
 def test_a_lock_goes_to_the_next_in_line(client: Client) -> None:
     first = client("Lock/Lock", name=b"job")
     waiting = begun(lambda: client("Lock/Lock", name=b"job"))
@@ -53,6 +54,7 @@ def test_a_lock_ends_with_its_lease(client: Client) -> None:
     assert waiting.get(timeout=10).key
 
 
+@pytest.mark.slow
 def test_a_cancelled_waiter_leaves_the_lock_queue(client: Client) -> None:
     first = client("Lock/Lock", name=b"left")
     call = client.channel.unary_unary("/v3lockpb.Lock/Lock")

@@ -162,6 +162,7 @@ def test_a_server_keeps_its_data_and_its_port_through_a_stop() -> None:
         assert client("KV/Range", key=b"a").kvs[0].value == b"1"
 
 
+@pytest.mark.slow
 def test_a_cut_holds_answers_back_until_it_is_healed() -> None:
     with shoal.etcd.server() as etcd:
         client = Client(etcd)

@@ -60,6 +60,7 @@ def markdown():
     return "\n".join(lines) + "\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(SETTINGS.keys() - {"config-file"}))
 def test_a_setting_works_is_logged_or_is_refused_by_name(name):
     setting = SETTINGS[name]

@@ -131,6 +131,7 @@ def test_buckets_are_read_as_they_were_written(
     assert list(reader.bucket(b"no such bucket")) == []
 
 
+@pytest.mark.slow
 @given(st.integers(0, 24_576), st.integers(1, 255))
 def test_damage_is_refused_or_harmless(place: int, change: int) -> None:
     data = bytearray(gzip.decompress(SNAPSHOT.read_bytes()))

@@ -22,6 +22,7 @@ from tests.shoal.etcd.client import Client
 pytestmark = pytest.mark.real_time
 
 
+@pytest.mark.slow
 def test_beyond_the_quota_only_requests_that_free_space_are_allowed() -> None:
     with shoal.etcd.server(quota_backend_bytes=100_000) as etcd:
         client = Client(etcd)
@@ -40,6 +41,7 @@ def test_beyond_the_quota_only_requests_that_free_space_are_allowed() -> None:
         client("KV/Put", key=b"b", value=b"." * 90_000)
 
 
+@pytest.mark.slow
 def test_history_is_compacted_after_its_retention_time() -> None:
     with shoal.etcd.server(auto_compaction_retention="200ms") as etcd:
         client = Client(etcd)
@@ -55,6 +57,7 @@ def test_history_is_compacted_after_its_retention_time() -> None:
             client("KV/Range", key=b"a", revision=first)
 
 
+@pytest.mark.slow
 def test_a_snapshot_is_written_beside_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     """It may have a gigabyte, and clients wait for answers meanwhile."""
     threads, write = [], LogDirectory.write

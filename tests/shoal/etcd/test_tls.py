@@ -89,6 +89,7 @@ def channel(
     return client
 
 
+@pytest.mark.slow
 def test_the_common_name_in_a_certificate_is_the_user(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     urls = "https://127.0.0.1:0"

@@ -70,6 +70,7 @@ def raw_tcp_sockets(source):
     ]
 
 
+@pytest.mark.slow
 def test_only_one_module_creates_tcp_sockets():
     sources = {path.relative_to(ROOT).as_posix(): path.read_text() for path in ROOT.rglob("*.py")}
     creating = {

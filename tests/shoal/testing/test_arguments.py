@@ -15,6 +15,8 @@ import pytest
 
 from shoal.testing import Cluster, faults
 
+pytestmark = pytest.mark.slow
+
 
 def script() -> None:
     main()

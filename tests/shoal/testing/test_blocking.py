@@ -30,6 +30,8 @@ from shoal.testing.runner.report import format_failure
 from shoal.testing.sim import thread as strand
 from shoal.testing.sim.fault_plan import Fault
 
+pytestmark = pytest.mark.slow
+
 NAMES = ("n1", "n2", "n3")
 
 

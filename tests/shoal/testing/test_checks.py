@@ -117,6 +117,7 @@ def test_not_more_than_a_limit_is_done_at_a_time() -> None:
         told(story).check_at_most(2, r"begins (\w)", r"ends (\w)")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_blocking", [False, True])
 @pytest.mark.parametrize("is_right", [False, True])
 def test_threads_and_tasks_of_a_process_do_not_hold_the_same(
@@ -150,6 +151,7 @@ def test_threads_and_tasks_of_a_process_do_not_hold_the_same(
         )
 
 
+@pytest.mark.slow
 def test_a_thread_may_hand_over_while_its_process_is_paused() -> None:
     async def old() -> None:
         print("begins 1")
@@ -213,6 +215,7 @@ def test_nothing_acknowledged_is_lost() -> None:
     assert str(failed.value.__cause__).startswith("lost: n2.1")
 
 
+@pytest.mark.slow
 def test_what_comes_after_the_run_need_not_be_there() -> None:
     """The program runs on while the test reads, and also while it looks at what it has read."""
 
@@ -232,6 +235,7 @@ def test_what_comes_after_the_run_need_not_be_there() -> None:
     play(test, 1, ("n1",))
 
 
+@pytest.mark.slow
 def test_what_was_accepted_last_may_be_done_a_while_after_the_run() -> None:
     done = []
 
@@ -255,6 +259,7 @@ def test_what_was_accepted_last_may_be_done_a_while_after_the_run() -> None:
     play(test, 1, ("n1",))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_stale", [False, True])
 def test_calls_are_linearizable(is_stale: bool) -> None:
     """A register that is read from a copy which comes late."""
@@ -283,6 +288,7 @@ def test_calls_are_linearizable(is_stale: bool) -> None:
         play(test, 1, ("n1",))
 
 
+@pytest.mark.slow
 def test_a_process_that_blocks_prints_when_it_is_back_if_it_lives() -> None:
     async def program(name: str) -> None:
         time.sleep(3.0)  # noqa: ASYNC251 - a mistake that programs have

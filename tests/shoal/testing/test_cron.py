@@ -33,6 +33,7 @@ def test_without_arguments_it_says_what_it_wants(
         runpy.run_path(path, run_name="__main__")
 
 
+@pytest.mark.slow
 def test_errors_are_no_part_of_the_output() -> None:
     async def program() -> None:
         print("out")

@@ -112,6 +112,7 @@ def test_a_power_cut_during_fsync_exposes_a_rewrite_in_place():
     )
 
 
+@pytest.mark.slow
 def test_sqlite_commits_survive_a_power_cut():
     def program():
         Path("state.db").touch()
@@ -127,6 +128,7 @@ def test_sqlite_commits_survive_a_power_cut():
     assert simulate(program, Fault(5, "power", "n1", 1)).printed == ["1", "2"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["process", "power"])
 def test_file_locks_end_with_their_process(kind):
     def program():
@@ -139,6 +141,7 @@ def test_file_locks_end_with_their_process(kind):
     assert len(simulate(program, Fault(5, kind, "n1", 1)).printed) == 2
 
 
+@pytest.mark.slow
 def test_each_process_has_its_own_working_directory(tmp_path):
     async def program(name, home):
         Path(home).mkdir()
@@ -153,6 +156,7 @@ def test_each_process_has_its_own_working_directory(tmp_path):
     assert Path.cwd() == before
 
 
+@pytest.mark.slow
 def test_a_host_gets_a_private_copy_of_the_projects_files(tmp_path, monkeypatch):
     (tmp_path / "config").mkdir()
     (tmp_path / "config" / "app.toml").write_text("shared")
@@ -175,6 +179,7 @@ def test_a_host_gets_a_private_copy_of_the_projects_files(tmp_path, monkeypatch)
     assert not directories[0].exists()
 
 
+@pytest.mark.slow
 def test_the_directory_of_a_node_exists_for_the_programs_own_files():
     async def program(name):
         async with shoal.Node(name, directory="data", expect=1):

@@ -85,6 +85,7 @@ def test_a_failure_reports_what_each_process_was_doing() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_a_failed_plain_assert_reports_the_values_it_names() -> None:
     """The order is lost early; errors that the programs write go on until the end."""
 
@@ -110,6 +111,7 @@ def test_a_failed_plain_assert_reports_the_values_it_names() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_a_program_that_fails_is_shown_at_its_end() -> None:
     async def program() -> None:
         for number in range(20):
@@ -207,6 +209,7 @@ def test_a_seed_is_the_same_run_in_each_process() -> None:
     assert len(stories) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "is_started_again"), [(shoal.Refused("no"), True), (ValueError("no"), False)]
 )
@@ -234,6 +237,7 @@ def test_a_task_group_ends_a_program_as_its_tasks_do(
         assert isinstance(failed.value.__cause__, ExceptionGroup)
 
 
+@pytest.mark.slow
 def test_one_program_comes_after_another() -> None:
     async def fill(name: str) -> None:
         print(name, "fills")
@@ -250,6 +254,7 @@ def test_one_program_comes_after_another() -> None:
     play(test, 1, NAMES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("runs", [1, 2])
 def test_a_program_that_fails_later_fails_the_test(runs: int) -> None:
     async def program() -> None:
@@ -270,6 +275,7 @@ def test_a_program_that_fails_later_fails_the_test(runs: int) -> None:
     assert "ends with ValueError: too late" in format_failure(failed.value.cluster)
 
 
+@pytest.mark.slow
 def test_an_error_at_the_end_does_not_keep_the_simulation() -> None:
     async def program() -> None:
         try:
@@ -287,6 +293,7 @@ def test_an_error_at_the_end_does_not_keep_the_simulation() -> None:
     play(test, 1, NAMES)
 
 
+@pytest.mark.slow
 def test_paused_programs_are_stopped_too() -> None:
     ended = []
 

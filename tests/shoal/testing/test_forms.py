@@ -31,6 +31,7 @@ async def test_brackets_may_be_left_out(cluster: Cluster) -> None:
     await cluster.run(program, virtual_minutes=0.1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hosts", [{"n1", "n2"}])
 @faults(servers=2, seeds=1)
 async def test_what_else_a_test_takes_comes_from_the_runner(
@@ -40,6 +41,7 @@ async def test_what_else_a_test_takes_comes_from_the_runner(
     assert set(cluster.printed) == hosts
 
 
+@pytest.mark.slow
 @faults(seeds=1)
 async def test_the_first_parameter_is_the_cluster_if_none_has_its_name(
     world: Cluster, minutes: float
@@ -54,6 +56,7 @@ async def test_each_run_has_its_own_directory(cluster: Cluster, tmp_path: Path) 
     (tmp_path / "left").mkdir()
 
 
+@pytest.mark.slow
 @mock.patch("os.getppid")
 @faults(seeds=1)
 @mock.patch("os.getpgrp")
@@ -62,6 +65,7 @@ async def test_mocks_are_passed(cluster: Cluster, inner: mock.Mock, outer: mock.
     assert [inner._mock_name, outer._mock_name] == ["getpgrp", "getppid"]
 
 
+@pytest.mark.slow
 @settings(max_examples=2)
 @given(hosts=st.just(3))
 @faults(seeds=1)
@@ -70,6 +74,7 @@ async def test_hypothesis_passes_what_it_draws(cluster: Cluster, hosts: int) -> 
     assert len(cluster.printed) == hosts
 
 
+@pytest.mark.slow
 class TestMethods:
     @faults(seeds=1)
     async def test_a_method(self, cluster: Cluster, minutes: float) -> None:
@@ -104,6 +109,7 @@ async def skip(cluster: Cluster) -> None:
     raise unittest.SkipTest("not today")
 
 
+@pytest.mark.slow
 class TestCommand:
     @pytest.mark.parametrize("what", ["it's one"])
     def test_a_failure_is_repeated_by_the_name_that_pytest_takes(
@@ -134,6 +140,7 @@ def test_a_skipped_test_has_not_failed() -> None:
     assert not hasattr(skipped.value, "__notes__")
 
 
+@pytest.mark.slow
 def test_a_test_has_to_take_the_cluster_and_be_async() -> None:
     async def alone() -> None:
         """Take nothing."""

@@ -23,6 +23,8 @@ from shoal.testing.patches.aliases import aliases
 from shoal.testing.sim.fault_plan import Fault
 from tests.shoal.testing.support import simulate, story, write_module
 
+pytestmark = pytest.mark.slow
+
 
 def test_every_clock_is_virtual_and_datetime_is_the_real_class():
     real = dt.datetime

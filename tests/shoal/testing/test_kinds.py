@@ -118,6 +118,7 @@ def test_each_fault_is_felt(kind: str, calm: Cluster) -> None:
     assert not SEEN[kind](calm)
 
 
+@pytest.mark.slow
 def test_a_lost_response_breaks_the_connection() -> None:
     """Even if all is well again at once; else the call would wait until its patience ends."""
     cluster = run(Fault(AT, "answer", "n1", 0.2))
@@ -126,6 +127,7 @@ def test_a_lost_response_breaks_the_connection() -> None:
     assert lives(cluster) == [1, 1, 1]
 
 
+@pytest.mark.slow
 def test_a_partitioned_node_gets_outcome_unknown_despite_a_long_timeout() -> None:
     async def ask(name: str, address: str, *others: str) -> None:
         async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
@@ -183,6 +185,7 @@ def test_a_pause_is_longer_than_a_lock_lasts() -> None:
     assert printed[2] == f"{holder} lost it"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "ended"), [("pause", AT + LASTS), ("sleep", 12.0 + LASTS)])
 def test_work_resumes_where_it_was_after_a_sleep(kind: str, ended: float) -> None:
     async def work() -> None:
@@ -196,6 +199,7 @@ def test_work_resumes_where_it_was_after_a_sleep(kind: str, ended: float) -> Non
     assert [at for at, _, what in story if what == "prints done"] == [pytest.approx(ended)]
 
 
+@pytest.mark.slow
 def test_a_process_killed_during_an_event_does_not_block_other_processes() -> None:
     async def listen(name: str, address: str, *others: str) -> None:
         async with shoal.Member(name, bind=address, join=others) as member:
@@ -219,6 +223,7 @@ def test_a_process_killed_during_an_event_does_not_block_other_processes() -> No
     assert {name for at, name, what in cluster.story if at > 40.0} == set(NAMES)
 
 
+@pytest.mark.slow
 def test_a_lock_that_is_granted_late_is_renewed_in_time() -> None:
     async def program(name: str, address: str) -> None:
         async with shoal.Node(name, directory=name, bind=address, expect=1) as node:

@@ -15,6 +15,8 @@ from shoal.testing.sim.fault_plan import CALM, CATCH_UP, SECOND, Fault, plan
 from shoal.testing.sim.trace import Kind
 from tests.shoal.testing.support import simulate, story
 
+pytestmark = pytest.mark.slow
+
 
 def report(program, *faults, **options):
     with pytest.raises(Failed) as failed:

@@ -19,6 +19,8 @@ from shoal.testing import CannotSimulate
 from shoal.testing.sim.fault_plan import Fault
 from tests.shoal.testing.support import failure, simulate, story
 
+pytestmark = pytest.mark.slow
+
 
 def forever():
     return asyncio.Event().wait()

@@ -27,6 +27,8 @@ import pytest
 from shoal.testing import CannotSimulate, Cluster
 from shoal.testing.runner.decorator import Failed, play
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def url() -> Iterator[str]:

@@ -19,6 +19,8 @@ import shoal.sync
 from shoal.testing import Cluster
 from shoal.testing.runner.decorator import play
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def no_thread_is_left() -> Iterator[None]:

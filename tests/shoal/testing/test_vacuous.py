@@ -15,6 +15,8 @@ from shoal.testing import NoFaultsWarning, faults, sometimes
 from shoal.testing.sim.fault_plan import Fault
 from tests.shoal.testing.support import failure, simulate, story, write_module
 
+pytestmark = pytest.mark.slow
+
 
 async def idle():
     await asyncio.Event().wait()

@@ -52,6 +52,7 @@ def test_a_request_that_is_cut_anywhere_is_refused() -> None:
             feed(request[:size] + b"\xff" * 8 + request[size:])
 
 
+@pytest.mark.slow
 def test_random_bytes_end_only_their_connection(
     server: RunningServer, caplog: pytest.LogCaptureFixture
 ) -> None:
