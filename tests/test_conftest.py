@@ -103,6 +103,6 @@ def test_what_takes_long_is_left_out_and_named_unless_asked_for(suite: pytest.Py
 
     short = suite.runpytest_subprocess()
     short.assert_outcomes(passed=1)
-    short.stdout.fnmatch_lines(["Left out: *tests that take seconds each. Add --all for them."])
+    short.stdout.fnmatch_lines(["Left out: *slow tests. Add --all for them."])
     for asked in (["--all"], ["-m", "slow or not slow"], ["."]):
         suite.runpytest_subprocess(*asked).assert_outcomes(passed=2)

@@ -1,7 +1,7 @@
 """Run all programs with many seeds, and print what was found.
 
-python -m tests.shoal.testing.measure wrong              until each mistake is found
-python -m tests.shoal.testing.measure right --seeds 1000
+PYTHONPATH=examples python -m tests.shoal.testing.measure wrong      until each mistake is found
+PYTHONPATH=examples python -m tests.shoal.testing.measure right --seeds 1000
 
 Names of programs behind it choose some of them. A line comes as soon as it is known.
 """
