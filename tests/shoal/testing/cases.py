@@ -229,7 +229,7 @@ CASES = (
         "writes the accounts one after the other",
         "etcd-io/etcd#13967",
         [("node.transact(", "one_by_one(node,")],
-        seed=13,
+        seed=18,
     ),
     Case(
         seats.main,
@@ -238,7 +238,7 @@ CASES = (
         "etcd-io/jetcd#1444",
         [('await node.get(f"orders/{order}")', "None")],
         part=seats.sell,
-        seed=21,
+        seed=64,
     ),
     Case(
         shop.payments,
@@ -293,6 +293,7 @@ CASES = (
         "lets its mark expire while it is at work",
         "mysticaltech/terraform-hcloud-kube-hetzner#1182",
         [("if_revision=0", "if_revision=0, ttl=5.0")],
+        seed=4,
     ),
     Case(
         limits.exports,
@@ -308,14 +309,14 @@ CASES = (
         "writes what it had read before the conflict",
         "cybozu-go/moco#908",
         moved=("document = json.loads", "while True:"),
-        seed=4,
+        seed=15,
     ),
     Case(
         shop.cards,
         promises.three_at_most,
         "believes that a check that fails raises an error",
         "etcd-io/etcd#6125",
-        [("if paid.branch:", "if paid:")],
+        [("if paid.branch:", "if paid is not None:")],
     ),
     Case(
         members.backends,
