@@ -86,7 +86,7 @@ def _gates(text: str) -> dict[str, str]:
     settings = {}
     for gate in filter(None, text.replace(" ", "").split(",")):
         name, _, value = gate.partition("=")
-        if not value:
+        if not value and name in FEATURE_GATES:  # an unknown gate is only logged
             raise ConfigurationError(f"--feature-gates: {gate!r} must be NAME=true or NAME=false")
         settings[FEATURE_GATES.get(name, f"feature-gates={name}")] = value
     return settings
