@@ -54,7 +54,7 @@ def test_without_matplotlib_the_table_is_printed_and_the_extra_named(tmp_path: P
     assert (done.returncode, done.stderr) == (0, "")
     *_, default, serf, last = done.stdout.splitlines()
     assert (default.split()[0], serf.split()[0]) == ("default", "serf")
-    assert last == "no picture: matplotlib is missing: pip install matplotlib"
+    assert last == "cannot draw the map: matplotlib is missing: pip install matplotlib"
 
 
 @pytest.mark.slow
@@ -63,7 +63,7 @@ def test_a_picture_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
         done = run(picture, "--nodes", "5", "--rounds", "1")
 
         assert done.returncode == 1
-        assert done.stderr.splitlines()[-1].startswith("no picture: ")
+        assert done.stderr.splitlines()[-1].startswith("cannot draw the map: ")
 
 
 @pytest.mark.slow

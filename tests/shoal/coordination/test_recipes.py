@@ -20,6 +20,11 @@ from shoal.testing.runner.decorator import play
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 
+@pytest.fixture(autouse=True)
+def _outside_the_checkout(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)  # a node that the test itself starts creates its directory here
+
+
 def simulated(test):
     """Run `test(node)` in virtual time and without faults, on a server that has a leader."""
 
