@@ -16,9 +16,9 @@ from concurrent.futures import Future
 from typing import Any, Generic, Protocol, TypeVar
 
 import trio
-import trio_driver
 from attrs import frozen
 
+from examples import trio_driver
 from memberlist import Address
 from shoal.drivers import asyncio_driver, selectors_driver, threads_driver
 from shoal.drivers.shared import Machine

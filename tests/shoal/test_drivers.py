@@ -12,8 +12,8 @@ from random import Random
 from typing import Any
 
 import pytest
-import trio_driver
 
+from examples import trio_driver
 from memberlist import (
     Address,
     CloseStream,
