@@ -39,6 +39,8 @@ from kvstore import (
 from kvstore.acl.rules import ANONYMOUS
 from kvstore.dialects.consul import Consul
 from kvstore.dialects.consul.messages import KVOp
+from kvstore.dialects.etcd.messages import TxnResponse
+from kvstore.dialects.zookeeper.values import Code, ErrorResult
 from kvstore.results import TxnOk
 from kvstore.testing import (
     Acquire,
@@ -303,3 +305,9 @@ def test_next_tick_is_on_the_clock_of_the_current_proposer():
 def test_a_transaction_whose_checks_failed_is_false():
     assert TxnOk(True, ())
     assert not TxnOk(False, ())
+
+
+def test_a_failed_transaction_of_a_dialect_is_false():
+    assert TxnResponse(1, succeeded=True)
+    assert not TxnResponse(1, succeeded=False)
+    assert not ErrorResult(Code.OK)  # the operation was rolled back

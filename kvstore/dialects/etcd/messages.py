@@ -173,11 +173,17 @@ class DeleteRangeResponse:
 
 @attrs.frozen
 class TxnResponse:
-    """One response for each operation of the branch. A nested one has revision 0, as etcd's."""
+    """One response for each operation of the branch; true only if the comparisons succeeded.
+
+    As in etcd, the response of a nested transaction has revision 0.
+    """
 
     revision: int
     succeeded: bool = False
     responses: tuple[ResponseOp, ...] = ()
+
+    def __bool__(self) -> bool:
+        return self.succeeded
 
 
 ResponseOp: TypeAlias = RangeResponse | PutResponse | DeleteRangeResponse | TxnResponse

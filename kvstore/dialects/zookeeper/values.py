@@ -193,7 +193,7 @@ class CheckResult:
 
 @attrs.frozen
 class ErrorResult:
-    """The result of an operation in a failed transaction.
+    """The result of an operation in a failed transaction. An error result is false.
 
     Attributes:
         code: The error of the operation that failed. Earlier operations, which were rolled back,
@@ -201,6 +201,9 @@ class ErrorResult:
     """
 
     code: Code
+
+    def __bool__(self) -> bool:
+        return False
 
 
 Result: TypeAlias = CreateResult | DeleteResult | SetDataResult | CheckResult | ErrorResult
