@@ -193,7 +193,8 @@ class Acquisition:
         claim, granted = self.resource.make_claim(session), None
         try:
             async with session.lost.interrupting():
-                granted = await claim.acquire(on_wait and partial(on_wait, claim))
+                with session.waiting():
+                    granted = await claim.acquire(on_wait and partial(on_wait, claim))
             if granted and not all(each.is_alive for each in claim.sessions):
                 granted = None
         except TicketLost:

@@ -148,7 +148,8 @@ class Barrier(PublicObject):
                     session = await store.sessions.borrow(self._ttl)
                     party = _Party(store, session, self._name, self._parties)
                     try:
-                        await party.wait(limit.start_waiting)
+                        with session.waiting():
+                            await party.wait(limit.start_waiting)
                     except TicketLost:
                         store.spawn(party.release())
                         party = None

@@ -6,14 +6,18 @@ session expires by the client's clock before the store gives its locks to anothe
 Everything with the same TTL shares one session, which stays open briefly after its last use. A free
 lock therefore costs one write to acquire and one to release. In return, each key must be removed
 reliably, because the session may live on: see `Session.release`.
+
+A session whose users all wait is renewed half as often. Waiters do not rely on the client's clock,
+so they keep their positions for as long as the store keeps the session. The store's clock stops
+while the cluster has no leader, so their session can outlast an election that exceeds its TTL.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Coroutine
-from contextlib import suppress
+from collections.abc import Awaitable, Coroutine, Iterator
+from contextlib import contextmanager, suppress
 from math import inf
 from typing import Any, Final, Protocol, TypeVar
 
@@ -26,6 +30,12 @@ from shoal.errors import ShoalError
 #: Renewals per TTL; all but one of them may fail.
 RENEWALS: Final = 4
 
+#: Renewals per TTL of a session whose users all wait.
+WAITING_RENEWALS: Final = 2
+
+#: Seconds beyond its TTL for which the client tries to renew a session whose users all wait.
+WAITING_GRACE: Final = 5.0
+
 #: Maximum seconds between two checks of the clock that keeps running during system suspend.
 CLOCK_INTERVAL: Final = 1.0
 
@@ -34,6 +44,10 @@ RETRY_PAUSE: Final = 0.05
 
 #: Maximum users of one session. Each owns up to three keys, and the store limits their number.
 USERS_MAX: Final = 1000
+
+#: The fraction of its TTL that a session must have left to take a new user. It is below the
+#: fraction at which a session of waiters is renewed, so that a client keeps one session per TTL.
+_MARGIN: Final = 0.4
 
 _CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 
@@ -75,7 +89,10 @@ class Session:
         self._loop = asyncio.get_running_loop()
         self._expiry = self._boot_expiry = -inf
         self._users = 0
+        self._waiters = 0  # the users that hold nothing yet
         self._is_retired = False
+        # The renewal task's timeout while all users wait, and the deadline that a holder needs.
+        self._relaxed: tuple[asyncio.Timeout, float] | None = None
 
     @property
     def remaining(self) -> float:
@@ -105,7 +122,7 @@ class Session:
         if not await self._store.renew_session(self.id):
             self.lose("its session has ended")
             return False
-        if self.is_alive or not self._users:  # a hold that has expired must not come back
+        if self.is_alive or self._users == self._waiters:  # an expired hold must not come back
             self._expiry, self._boot_expiry = sent[0] + self.ttl, sent[1] + self.ttl
         return True
 
@@ -118,6 +135,7 @@ class Session:
     def add_user(self) -> None:
         """Renew the session until `remove_user` or `release` is called."""
         self._users += 1
+        self._tighten()
         if self not in self._active:
             self._active[self] = None
             self._store.spawn(self._keep_alive())
@@ -125,20 +143,58 @@ class Session:
     def remove_user(self) -> None:
         """End one use of the session."""
         self._users -= 1
+        if not self.is_alive:  # the user leaves its keys to the expiry, so never renew it again
+            self.lose()
+
+    @contextmanager
+    def waiting(self) -> Iterator[None]:
+        """Mark one user as a waiter, which holds nothing, for the duration of a block."""
+        self._waiters += 1
+        try:
+            yield
+        finally:
+            self._waiters -= 1
+            if self.is_alive:
+                self._tighten()
+            else:
+                self.lose()
+
+    def _tighten(self) -> None:
+        """Give the renewal task the deadline that applies to a holder."""
+        relaxed, self._relaxed = self._relaxed, None
+        if relaxed is not None and not relaxed[0].expired():
+            relaxed[0].reschedule(relaxed[1])
+
+    async def _run_until(self, work: Awaitable[object], seconds: float, extra: float) -> bool:
+        """Return whether `work` ends within `seconds`, plus `extra` while all users wait."""
+        deadline = self._loop.time() + seconds
+        try:
+            async with asyncio.timeout_at(deadline + extra) as limit:
+                self._relaxed = (limit, deadline) if extra else None
+                await work
+        except TimeoutError:  # which includes NoAnswer and OutcomeUnknown
+            return False
+        finally:
+            self._relaxed = None
+        return True
 
     async def _keep_alive(self) -> None:
         try:
-            while (remaining := self.remaining) > 0:
-                if (pause := remaining - self.ttl * (1 - 1 / RENEWALS)) > 0:
-                    await asyncio.sleep(min(pause + 0.001, CLOCK_INTERVAL))
+            while not self.lost.is_set:
+                remaining, all_wait = self.remaining, 0 < self._users == self._waiters
+                grace = WAITING_GRACE if all_wait else 0.0
+                if remaining + grace <= 0:
+                    break
+                pause = remaining - self.ttl * (1 - 1 / RENEWALS)
+                delay = self.ttl * (1 / WAITING_RENEWALS - 1 / RENEWALS) if all_wait else 0.0
+                if pause + delay > 0:
+                    sleep = asyncio.sleep(min(pause + delay + 0.001, CLOCK_INTERVAL))
+                    await (self._run_until(sleep, pause + 0.002, delay) if all_wait else sleep)
                 elif not self._users:
                     return
-                else:
-                    with suppress(TimeoutError):  # which includes NoAnswer and OutcomeUnknown
-                        async with asyncio.timeout(remaining):
-                            await self.renew()
-                            continue
-                    await asyncio.sleep(min(RETRY_PAUSE, max(self.remaining, 0.0)))
+                elif not await self._run_until(self.renew(), remaining, grace):
+                    left = self.remaining + (grace if self._users == self._waiters else 0.0)
+                    await asyncio.sleep(min(RETRY_PAUSE, max(left, 0.0)))
             self.lose()
         except Exception as error:  # noqa: BLE001 - after any error the session is not renewed
             self.lose(str(error) or repr(error))
@@ -210,7 +266,7 @@ class SessionPool:
             session = self._current.get(ttl)
             # The first attempt may have waited for an election. If the second is slow too, a third
             # would be no faster.
-            if session is not None and session.has_room(ttl / 2 if attempts < 2 else 0.0):
+            if session is not None and session.has_room(ttl * _MARGIN if attempts < 2 else 0.0):
                 session.add_user()
                 return session
             attempts += 1

@@ -125,6 +125,68 @@ async def test_waiters_write_once_and_are_woken_singly_in_order(node):
 
 
 @simulated
+async def test_waiters_share_a_session_that_is_renewed_twice_per_ttl(node):
+    async with client(node) as web, node.lock("job", ttl=600):
+        renewals = record(web._backend, "renew_session")
+        waiters = [await started(web.lock("job", ttl=2).acquire()) for _ in range(10)]
+        renewals.clear()
+        await asyncio.sleep(20)
+        assert 19 <= len(renewals) <= 20
+        assert len(set(renewals)) == 1
+
+        async with web.lock("other", ttl=2):
+            renewals.clear()
+            await asyncio.sleep(20)
+            assert 39 <= len(renewals) <= 41
+        for waiter in waiters:
+            waiter.cancel()
+
+
+def delay_renewals(node, seconds):
+    """Delay the response to the next renewal, and extend the session as an election would."""
+    backend = node._backend
+    renew = backend.renew_session
+
+    async def slow(session):
+        backend.renew_session = renew
+        for _ in range(round(seconds * 2)):
+            await renew(session)
+            await asyncio.sleep(0.5)
+        return True
+
+    backend.renew_session = slow
+
+
+@simulated
+async def test_a_waiter_keeps_its_position_while_the_store_keeps_its_session(node):
+    async with client(node) as web:
+        holder = node.lock("job", ttl=600)
+        await holder.acquire()
+        first = await started(web.lock("job", ttl=2).acquire())
+        second = await started(node.lock("job", ttl=600).acquire())
+        delay_renewals(web, 4)
+        await asyncio.sleep(8)
+        await holder.release()
+        await asyncio.sleep(0.2)
+        assert (first.done(), second.done()) == (True, False)
+        second.cancel()
+
+
+@simulated
+async def test_a_hold_that_is_granted_during_a_slow_renewal_is_lost_in_time(node):
+    async with client(node) as web:
+        holder, lock = node.lock("job", ttl=600), web.lock("job", ttl=2)
+        await holder.acquire()
+        waiter = await started(lock.acquire())
+        delay_renewals(web, 4)
+        await asyncio.sleep(1.2)
+        await holder.release()
+        await waiter
+        assert await lock.wait_lost(timeout=0.8)
+        assert await holder.acquire(timeout=10)
+
+
+@simulated
 async def test_a_reader_waits_behind_a_waiting_writer(node):
     order = []
 
