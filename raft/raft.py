@@ -135,6 +135,18 @@ class Raft:
         return self._core.leader_heard_at
 
     @property
+    def lease_end(self) -> float | None:
+        """The time at which this leader's lease expires; None if this server has no lease.
+
+        Before that time, a read of the state at `commit_index` is linearizable without a call of
+        `read`. Leases need `Config.lease_reads`.
+        """
+        leader = self._server.leader
+        if leader is None or not self._core.config.lease_reads:
+            return None
+        return leader.rounds.lease_end if leader.rounds.has_lease and leader.has_committed else None
+
+    @property
     def commit_index(self) -> int:
         """The highest index that is known to be committed."""
         return self._core.commit

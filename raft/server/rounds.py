@@ -92,6 +92,11 @@ class Rounds:
         core = self._core
         return not self._lease_void and (core.now < self._lease_begin + core.config.lease_duration)
 
+    @property
+    def lease_end(self) -> float:
+        """The time at which the lease expires, if `has_lease` is true."""
+        return self._lease_begin + self._core.config.lease_duration
+
     def end_leases(self) -> None:
         """Disable leases for the rest of this term, because of a leadership transfer.
 

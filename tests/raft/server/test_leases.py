@@ -165,3 +165,16 @@ def test_a_server_alone_always_has_a_lease() -> None:
     read = servers["a"].read(servers.now, lease=True)
 
     assert [ready.read for ready in of(ReadReady, drain(servers["a"]))] == [read]
+
+
+def test_lease_end_is_reported_only_by_a_leader_with_a_lease() -> None:
+    servers = led(config=LEASES)
+    servers.advance(0.2)
+    end = servers["a"].lease_end
+
+    assert end is not None
+    assert servers.now < end <= servers.now + LEASES.lease_duration
+    assert servers["b"].lease_end is None
+    assert led()["a"].lease_end is None
+    servers["a"].transfer("b", servers.now)
+    assert servers["a"].lease_end is None
