@@ -20,7 +20,7 @@ from functools import partial
 from hmac import compare_digest
 from pathlib import Path
 from random import SystemRandom
-from typing import Concatenate, Final, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar
 
 from attrs import evolve
 
@@ -45,6 +45,7 @@ from shoal.consul.agent.options import (
     registration,
 )
 from shoal.consul.agent.persistence import PersistedState
+from shoal.consul.agent.read_barrier import LeaseReads
 from shoal.consul.agent.reload import changed_tokens, register_files, renewed, restart_warning
 from shoal.consul.agent.remote_exec import RemoteExec
 from shoal.consul.agent.replication import Replication
@@ -60,6 +61,7 @@ from shoal.consul.rules.definitions import Definition
 from shoal.consul.rules.translation import translated
 from shoal.consul.state import catalog
 from shoal.consul.state.access import EVERYTHING, Access
+from shoal.consul.state.calls import name_of
 from shoal.consul.state.draft import Draft
 from shoal.consul.state.reader import Found, Reader
 from shoal.consul.state.replica import read_answer
@@ -70,6 +72,7 @@ from shoal.consul.wan.pool import WanPool
 from shoal.consul.wan.relay import Relay
 from shoal.consul.web.reply import Reply, refused
 from shoal.consul.web.request import Reading, Request
+from shoal.consul.web.response_cache import Lookup, ResponseCache
 from shoal.errors import CannotJoin, ShoalError
 from shoal.net.addresses import format_address
 from shoal.node.wire.messages import RequestKind
@@ -142,6 +145,7 @@ class Agent:
         self.began = time.monotonic()
         self.telemetry = Telemetry()
         self.replication: Replication | None = None
+        self._responses = ResponseCache(pretty=settings.dev_mode)
         self._access: AccessCache
         self._logins: LoginService | None = None
 
@@ -187,7 +191,9 @@ class Agent:
         )
         await self.node.start()
         self._closing.push_async_callback(self.node.close)
-        self.link = StateClient(self.node, self.telemetry, settings.rpc_hold_timeout)
+        self.link = StateClient(
+            self.node, self.telemetry, settings.rpc_hold_timeout, LeaseReads(self.node)
+        )
         self._access = AccessCache(self.link, settings.acl_down_policy, settings.acl_default_policy)
         others: WanPool | WanClient | None = pool
         if not settings.server:
@@ -346,16 +352,42 @@ class Agent:
         Raises:
             ConsulError: The function rejected the request.
         """
-        reading = request.reading()
+        assert not options, "a call has positional arguments only"
+        return await self._read(request, self.token(request), name_of(function), args, None)
+
+    async def read_json(
+        self,
+        request: Request,
+        render: Callable[[Any], Any] | None,
+        function: Callable[Concatenate[Reader, P], Found],
+        *args: P.args,
+        **options: P.kwargs,
+    ) -> Reply:
+        """Run a read as `read` does, and return its result as a cached `JsonBody`.
+
+        `render`, if given, converts the result to the value of the response. Both `render` and
+        `args` may depend only on the request's path and query parameters, which are the cache key.
+
+        Raises:
+            ConsulError: The function or `render` rejected the request.
+        """
+        assert not options, "a call has positional arguments only"
+        token = self.token(request)
+        read = partial(self._read, request, token, name_of(function), args)
+        return await self._responses.read(request, token, read, render)
+
+    async def _read(
+        self, request: Request, token: str, name: str, args: tuple[Any, ...], lookup: Lookup | None
+    ) -> Reply:
+        reading, datacenter = request.reading(), request.datacenter
         try:
-            link = await self.datacenters.link(request.datacenter)
+            link = await self.datacenters.link(datacenter) if datacenter else self.link
             await self._is_ready()
-            reply = await link.read(self.token(request), reading, function, *args, **options)
+            reply = await link.read_call(token, reading, name, args, lookup)
         except ConsulError as error:
             raise refused(error, request.route) from None
         request.checks.by_state = True
-        is_elsewhere = not self.datacenters.is_here(request.datacenter)
-        if self.settings.translate_wan_addrs and is_elsewhere:
+        if self.settings.translate_wan_addrs and not self.datacenters.is_here(datacenter):
             return evolve(reply, found=evolve(reply.found, value=translated(reply.value)))
         return reply
 

@@ -80,6 +80,7 @@ class ConsulNode(KeyringMember, NodeCore):
         if machine.store is not None:
             replica = cast("ConsulReplica", machine.store.replica)
             replica.consensus = self.consensus_now
+            replica.lease_index = self.lease_index
             replica.gate = self._gate
         return machine
 
@@ -121,6 +122,20 @@ class ConsulNode(KeyringMember, NodeCore):
         """Whether this server is the leader."""
         store = self.machine.store
         return store is not None and store.raft.role is Role.LEADER
+
+    def lease_index(self) -> int | None:
+        """Return the commit index if this server has a valid lease and has applied that index."""
+        try:
+            machine = self.machine
+        except NotRunning:
+            return None
+        store = machine.store
+        if store is None or not machine.takes_part:
+            return None
+        raft = store.raft
+        end = raft.lease_end
+        is_valid = store.is_alone if end is None else asyncio.get_running_loop().time() < end
+        return raft.commit_index if is_valid and raft.applied_index >= raft.commit_index else None
 
     def remove_server(self, raft_id: str) -> bool:
         """As the leader, remove a server from Raft's configuration; return whether it is gone."""

@@ -138,6 +138,8 @@ def consensus(settings: Settings) -> raft.Config:
     return raft.Config(
         election_timeout=election_timeout,
         heartbeat_interval=0.1 * election_timeout,
+        # Leases delay the first election after a restart, and a single server does not need them.
+        lease_reads=settings.bootstrap_expect != 1,
         payload_size_max=max(ENTRY_BYTES_MAX, settings.request_size_max + _ENTRY_ROOM),
     )
 

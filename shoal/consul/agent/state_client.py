@@ -1,7 +1,7 @@
 """The connection from an agent to the state: reads, writes and blocking queries.
 
-A server reads its own replica after the leader has confirmed that the replica is up to
-date; a client queries a server. Every write goes to the leader's log and is applied once.
+A server reads its own replica once the replica is known to be up to date (see `read_barrier`); a
+client agent queries a server. Every write goes to the leader's log and is applied once.
 """
 
 from __future__ import annotations
@@ -10,14 +10,14 @@ import asyncio
 import time
 from collections.abc import Callable
 from functools import partial
+from math import inf
 from random import Random, SystemRandom
 from time import perf_counter
 from typing import Any, Concatenate, Final, ParamSpec, Protocol, TypeVar, cast
 
-from attrs import evolve
-
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Count, Get
+from shoal.consul.agent.read_barrier import LeaseReads, SharedCall
 from shoal.consul.agent.telemetry import Telemetry
 from shoal.consul.errors import ConsulError
 from shoal.consul.state import acl_precheck, tokens
@@ -26,9 +26,10 @@ from shoal.consul.state.acl_gate import NOT_IN_EFFECT
 from shoal.consul.state.calls import Call, encode_call, name_of
 from shoal.consul.state.draft import Draft
 from shoal.consul.state.reader import KEY_WATCH, Found, Reader
-from shoal.consul.state.replica import CALL, ConsulReplica, read_answer
+from shoal.consul.state.replica import CALL, ConsulReplica, read_answer, split_found
 from shoal.consul.web.reply import Reply
 from shoal.consul.web.request import Reading
+from shoal.consul.web.response_cache import Lookup
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.errors import ShoalError
 from shoal.node.client.client import StoreClient
@@ -74,18 +75,23 @@ class StateClient:
         telemetry: Records the number and duration of requests.
         hold_timeout: Seconds that a request waits for the server's ACL settings to take
             effect.
+        lease: Serves reads in the default mode; without it, they are treated as `consistent`.
     """
 
     def __init__(
-        self, node: Place, telemetry: Telemetry | None = None, hold_timeout: float = 0.0
+        self,
+        node: Place,
+        telemetry: Telemetry | None = None,
+        hold_timeout: float = 0.0,
+        lease: LeaseReads | None = None,
     ) -> None:
         self._hold_timeout = hold_timeout
         self._node = node
         self._telemetry = telemetry or Telemetry()
         self._rng = Random(SystemRandom().getrandbits(64))
-        # Reads that wait for the leader's confirmation, requested once per loop iteration.
-        self._unconfirmed: list[asyncio.Future[None]] = []
-        self._asking: set[asyncio.Task[None]] = set()
+        self._lease = lease
+        self._by_quorum = SharedCall(self._confirm_by_quorum)
+        self._by_lease = SharedCall(self._confirm_by_lease)
 
     async def write(
         self,
@@ -108,7 +114,7 @@ class StateClient:
             if replica is not None and not replica.admits(call) and name != _ESTABLISH:
                 await self._hold(partial(replica.admits, call))
             if replica is not None and acl_precheck.is_needed(replica, token):
-                await self._confirm()
+                await self._by_quorum.join()
                 if (refused := acl_precheck.refusal(replica, call)) is not None:
                     return cast("T", refused)
             answer = await self._node.requests.write(CALL + encode_call(call))
@@ -136,23 +142,31 @@ class StateClient:
             ConsulError: The function rejected the request, or there is no leader.
         """
         assert not options, "a call has positional arguments only"
-        loop = asyncio.get_running_loop()
-        until = loop.time() + reading.wait * (1 + self._rng.uniform(0, _JITTER))
-        before = 0
+        return await self.read_call(token, reading, name_of(function), args, None)
+
+    async def read_call(
+        self, token: str, reading: Reading, name: str, args: tuple[Any, ...], lookup: Lookup | None
+    ) -> Reply:
+        """Run a read as `read` does, but use the result of `lookup` if it has one."""
+        until, before = inf, 0
         while True:
             # Use the current time: the token may have expired since the last read.
-            call, began = Call(name_of(function), args, token, time.time()), perf_counter()
+            call, began = Call(name, args, token, time.time()), perf_counter()
             try:
-                reply = await self._read_once(call, reading)
+                reply = await self._read_once(call, reading, lookup)
             finally:
-                self._telemetry.called(call.name, began, reads=True)
-            left = until - loop.time()
+                self._telemetry.called(name, began, reads=True)
             index = reply.found.index
             # An index goes down only when an older state was restored: that is a change as well.
-            if not reading.index or index > reading.index or index < before or left <= 0:
+            if not reading.index or index > reading.index or index < before:
+                return reply
+            now = asyncio.get_running_loop().time()
+            if until == inf:
+                until = now + reading.wait * (1 + self._rng.uniform(0, _JITTER))
+            if now >= until:
                 return reply
             before = index
-            await self._wait(reply.found, left)
+            await self._wait(reply.found, until - now)
 
     async def access(self, token: str) -> Access | None:
         """Return a token's permissions from the local replica; None if there is no replica.
@@ -183,65 +197,51 @@ class StateClient:
             has_leader = self._node.contact()[1]
             raise ConsulError(500, NOT_IN_EFFECT if has_leader else NO_LEADER) from None
 
-    async def _read_once(self, call: Call, reading: Reading) -> Reply:
-        replica = self._node.replica_here
+    async def _read_once(self, call: Call, reading: Reading, lookup: Lookup | None) -> Reply:
+        replica, mode = self._node.replica_here, reading.consistency
         if replica is not None and not replica.admits(call):
             await self._hold(partial(replica.admits, call))
-        is_stale = reading.consistency == "stale"
-        if is_stale and replica is not None and reading.max_stale is not None:
-            is_stale = self._node.contact()[0] <= reading.max_stale * 1000
-            reading = reading if is_stale else evolve(reading, consistency="leader")
+        if mode == "stale" and replica is not None and reading.max_stale is not None:
+            mode = mode if self._node.contact()[0] <= reading.max_stale * 1000 else "leader"
         try:
             if replica is None:
-                kind = RequestKind.STALE if is_stale else RequestKind.READ
-                answer = await self._node.requests.read(CALL + encode_call(call), kind=kind)
-                value, index, watch, seen = read_answer(answer)
-                return Reply(Found(value, index, tuple(watch), seen), reading.consistency)
-            if not is_stale:
-                await self._confirm()
+                return _decode(await self._read_remote(encode_call(call), mode), mode, lookup)
+            if mode == "leader" and self._lease is not None:
+                if not self._lease.is_held():
+                    await self._by_lease.join()
+            elif mode != "stale":
+                await self._by_quorum.join()
         except NoAnswer:
             self._telemetry.count("consul.client.rpc.failed")
             raise ConsulError(500, NO_LEADER) from None
         except ShoalError as error:
             raise ConsulError(500, f"rpc error making call: {error}") from error
-        reply = Reply(replica.read(call), reading.consistency)
-        if is_stale:
-            contact, knows = self._node.contact()
-            reply = evolve(reply, last_contact=contact, knows_leader=knows)
-        return reply
+        version = None if lookup is None else replica.version(call)
+        if lookup is not None and (found := lookup(version)) is not None:
+            found = Found(found.value, found.index, found.watch, replica.store.applied_index)
+        else:
+            found = replica.read(call)
+        contact, knows_leader = self._node.contact() if mode == "stale" else (0, True)
+        return Reply(found, mode, contact, knows_leader, version)
 
-    async def _confirm(self) -> None:
-        """Wait until the local replica has every write acknowledged before this call.
+    async def _read_remote(self, call: bytes, mode: str) -> bytes:
+        """Send a server an encoded read, and return the encoded response."""
+        if mode == "leader" and self._lease is not None:
+            answer = await self._lease.read_remote(call)
+            if answer is not None:
+                return answer
+        kind = RequestKind.STALE if mode == "stale" else RequestKind.READ
+        return await self._node.requests.read(CALL + call, kind=kind)
 
-        All calls in one event-loop iteration share one request to the leader.
+    async def _confirm_by_quorum(self) -> None:
+        """Wait until the local replica has every write acknowledged before this call."""
+        await self._node.requests.read(b"")
 
-        Raises:
-            ShoalError: There is no leader.
-        """
-        loop = asyncio.get_running_loop()
-        if not self._unconfirmed:
-            task = loop.create_task(self._ask_leader())
-            self._asking.add(task)
-            task.add_done_callback(self._asking.discard)
-        sure: asyncio.Future[None] = loop.create_future()
-        self._unconfirmed.append(sure)
-        await sure
-
-    async def _ask_leader(self) -> None:
-        """Wait until the local replica has caught up with the leader, then wake all waiters."""
-        waiting, self._unconfirmed = self._unconfirmed, []
-        try:
-            await self._node.requests.read(b"")
-            for future in waiting:
-                if not future.done():  # else it was cancelled
-                    future.set_result(None)
-        except ShoalError as error:
-            for future in waiting:
-                if not future.done():
-                    future.set_exception(error)
-        finally:  # when the agent ends, this task is cancelled: the calls must not wait forever
-            for future in waiting:
-                future.cancel()
+    async def _confirm_by_lease(self) -> None:
+        """Wait as `_confirm_by_quorum` does, but without a heartbeat round if possible."""
+        assert self._lease is not None
+        if not await self._lease.is_up_to_date():
+            await self._confirm_by_quorum()
 
     async def _wait(self, found: Found, within: float) -> None:
         """Wait until the result may have changed, for `within` seconds at most."""
@@ -252,3 +252,18 @@ class StateClient:
             await self._node.requests.read(data, kind=RequestKind.WAIT, timeout=within + 1)
         except ShoalError:
             await asyncio.sleep(min(within, 0.1))  # the next read raises if the error persists
+
+
+def _decode(answer: bytes, mode: str, lookup: Lookup | None) -> Reply:
+    """Return the reply for a server's response. The encoded result serves as its own version.
+
+    Raises:
+        ConsulError: The response is a rejection.
+    """
+    version = None
+    if lookup is not None:
+        version, seen = split_found(answer)
+        if (found := lookup(version)) is not None:
+            return Reply(Found(found.value, found.index, found.watch, seen), mode)
+    value, index, watch, seen = read_answer(answer)
+    return Reply(Found(value, index, tuple(watch), seen), mode, version=version)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from shoal.consul.endpoints.common import filtered, near, node_meta
@@ -61,14 +62,15 @@ async def datacenters(agent: Agent, _: Request) -> Response:
 @route("GET", "/v1/catalog/nodes")
 async def nodes(agent: Agent, request: Request) -> Response:
     """List all nodes."""
-    reply = await agent.read(request, catalog.nodes, node_meta(request), near(agent, request))
-    return json_of(filtered(request, NODE_FIELDS, reply.value), headers=reply.all_headers)
+    render, origin = partial(filtered, request, NODE_FIELDS), near(agent, request)
+    reply = await agent.read_json(request, render, catalog.nodes, node_meta(request), origin)
+    return json_of(reply.value, headers=reply.all_headers)
 
 
 @route("GET", "/v1/catalog/services")
 async def services(agent: Agent, request: Request) -> Response:
     """List the names of all services with their tags."""
-    reply = await agent.read(request, catalog.services, node_meta(request))
+    reply = await agent.read_json(request, None, catalog.services, node_meta(request))
     return json_of(reply.value, headers=reply.all_headers)
 
 
@@ -77,8 +79,9 @@ async def service(agent: Agent, request: Request) -> Response:
     """List the instances of a service."""
     name = request.named("Missing service name")
     tags, meta = request.all("tag"), node_meta(request)
-    reply = await agent.read(request, catalog.service, name, tags, meta, near(agent, request))
-    return json_of(filtered(request, INSTANCE_FIELDS, reply.value), headers=reply.all_headers)
+    render, origin = partial(filtered, request, INSTANCE_FIELDS), near(agent, request)
+    reply = await agent.read_json(request, render, catalog.service, name, tags, meta, origin)
+    return json_of(reply.value, headers=reply.all_headers)
 
 
 @route("GET", "/v1/catalog/connect/")
@@ -91,19 +94,26 @@ async def connect(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/catalog/node/")
 async def node(agent: Agent, request: Request) -> Response:
-    """Return a node and its services, by id."""
-    reply = await agent.read(request, catalog.node, request.named("Missing node name"))
-    if reply.value is None:
-        return json_of(None, headers=reply.all_headers)
-    record, found = reply.value
-    services = {service["ID"]: service for service in filtered(request, SERVICE_FIELDS, found)}
-    return json_of({"Node": record, "Services": services}, headers=reply.all_headers)
+    """Return a node and its services, by ID."""
+
+    def render(value: Any) -> Any:
+        if value is None:
+            return None
+        services = filtered(request, SERVICE_FIELDS, value[1])
+        return {"Node": value[0], "Services": {service["ID"]: service for service in services}}
+
+    reply = await agent.read_json(request, render, catalog.node, request.named("Missing node name"))
+    return json_of(reply.value, headers=reply.all_headers)
 
 
 @route("GET", "/v1/catalog/node-services/")
 async def node_services(agent: Agent, request: Request) -> Response:
     """Return a node and its services, as a list."""
-    reply = await agent.read(request, catalog.node, request.named("Missing node name"))
-    record, found = reply.value or (None, None)
-    services = None if found is None else filtered(request, SERVICE_FIELDS, found)
-    return json_of({"Node": record, "Services": services}, headers=reply.all_headers)
+
+    def render(value: Any) -> Any:
+        record, found = value or (None, None)
+        services = None if found is None else filtered(request, SERVICE_FIELDS, found)
+        return {"Node": record, "Services": services}
+
+    reply = await agent.read_json(request, render, catalog.node, request.named("Missing node name"))
+    return json_of(reply.value, headers=reply.all_headers)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from shoal.consul.rules.records import COORDINATE
 from shoal.consul.rules.shapes import TEXT, Shape
 from shoal.consul.state import coordinates
+from shoal.consul.state.tree import Record
 from shoal.consul.web.request import Request, refuse
 from shoal.consul.web.response import Response, empty, json_of
 from shoal.consul.web.routes import route
@@ -29,19 +31,23 @@ async def datacenters(agent: Agent, _: Request) -> Response:
 @route("GET", "/v1/coordinate/nodes")
 async def nodes(agent: Agent, request: Request) -> Response:
     """Return the coordinates of all nodes."""
-    reply = await agent.read(request, coordinates.nodes, "")
-    wanted = request.get("segment")
-    shown = [entry for entry in reply.value if not wanted or entry["Segment"] == wanted]
-    return json_of(shown, headers=reply.headers)
+    reply = await agent.read_json(request, partial(_in_segment, request), coordinates.nodes, "")
+    return json_of(reply.value, headers=reply.headers)
 
 
 @route("GET", "/v1/coordinate/node/")
 async def node(agent: Agent, request: Request) -> Response:
     """Return the coordinates of a node."""
-    reply = await agent.read(request, coordinates.node, request.rest)
+    reply = await agent.read_json(
+        request, partial(_in_segment, request), coordinates.node, request.rest
+    )
+    return json_of(reply.value, headers=reply.headers) if reply.value else empty(404)
+
+
+def _in_segment(request: Request, entries: list[Record]) -> list[Record]:
+    """Return the coordinates that match `?segment=`."""
     wanted = request.get("segment")
-    shown = [entry for entry in reply.value if not wanted or entry["Segment"] == wanted]
-    return json_of(shown, headers=reply.headers) if shown else empty(404)
+    return [entry for entry in entries if not wanted or entry["Segment"] == wanted]
 
 
 @route("PUT", "/v1/coordinate/update")

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
 from shoal.consul.endpoints.common import filtered, near, node_meta
 from shoal.consul.errors import ConsulError
@@ -15,28 +16,37 @@ from shoal.consul.web.routes import route
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent
 
+#: The valid values of `?passing`, in lower case.
+_BOOLEANS: Final = {
+    **dict.fromkeys(("", "1", "t", "true"), True),
+    **dict.fromkeys(("0", "f", "false"), False),
+}
+
 
 @route("GET", "/v1/health/node/")
 async def node(agent: Agent, request: Request) -> Response:
     """List the checks of a node."""
-    reply = await agent.read(request, health.node, request.named("Missing node name"))
-    return json_of(filtered(request, CHECK_FIELDS, reply.value), headers=reply.all_headers)
+    name, render = request.named("Missing node name"), partial(filtered, request, CHECK_FIELDS)
+    reply = await agent.read_json(request, render, health.node, name)
+    return json_of(reply.value, headers=reply.all_headers)
 
 
 @route("GET", "/v1/health/checks/")
 async def checks(agent: Agent, request: Request) -> Response:
     """List the checks of a service."""
     name, meta = request.named("Missing service name"), node_meta(request)
-    reply = await agent.read(request, health.checks, name, meta, near(agent, request))
-    return json_of(filtered(request, CHECK_FIELDS, reply.value), headers=reply.all_headers)
+    render, origin = partial(filtered, request, CHECK_FIELDS), near(agent, request)
+    reply = await agent.read_json(request, render, health.checks, name, meta, origin)
+    return json_of(reply.value, headers=reply.all_headers)
 
 
 @route("GET", "/v1/health/state/")
 async def state(agent: Agent, request: Request) -> Response:
     """List all checks of a certain status."""
     wanted, meta = request.named("Missing check state"), node_meta(request)
-    reply = await agent.read(request, health.status, wanted, meta, near(agent, request))
-    return json_of(filtered(request, CHECK_FIELDS, reply.value), headers=reply.all_headers)
+    render, origin = partial(filtered, request, CHECK_FIELDS), near(agent, request)
+    reply = await agent.read_json(request, render, health.status, wanted, meta, origin)
+    return json_of(reply.value, headers=reply.all_headers)
 
 
 @route("GET", "/v1/health/service/")
@@ -44,20 +54,21 @@ async def service(agent: Agent, request: Request) -> Response:
     """List the instances of a service with their health."""
     name = request.named("Missing service name")
     _check_cache_control(request)
-    tags, meta = request.all("tag"), node_meta(request)
-    reply = await agent.read(request, health.service, name, tags, meta, near(agent, request))
+    tags, meta, origin = request.all("tag"), node_meta(request), near(agent, request)
+    only_passing = request.has("passing") and _BOOLEANS.get(request.get("passing").lower())
+
+    def render(instances: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        found = filtered(request, HEALTH_FIELDS, instances)
+        return [*filter(is_passing, found)] if only_passing else found
+
+    reply = await agent.read_json(request, render, health.service, name, tags, meta, origin)
     headers = reply.all_headers
-    if request.reading().index or request.has("cached"):
+    if request.has("cached") or (request.has("index") and request.reading().index):
         # Consul serves these through its streaming backend, which never reports a leader.
         headers["X-Consul-KnownLeader"] = "false"
-    found = filtered(request, HEALTH_FIELDS, reply.value)
-    if request.has("passing"):
-        text = request.get("passing").lower()
-        if text not in {"", "1", "t", "true", "0", "f", "false"}:
-            raise ConsulError(400, "Invalid value for ?passing", headers)
-        if text not in {"0", "f", "false"}:
-            found = [instance for instance in found if is_passing(instance)]
-    return json_of(found, headers=headers)
+    if only_passing is None:
+        raise ConsulError(400, "Invalid value for ?passing", headers)
+    return json_of(reply.value, headers=headers)
 
 
 @route("GET", "/v1/health/connect/")

@@ -16,15 +16,15 @@ if TYPE_CHECKING:
 @route("GET", "/v1/internal/ui/nodes")
 async def nodes(agent: Agent, request: Request) -> Response:
     """List all nodes with their services and checks."""
-    reply = await agent.read(request, overview.nodes)
+    reply = await agent.read_json(request, None, overview.nodes)
     return json_of(reply.value, headers=reply.headers)
 
 
 @route("GET", "/v1/internal/ui/node/")
 async def node(agent: Agent, request: Request) -> Response:
     """Return a node with its services and checks."""
-    reply = await agent.read(request, overview.node, request.named("Missing node name"))
-    if reply.value is None:
+    reply = await agent.read_json(request, None, overview.node, request.named("Missing node name"))
+    if not reply.value:
         return empty(404, headers=reply.headers)
     return json_of(reply.value, headers=reply.headers)
 
@@ -32,5 +32,5 @@ async def node(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/internal/ui/services")
 async def services(agent: Agent, request: Request) -> Response:
     """List all services with the states of their checks."""
-    reply = await agent.read(request, overview.services, agent.settings.datacenter)
+    reply = await agent.read_json(request, None, overview.services, agent.settings.datacenter)
     return json_of(reply.value, headers=reply.headers)

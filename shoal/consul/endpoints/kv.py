@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from shoal.consul.state import keys
+from shoal.consul.state.tree import Record
 from shoal.consul.web.request import Request, refuse
 from shoal.consul.web.response import Response, empty, json_of
 from shoal.consul.web.routes import route
@@ -23,24 +24,31 @@ async def get(agent: Agent, request: Request) -> Response:
         return await _list(agent, request)
     if not request.rest:
         request.reading()  # Consul refuses wrong options before a missing name
-    reply = await agent.read(request, keys.get, request.named("Missing key name"))
-    entry = reply.value
-    if entry is None:
+    key = request.named("Missing key name")
+    if request.has("raw"):
+        reply = await agent.read(request, keys.get, key)
+    else:
+        reply = await agent.read_json(request, _as_list, keys.get, key)
+    if not reply.value:
         return empty(404, headers=reply.headers)
     if request.has("raw"):
         headers = {**reply.headers, **_RAW}
-        return Response(body=entry["Value"] or b"", kind="text/plain", headers=headers)
-    return json_of([entry], headers=reply.headers)
+        return Response(body=reply.value["Value"] or b"", kind="text/plain", headers=headers)
+    return json_of(reply.value, headers=reply.headers)
+
+
+def _as_list(entry: Record | None) -> list[Record]:
+    return [] if entry is None else [entry]
 
 
 async def _list(agent: Agent, request: Request) -> Response:
     """Return the keys below a prefix, or their names."""
     if request.has("keys"):
         separator = request.get("separator") or request.get("seperator")
-        reply = await agent.read(request, keys.names, request.rest, separator)
+        reply = await agent.read_json(request, None, keys.names, request.rest, separator)
         is_there = reply.value or not request.rest
     else:
-        reply = await agent.read(request, keys.tree, request.rest)
+        reply = await agent.read_json(request, None, keys.tree, request.rest)
         is_there = reply.value
     if not is_there:
         return empty(404, headers=reply.headers)

@@ -81,19 +81,21 @@ async def renew(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/session/info/")
 async def info(agent: Agent, request: Request) -> Response:
     """Return a list that contains one session."""
-    reply = await agent.read(request, sessions.info, request.named("Missing session"))
+    reply = await agent.read_json(request, None, sessions.info, request.named("Missing session"))
     return json_of(reply.value, headers=reply.headers)
 
 
 @route("GET", "/v1/session/node/")
 async def of_node(agent: Agent, request: Request) -> Response:
     """List the sessions of a node."""
-    reply = await agent.read(request, sessions.sessions, request.named("Missing node name"))
+    reply = await agent.read_json(
+        request, None, sessions.sessions, request.named("Missing node name")
+    )
     return json_of(reply.value, headers=reply.headers)
 
 
 @route("GET", "/v1/session/list")
 async def every(agent: Agent, request: Request) -> Response:
     """List all sessions."""
-    reply = await agent.read(request, sessions.sessions, "")
+    reply = await agent.read_json(request, None, sessions.sessions, "")
     return json_of(reply.value, headers=reply.headers)

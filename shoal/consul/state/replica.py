@@ -25,6 +25,7 @@ from kvstore.snapshots.snapshot import SnapshotWriter
 from kvstore.store import Store
 from raft.sessions import Command as SessionCommand
 from raft.sessions import decode_request
+from shoal.consul import cache
 from shoal.consul.errors import ConsulError, denied
 from shoal.consul.state import queries
 from shoal.consul.state.access import EVERYTHING, Access, Asked
@@ -41,6 +42,18 @@ from shoal.node.wire.responses import Answer, Done, Refused, Retry
 
 #: The first byte of a call, which no command of `kvstore` has, as msgpack never begins with it.
 CALL: Final = b"\xc1"
+
+#: The prefix of a read that only a leader with a valid lease serves, and of its response. Without a
+#: call after it, the read returns the commit index. Servers of 0.2 respond with an error instead.
+LEASED: Final = CALL + CALL
+
+#: The first bytes of the response to a successful read: status 200, and an array of four elements.
+_FOUND: Final = b"\x92" + msgpack.packb(200) + b"\x94"
+
+#: Reads that depend only on Consul's own records, so that writes of users' keys do not affect them.
+_OF_RECORDS: Final = ("catalog.", "coordinates.", "health.", "overview.")
+#: Reads that depend only on the state and the token, and not on the time or on Raft.
+_CACHEABLE: Final = (*_OF_RECORDS, "keys.", "sessions.")
 
 #: The kinds of requests that are calls.
 _CALLED: Final = frozenset({RequestKind.READ, RequestKind.STALE})
@@ -68,12 +81,23 @@ class ConsulReplica(Replica):
     Attributes:
         consensus: Returns the server's own Raft status.
         gate: The server's own ACL settings.
+        lease_index: Returns the commit index if the server is a leader with a valid lease.
         lookups: The secondary indexes.
     """
 
     tells_waiting = False
 
-    __slots__ = ("_keys_index", "_recovered_at", "_rights", "consensus", "gate", "lookups")
+    __slots__ = (
+        "_keys_index",
+        "_records_version",
+        "_recovered_at",
+        "_responses",
+        "_rights",
+        "consensus",
+        "gate",
+        "lease_index",
+        "lookups",
+    )
 
     def __init__(self) -> None:
         super().__init__()
@@ -83,6 +107,10 @@ class ConsulReplica(Replica):
         self._rights = Rights()
         self.gate = AclGate()
         self.consensus: Callable[[], Record] = dict
+        self.lease_index: Callable[[], int | None] = lambda: None
+        # Counts the changes of Consul's own records, which include all ACL records.
+        self._records_version = 0
+        self._responses: cache.VersionedCache[bytes] = cache.VersionedCache()
 
     @property
     def keys_index(self) -> int:
@@ -92,6 +120,7 @@ class ConsulReplica(Replica):
     def restore(self, data: bytes) -> None:
         """Replace the state by one that `snapshot` returned."""
         super().restore(data)
+        self._records_version += 1
         self.lookups = Lookups(self.store)
         self._keys_index = self.store.index_below("")
         recovered = self.store.get(_RECOVERED)
@@ -101,6 +130,7 @@ class ConsulReplica(Replica):
         """Also record the index: no read reports a lower one, so all blocking queries return."""
         super().skip_to(index - 1)
         self.store.apply(Put(_RECOVERED, b"\x80"), index=index)  # an empty record
+        self._records_version += 1
         self.index = index
 
     @property
@@ -163,7 +193,7 @@ class ConsulReplica(Replica):
         if self.enforces_acls(writes=True):
             return True
         try:
-            return self.admits(decode_call(data[1:]))
+            return data == LEASED or self.admits(decode_call(data.lstrip(CALL)))
         except (TypeError, ValueError):
             return False
 
@@ -186,13 +216,53 @@ class ConsulReplica(Replica):
         index = max(found.index, self._recovered_at)
         return Found(found.value, index, found.watch, self.store.applied_index)
 
+    def version(self, call: Call) -> tuple[int, int]:
+        """Return a value that changes whenever the result of a cacheable read may have changed.
+
+        Raises:
+            ConsulError: The read would be rejected because of its token or the ACL settings.
+        """
+        assert call.name.startswith(_CACHEABLE), f"{call.name} cannot be cached"
+        if not self.admits(call):
+            raise ConsulError(500, NOT_IN_EFFECT)
+        self._access(call)  # a token expires without any change of the state
+        is_of_records = call.name.startswith(_OF_RECORDS)
+        return self._records_version, 0 if is_of_records else self.store.applied_index
+
     def query(self, data: bytes) -> Answer:
         """Serve another agent's read; empty `data` only checks that this replica is up to date."""
         if not data:
             return Done(b"")
         if not data.startswith(CALL):
             return super().query(data)
-        return Done(answered(lambda: self._told(decode_call(data[1:]))))
+        if not data.startswith(LEASED):
+            return Done(self._respond(data[len(CALL) :]))
+        if (index := self.lease_index()) is None:
+            return Done(b"")
+        call = data[len(LEASED) :]
+        return Done(LEASED + (self._respond(call) if call else index.to_bytes(8)))
+
+    def _respond(self, data: bytes) -> bytes:
+        """Return the encoded result or rejection of an encoded read."""
+        try:
+            call = decode_call(data)
+            if call.name.startswith(_CACHEABLE):
+                return self._cached(call) + bytes(msgpack.packb(self.store.applied_index))
+        except Exception as error:  # noqa: BLE001 - see `answered`
+            return _rejection(error)
+        return answered(lambda: self._told(call))
+
+    def _cached(self, call: Call) -> bytes:
+        """Return the encoded result of a read, without its last element, `Found.seen`."""
+        key, version = msgpack.packb((call.name, call.arguments, call.token)), self.version(call)
+        data = self._responses.get(key, version)
+        if data is None:
+            found = self.read(call)
+            parts = found.value, found.index, found.watch
+            data = b"".join([_FOUND, *(msgpack.packb(part, default=_whole) for part in parts)])
+            if len(data) <= cache.RESULT_MAX:
+                self._responses.put(key, version, data, len(key) + len(data))
+        return data
 
     def _told(self, call: Call) -> tuple[Any, ...]:
         """Return the part of a read's result that may be sent to another agent."""
@@ -246,6 +316,7 @@ class ConsulReplica(Replica):
         if draft.replacement is not None:
             settings = self.store.get(SETTINGS) if covers_records else None
             self.store = draft.replacement
+            self._records_version += 1
             self.lookups = Lookups(self.store)
             self._apply(index, Noop(), now, largest)  # so that its index is above all earlier ones
             if settings is not None:  # else there would be a moment with those of the snapshot
@@ -271,8 +342,11 @@ class ConsulReplica(Replica):
             actor=actor,
             answer_max=largest,
         )
-        if any(change[1] > "\x01" for change in applied.changes):
-            self._keys_index = applied.index
+        for change in applied.changes:
+            if change[1] > "\x01":
+                self._keys_index = applied.index
+            else:
+                self._records_version += 1
         self.lookups.follow(applied.changes)
         return applied.result
 
@@ -313,13 +387,33 @@ def answered(decide: Callable[[], Any]) -> bytes:
     """
     try:
         return bytes(msgpack.packb((200, decide()), default=_whole))
-    except ConsulError as error:
-        answer = (error.status, error.text)
-    except MemoryError:
-        raise
     except Exception as error:  # noqa: BLE001 (see above)
-        answer = (500, f"internal error: {type(error).__name__}")
-    return bytes(msgpack.packb(answer))
+        return _rejection(error)
+
+
+def _rejection(error: Exception) -> bytes:
+    """Return the response for an exception; re-raise a `MemoryError`."""
+    if isinstance(error, MemoryError):
+        raise error
+    if isinstance(error, ConsulError):
+        return bytes(msgpack.packb((error.status, error.text)))
+    return bytes(msgpack.packb((500, f"internal error: {type(error).__name__}")))
+
+
+def split_found(data: bytes) -> tuple[bytes, int]:
+    """Split the response to a read into the encoded result and `Found.seen`, without decoding it.
+
+    Raises:
+        ConsulError: The response is a rejection.
+    """
+    if not data.startswith(_FOUND):
+        read_answer(data)
+    unpacker = msgpack.Unpacker(max_buffer_size=len(data))
+    unpacker.feed(data)
+    unpacker.read_bytes(len(_FOUND))
+    for _ in range(3):
+        unpacker.skip()
+    return data[: unpacker.tell()], unpacker.unpack()
 
 
 def _whole(value: object) -> object:

@@ -44,12 +44,14 @@ class Reply:
         last_contact: Milliseconds since the responding server's last contact with the
             leader.
         knows_leader: Whether the responding server knows a leader.
+        version: For a cached read, the version of the state that was read.
     """
 
     found: Found
     consistency: str = "leader"
     last_contact: int = 0
     knows_leader: bool = True
+    version: object = None
 
     @property
     def value(self) -> Any:

@@ -44,6 +44,7 @@ from shoal.consul.web.response import (
     text_of,
     write_json,
 )
+from shoal.consul.web.response_cache import JsonBody
 from shoal.consul.web.routes import PUBLIC, ROUTES, allowed, find
 from shoal.net.sockets import tcp_listener
 
@@ -288,25 +289,43 @@ class HttpServer:
     ) -> web.StreamResponse:
         if answer.stream is not None:
             return await _stream(incoming, answer.status, headers, answer.stream)
-        presses = "gzip" in incoming.headers.get("Accept-Encoding", "")
-        if answer.body is None:
+        accepts_gzip = "gzip" in incoming.headers.get("Accept-Encoding", "")
+        body, value = answer.body, answer.value
+        shared = value if isinstance(value, JsonBody) else None
+        if body is None:
             headers["Content-Type"] = JSON
-            if is_long(answer.value):
-                pieces = json_pieces(answer.value, pretty=is_pretty)
-                if presses:
-                    headers["Content-Encoding"] = "gzip"
-                    pieces = compressed(pieces)
-                return await _stream(incoming, answer.status, headers, in_turns(pieces))
-            body = write_json(answer.value, pretty=is_pretty)
-        else:
-            body = answer.body
-            if body or answer.kind != "text/plain; charset=utf-8":
-                headers["Content-Type"] = answer.kind
-        if presses and len(body) >= _COMPRESS_FROM and "Content-Encoding" not in headers:
-            press = partial(gzip.compress, body, 1)
-            body = await asyncio.to_thread(press) if len(body) > _LARGE else press()
+            if shared is not None:
+                body = shared.data
+            elif not is_long(value):
+                body = write_json(value, pretty=is_pretty)
+        elif body or answer.kind != "text/plain; charset=utf-8":
+            headers["Content-Type"] = answer.kind
+        if body is None:
+            pieces = json_pieces(value, pretty=is_pretty) if shared is None else shared.pieces()
+            if accepts_gzip:
+                headers["Content-Encoding"] = "gzip"
+                pieces = compressed(pieces)
+            return await _stream(incoming, answer.status, headers, in_turns(pieces))
+        if accepts_gzip and len(body) >= _COMPRESS_FROM and "Content-Encoding" not in headers:
             headers["Content-Encoding"] = "gzip"
+            body = await _compress(body, shared)
+        if shared is not None and len(body) > _LARGE:
+            # Write in slices, so that a slow client's connection does not buffer its own copy.
+            headers["Content-Length"] = str(len(body))
+            slices = (body[at : at + _LARGE] for at in range(0, len(body), _LARGE))
+            return await _stream(incoming, answer.status, headers, in_turns(slices))
         return web.Response(status=answer.status, headers=headers, body=body)
+
+
+async def _compress(body: bytes, shared: JsonBody | None) -> bytes:
+    """Return a body in gzip format; a cached body is compressed only once."""
+    if shared is not None and shared.gzipped is not None:
+        return shared.gzipped
+    compress = partial(gzip.compress, body, 1)
+    data = await asyncio.to_thread(compress) if len(body) > _LARGE else compress()
+    if shared is not None:
+        shared.gzipped = data
+    return data
 
 
 async def _stream(

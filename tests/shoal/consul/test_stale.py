@@ -73,7 +73,7 @@ def test_a_read_ends_when_the_agent_ends_before_its_leader_answers() -> None:
         raise asyncio.CancelledError
 
     place: Any = SimpleNamespace(
-        requests=SimpleNamespace(ask=cancelled), replica_here=ConsulReplica()
+        requests=SimpleNamespace(read=cancelled), replica_here=ConsulReplica()
     )
     read = StateClient(place).read("", Reading(), catalog.nodes, {}, "")
     with pytest.raises(asyncio.CancelledError):

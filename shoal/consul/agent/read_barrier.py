@@ -1,0 +1,129 @@
+"""The consistency check of a read: it waits until a server's replica is up to date.
+
+| consistency mode | on the leader | on a follower |
+|---|---|---|
+| default | no message, while the leader's lease is valid | one request to the leader |
+| `consistent` | one heartbeat round | one request to the leader, and one heartbeat round |
+
+Without a valid lease, a read in the default mode is checked like a `consistent` read.
+
+Source: Consul's documentation of its consistency modes; Raft dissertation 6.4 and 6.4.1.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+from shoal.consul.state.replica import LEASED
+from shoal.node.wire.messages import RequestKind
+from shoal.node.wire.responses import Done
+
+if TYPE_CHECKING:
+    from shoal.consul.agent.node import ConsulNode
+
+#: Seconds that a follower waits for the leader's commit index before it uses ReadIndex, which
+#: also survives a leader change.
+_TIMEOUT: Final = 0.25
+#: Seconds for which no server is asked for a lease read after one has declined.
+_BACKOFF: Final = 1.0
+
+
+class SharedCall:
+    """Makes one call for all callers of one event-loop iteration.
+
+    The call starts after the last of these callers has joined, so its result is recent enough for
+    each of them.
+
+    Args:
+        call: The function to call.
+    """
+
+    def __init__(self, call: Callable[[], Awaitable[object]]) -> None:
+        self._call = call
+        self._waiting: list[asyncio.Future[None]] = []
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def join(self) -> asyncio.Future[None]:
+        """Return a future that completes with the next call, or raises the call's exception."""
+        loop = asyncio.get_running_loop()
+        if not self._waiting:
+            self._tasks.add(loop.create_task(self._run()))
+        future: asyncio.Future[None] = loop.create_future()
+        self._waiting.append(future)
+        return future
+
+    async def _run(self) -> None:
+        waiting, self._waiting, task = self._waiting, [], asyncio.current_task()
+        try:
+            await self._call()
+            for future in waiting:
+                if not future.done():  # otherwise its caller was cancelled
+                    future.set_result(None)
+        except Exception as error:  # noqa: BLE001 - raised in each caller
+            for future in waiting:
+                if not future.done():
+                    future.set_exception(error)
+        finally:  # this task is cancelled when the agent stops: the callers must not wait forever
+            for future in waiting:
+                future.cancel()
+            self._tasks.discard(task)
+
+
+class LeaseReads:
+    """Uses the leader's lease for reads in the default consistency mode.
+
+    Args:
+        node: The agent's node.
+    """
+
+    def __init__(self, node: ConsulNode) -> None:
+        self._node = node
+        self._declined_at = -inf
+
+    def is_held(self) -> bool:
+        """Return whether this server is the leader and may read its replica immediately."""
+        return self._node.lease_index() is not None
+
+    async def is_up_to_date(self) -> bool:
+        """Return whether the local replica has every write acknowledged before this call.
+
+        A follower asks the leader for its commit index. False means that the lease cannot prove it.
+        """
+        store = self._node.machine.store
+        assert store is not None
+        raft, requests = store.raft, self._node.requests
+        if raft.leader is None or raft.leader == raft.id:
+            return self.is_held()
+        # A follower with unapplied entries probably needs a heartbeat to learn the commit index.
+        if raft.applied_index < raft.last_index or self._is_backing_off():
+            return False
+        try:
+            with requests.clock.limit(requests.clock.time() + _TIMEOUT):
+                answer = await requests.read_from(raft.leader, LEASED)
+        except OSError:  # includes the timeout
+            answer = None
+        index = self._payload(answer.result if isinstance(answer, Done) else b"")
+        return index is not None and raft.applied_index >= int.from_bytes(index)
+
+    async def read_remote(self, call: bytes) -> bytes | None:
+        """On a client agent, send the leader an encoded call; None if the server has no lease.
+
+        Raises:
+            ShoalError: No server responds.
+        """
+        if self._is_backing_off():
+            return None
+        return self._payload(await self._node.requests.read(LEASED + call, kind=RequestKind.STALE))
+
+    def _is_backing_off(self) -> bool:
+        return asyncio.get_running_loop().time() < self._declined_at + _BACKOFF
+
+    def _payload(self, response: bytes) -> bytes | None:
+        """Return the result in a response; None if the server has no lease or runs 0.2."""
+        if response.startswith(LEASED):
+            return response[len(LEASED) :]
+        self._declined_at = asyncio.get_running_loop().time()
+        return None

@@ -1,0 +1,151 @@
+"""Caches the JSON bodies of reads, so that an unchanged result is built and encoded only once.
+
+A cached read differs from any other read only in its last step. The consistency check, the token
+check and the wait of a blocking query all run first. The cached body is then used if the state
+still has the version that the body was read from: see `ConsulReplica.version`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Hashable, Iterator
+from functools import partial
+from itertools import chain
+from typing import Any, Final, TypeAlias
+
+from attrs import evolve
+
+from shoal.consul import cache
+from shoal.consul.state.reader import Found
+from shoal.consul.web.reply import Reply
+from shoal.consul.web.request import Request
+from shoal.consul.web.response import is_long, json_pieces, write_json
+
+#: Returns the cached result of a read for a version of the state, or None.
+Lookup: TypeAlias = Callable[[object], Found | None]
+
+#: Query parameters that affect when a read runs, but not its result for a given state.
+_TIMING: Final = frozenset({"cached", "consistent", "index", "max_stale", "stale", "wait"})
+#: The bytes that Python needs for each string in a cache key, in addition to its characters.
+_STRING_OVERHEAD: Final = 128
+
+
+class JsonBody:
+    """The JSON encoding of a value, which any number of responses may share.
+
+    Args:
+        value: The value to encode.
+        pretty: Whether the JSON is indented.
+
+    Attributes:
+        data: The whole body. For a long list, it is None until `encode` has returned, and it stays
+            None if the body is larger than `cache.RESULT_MAX`: use `pieces` then.
+        gzipped: The compressed `data`, once a response has needed it.
+    """
+
+    __slots__ = ("_is_true", "_pretty", "_started", "_steps", "_value", "data", "gzipped")
+
+    def __init__(self, value: Any, *, pretty: bool) -> None:
+        self._is_true = bool(value)
+        self._pretty = pretty
+        self._value: Any = None
+        self._steps: Iterator[None] = iter(())
+        self._started: Iterator[bytes] | None = None
+        self.data: bytes | None = None
+        self.gzipped: bytes | None = None
+        if is_long(value):
+            self._value, self._steps = value, self._encode_pieces()
+        else:
+            self.data = write_json(value, pretty=pretty)
+
+    def __bool__(self) -> bool:
+        """Return the truth value of the encoded value: False for None or an empty list."""
+        return self._is_true
+
+    async def encode(self) -> None:
+        """Encode a long list, one piece per event-loop iteration; concurrent calls cooperate."""
+        for _ in self._steps:
+            await asyncio.sleep(0)
+
+    def pieces(self) -> Iterator[bytes]:
+        """Return the pieces of a body that is too large for `data`."""
+        started, self._started = self._started, None
+        return started or json_pieces(self._value, pretty=self._pretty)
+
+    def _encode_pieces(self) -> Iterator[None]:
+        pieces, done, size = json_pieces(self._value, pretty=self._pretty), [], 0
+        for piece in pieces:
+            done.append(piece)
+            size += len(piece)
+            if size > cache.RESULT_MAX:
+                self._started = chain(done, pieces)  # the first response continues from here
+                return
+            yield
+        self.data, self._value = b"".join(done), None
+
+
+class ResponseCache:
+    """The cached bodies of one agent, by path, query parameters and token.
+
+    Args:
+        pretty: Whether all JSON is indented, as in development mode.
+    """
+
+    def __init__(self, *, pretty: bool) -> None:
+        self._pretty = pretty
+        self._cache: cache.VersionedCache[Found] = cache.VersionedCache()
+        # Long lists that are being encoded. Blocking queries that wake together share them.
+        self._encoding: dict[Hashable, tuple[object, Found]] = {}
+
+    async def read(
+        self,
+        request: Request,
+        token: str,
+        read: Callable[[Lookup], Awaitable[Reply]],
+        render: Callable[[Any], Any] | None,
+    ) -> Reply:
+        """Run a read, and return its reply with a `JsonBody` as the value.
+
+        Args:
+            request: The request.
+            token: The secret of the request's token.
+            read: Runs the read; it uses the result of the lookup if there is one.
+            render: Converts the result of the read to the value of the response.
+        """
+        key = [request.path, token]
+        for name, values in request.options.items():
+            if name not in _TIMING:
+                for value in values:
+                    key += name, value
+        reply = await read(partial(self._lookup, (*key,)))
+        body = reply.found.value
+        if type(body) is JsonBody:
+            if body.data is None:
+                await body.encode()
+            return reply
+        pretty = self._pretty or request.has("pretty")
+        body = JsonBody(body if render is None else render(body), pretty=pretty)
+        found = Found(body, reply.found.index, reply.found.watch)
+        await self._store((*key,), reply.version, found)
+        return evolve(reply, found=found)
+
+    def _lookup(self, key: Hashable, version: object) -> Found | None:
+        if (encoding := self._encoding.get(key)) is not None and encoding[0] == version:
+            return encoding[1]
+        return self._cache.get(key, version)
+
+    async def _store(self, key: tuple[str, ...], version: object, found: Found) -> None:
+        """Finish encoding a body, and cache it unless it is too large."""
+        body: JsonBody = found.value
+        if body.data is None:
+            self._encoding[key] = encoding = version, found
+            try:
+                await body.encode()
+            finally:
+                if self._encoding.get(key) is encoding:
+                    del self._encoding[key]
+        if body.data is not None and len(body.data) <= cache.RESULT_MAX:
+            # The body counts twice, because its compressed form may be added later.
+            size = 2 * len(body.data) + sum(4 * len(part) + _STRING_OVERHEAD for part in key)
+            size += len(version) if isinstance(version, bytes) else 0
+            self._cache.put(key, version, found, size)
