@@ -104,7 +104,7 @@ def expand(text: str, places: Callable[[], Places] = machine) -> str:
         except ValueError as error:
             raise ValueError(f"{template[0]}: {error}") from None
         if not found:
-            raise ValueError(f"{template[0]} finds no address on this machine")
+            raise ValueError(f"{template[0]} matches no address on this host")
         return found
 
     return _TEMPLATE.sub(carried_out, text)
@@ -119,7 +119,7 @@ def read_hosts(name: str, text: str, *, several: bool) -> str:
     """
     hosts = [host.strip("[]") for host in expand(text).split()]
     if len(hosts) > 1 and not several:
-        raise ValueError(f"{name}: {' '.join(hosts)!r} isn't one address")
+        raise ValueError(f"{name}: {' '.join(hosts)!r} must be a single address")
     if any(host.startswith("unix:") for host in hosts):
         raise ValueError(f"{name}: Unix sockets are not supported: give an IP address")
     return " ".join(hosts)
@@ -136,10 +136,12 @@ def _run(template: str, every: Places) -> str:
     found: Places | str = every
     for name, *arguments in filter(None, stages):
         if name not in _FUNCTIONS or isinstance(found, str):
-            raise ValueError(f"{name} is not known here, or not at this place")
+            raise ValueError(
+                f"the template function {name} is unknown or not valid at this position"
+            )
         found = _FUNCTIONS[name](found, *arguments)
     if not isinstance(found, str):
-        raise ValueError('it has to end with | attr "address"')  # noqa: TRY004 (of the template)
+        raise ValueError('the template must end with | attr "address"')  # noqa: TRY004 (of the template)
     return found
 
 

@@ -277,7 +277,7 @@ class Agent:
             self._watching.cancel()
         self._watched_by = self.own_token()
         if self.settings.watches and not self.http_address[1]:
-            raise ConfigurationError("watches need a port for HTTP")
+            raise ConfigurationError("watches require the HTTP interface: set ports.http")
         url = f"http://{format_address(self.http_address)}"
         self._watching = self._in_background(
             partial(follow, self.settings.watches, url, self._watched_by)

@@ -227,7 +227,7 @@ def _broken_promises(settings: Settings) -> Iterator[str]:
     """Yield errors for unsupported encryption settings, unless a gossip key is configured."""
     for name in PROMISES.intersection(settings.without_effect):
         if not settings.encrypt:
-            reason = "servers hand out no certificates here: set 'encrypt', which encrypts all"
+            reason = "servers do not issue certificates; set 'encrypt' to encrypt all traffic"
             yield f"{name} is not supported: {reason}"
 
 

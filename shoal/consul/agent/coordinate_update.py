@@ -31,4 +31,8 @@ async def report_place(
             try:
                 await link.write(token(), coordinates.update, node.name, "", own.to_json())
             except ConsulError as error:
-                LOGGER.warning("%s: its coordinate was refused: %s", node.name, error.text)
+                LOGGER.warning(
+                    "%s: the servers rejected this node's coordinate update: %s",
+                    node.name,
+                    error.text,
+                )

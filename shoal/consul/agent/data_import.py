@@ -67,6 +67,11 @@ def _each(folder: Path, register: Callable[[dict[str, Any]], None]) -> None:
             register(json.loads(file.read_text()))
             file.rename(file.with_suffix(DONE))
         except (ConsulError, KeyError, OSError, TypeError, ValueError) as error:
-            LOGGER.warning("%s is not taken over: %s: %s", file, type(error).__name__, error)
+            LOGGER.warning(
+                "%s could not be imported from HashiCorp Consul: %s: %s",
+                file,
+                type(error).__name__,
+                error,
+            )
         else:
             LOGGER.info("%s was imported from HashiCorp Consul", file)

@@ -94,7 +94,7 @@ def read_json(text: str) -> dict[str, Any]:
     """
     content = json.loads(text.strip() or "{}")
     if not isinstance(content, dict):
-        raise ValueError("it is not an object")  # noqa: TRY004 (the text is wrong, not its type)
+        raise ValueError("the top-level value is not an object")  # noqa: TRY004 (the text is wrong, not its type)
     return _fields(content)
 
 
@@ -151,7 +151,7 @@ def _joined(value: Any, path: str) -> Any:
     if path in _LISTS:
         return [_fields(item, path) for item in values]
     if len(values) > 1 and path in _SINGLE:
-        raise ValueError(f"{path} is there {len(values)} times: write checks = [ ... ]")
+        raise ValueError(f"{path} is defined {len(values)} times: use checks = [ ... ]")
     joined: dict[str, Any] = {}
     for item in values:
         for name, content in item.items():

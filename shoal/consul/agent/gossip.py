@@ -55,13 +55,17 @@ class CatalogKeeper:
                 continue
             if peer.status is Status.ALIVE and (owner := self._owner_of_id(peer)):
                 if peer.name not in self._twins:
-                    LOGGER.warning("%s: has the node id of %s, which lives", peer.name, owner)
+                    LOGGER.warning(
+                        "%s is not registered: the live node %s has the same ID", peer.name, owner
+                    )
                 self._twins.add(peer.name)
                 continue
             try:
                 await self._write(peer)
             except ConsulError as error:
-                LOGGER.warning("%s: not in the catalog: %s", peer.name, error.text)
+                LOGGER.warning(
+                    "%s could not be registered in the catalog: %s", peer.name, error.text
+                )
                 if error.text == NO_LEADER:
                     return
                 # Rejected, for example because another node has the name: retried after

@@ -56,7 +56,9 @@ class KeyringMember(MemberCore):
             except FileError as error:
                 raise CannotStart(str(error)) from None
             if self._key not in {None, self._keys[0]}:
-                LOGGER.warning("%s: uses the keys in %s, not `encrypt`", self.name, file)
+                LOGGER.warning(
+                    "%s: using the keyring file %s and ignoring `encrypt`", self.name, file
+                )
         await super()._listen()
 
     def _encryption(self) -> dict[str, Any]:
@@ -100,11 +102,11 @@ class KeyringMember(MemberCore):
 
     def _store_keys(self, keys: tuple[bytes, ...]) -> str:
         """Write the keys to the file; return the error, or ""."""
-        assert self._keyring_file is not None, "`StoreKeys` comes only with a file"
+        assert self._keyring_file is not None, "`StoreKeys` requires a keyring file"
         try:
             self._keyring_file.parent.mkdir(parents=True, exist_ok=True)
             write_keyring(self._keyring_file, keys)
         except OSError as error:
-            LOGGER.exception("%s: can't write %s", self.name, self._keyring_file)
+            LOGGER.exception("%s: cannot write the keyring file %s", self.name, self._keyring_file)
             return f"Failed to write keyring file: {error.strerror}"
         return ""

@@ -137,14 +137,14 @@ def _gossip(agent: Agent) -> Iterator[Family]:
     yield counter("consul.serf.member.update", "Members that changed.", events.member_update)
     yield counter("consul.serf.member.left", "Members that left.", events.member_left)
     yield counter("consul.serf.member.failed", "Members that failed.", events.member_failed)
-    yield counter("consul.serf.member.flap", "Members soon back again.", events.member_flap)
-    yield counter("consul.serf.events", "Events for users.", events.events)
-    health = machine.membership.health
-    yield gauge("consul.memberlist.health.score", "Our own lateness; 0 is healthy.", health)
-    yield counter("consul.memberlist.msg.suspect", "Members suspected.", gossip.suspicions)
     yield counter(
-        "consul.memberlist.msg.dead", "Members taken for dead.", gossip.suspicions_expired
+        "consul.serf.member.flap", "Members that rejoined soon after failing.", events.member_flap
     )
+    yield counter("consul.serf.events", "User events received.", events.events)
+    health = machine.membership.health
+    yield gauge("consul.memberlist.health.score", "Local health score; 0 is healthy.", health)
+    yield counter("consul.memberlist.msg.suspect", "Members suspected.", gossip.suspicions)
+    yield counter("consul.memberlist.msg.dead", "Members declared dead.", gossip.suspicions_expired)
     yield counter("consul.memberlist.udp.sent", "Bytes of packets sent.", gossip.bytes_sent)
     yield counter("consul.memberlist.udp.received", "Bytes received.", gossip.bytes_received)
     yield counter("consul.memberlist.tcp.connect", "Connections made.", gossip.streams_opened)
@@ -156,11 +156,11 @@ def _raft(agent: Agent) -> Iterator[Family]:
     assert store is not None
     raft, status = store.raft.stats, store.raft.status()
     leads = int(status.role is Role.LEADER)
-    yield gauge("consul.server.isLeader", "Whether this server leads.", leads)
+    yield gauge("consul.server.isLeader", "Whether this server is the leader.", leads)
     yield counter("consul.raft.apply", "Entries proposed as the leader.", raft.proposed)
     yield counter("consul.raft.state.candidate", "Elections begun.", raft.elections)
     yield counter("consul.raft.state.leader", "Elections won.", raft.elections_won)
-    yield gauge("consul.raft.peers", "Servers with a vote.", len(status.configuration.voters))
+    yield gauge("consul.raft.peers", "Voting servers.", len(status.configuration.voters))
     yield gauge("consul.raft.applied.index", "The last applied entry.", status.applied_index)
     yield gauge("consul.raft.last.index", "The last entry in the log.", status.last_index)
 
@@ -186,7 +186,11 @@ async def _autopilot(agent: Agent) -> list[Family]:
         healthy, tolerance = int(known.is_healthy), known.tolerance
     return [
         gauge("consul.autopilot.healthy", "Whether all servers are healthy.", healthy),
-        gauge("consul.autopilot.failure_tolerance", "Servers that may fail.", tolerance),
+        gauge(
+            "consul.autopilot.failure_tolerance",
+            "Servers that can fail without a loss of quorum.",
+            tolerance,
+        ),
     ]
 
 
@@ -203,7 +207,7 @@ def _runtime(agent: Agent) -> Iterator[Family]:
     yield gauge("consul.runtime.num_goroutines", "Tasks.", len(asyncio.all_tasks()))
     yield gauge("consul.runtime.total_gc_runs", "Runs of the garbage collector.", runs)
     pauses = agent.telemetry.observed["consul.runtime.gc_pause_ns"].sum
-    yield gauge("consul.runtime.total_gc_pause_ns", "How long they took.", pauses)
+    yield gauge("consul.runtime.total_gc_pause_ns", "Time spent in garbage collection.", pauses)
 
 
 def _memory() -> tuple[int, int]:
@@ -222,8 +226,8 @@ def _process(agent: Agent) -> Iterator[Family]:
     began = time.time() - (time.monotonic() - agent.began)
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     yield counter("process_cpu_seconds_total", "Time on processors.", seconds)
-    yield gauge("process_start_time_seconds", "When the agent began.", began)
-    yield gauge("process_max_fds", "The most open files.", limit)
+    yield gauge("process_start_time_seconds", "Start time of the agent.", began)
+    yield gauge("process_max_fds", "Maximum number of file descriptors.", limit)
     if size:
         yield gauge("process_open_fds", "Open files.", len([*Path("/proc/self/fd").iterdir()]))
         yield gauge("process_virtual_memory_bytes", "Its address space.", size)

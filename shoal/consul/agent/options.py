@@ -80,7 +80,7 @@ def gossip_host(settings: Settings) -> str:
         ConfigurationError: The settings specify a separate address for gossip.
     """
     if settings.serf_lan_addr not in {"", settings.bind_addr}:
-        reason = "gossip listens where all else does: set 'bind_addr' to that address"
+        reason = "a separate gossip address is not supported: set 'bind_addr' instead"
         raise ConfigurationError(f"serf_lan, -serf-lan-bind: {reason}")
     return settings.bind_addr
 

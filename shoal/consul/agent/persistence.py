@@ -25,7 +25,7 @@ LOGGER = logging.getLogger("shoal.consul.persistence")
 #: The version of the files; files of other versions are ignored.
 VERSION: Final = 1
 
-_SCRIPTS: Final = "scripts by HTTP are no longer enabled by 'enable_script_checks'"
+_SCRIPTS: Final = "it was registered over HTTP, and 'enable_script_checks' is now false"
 
 
 class PersistedState:
@@ -108,7 +108,7 @@ class PersistedState:
             # The node may have been renamed since.
             record = content["Record"] | {"Node": local.node}
             if content["Definition"].get("ScriptArgs") and not (allow_scripts or is_from_file):
-                LOGGER.warning("the script check %r is forgotten: %s", record["CheckID"], _SCRIPTS)
+                LOGGER.warning("removed the script check %r: %s", record["CheckID"], _SCRIPTS)
                 self.delete_check(record["CheckID"])
                 continue
             until = content.get("Until")
@@ -173,4 +173,4 @@ def _read(folder: Path, *required: str) -> Iterator[dict[str, Any]]:
         if is_ours:
             yield content
         else:
-            LOGGER.warning("%s is damaged or of another version: ignored, and left as it is", file)
+            LOGGER.warning("ignoring %s: the file is corrupt or from another version", file)

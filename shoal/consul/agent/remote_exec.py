@@ -59,7 +59,7 @@ class RemoteExec:
             place = f"{fields['Prefix']}/{fields['Session']}/"
             session = str(fields["Session"])
         except (KeyError, TypeError, ValueError):
-            LOGGER.warning("%s: ignored an event of `exec` with a malformed payload", self._node)
+            LOGGER.warning("%s: ignored an `exec` event with a malformed payload", self._node)
             return
         if len(self._jobs) < _JOBS_MAX:
             task = asyncio.get_running_loop().create_task(self._work(place, session))
@@ -83,9 +83,9 @@ class RemoteExec:
             code = await self._run(job, place, session)
             await self._write(place, session, "exit", str(code).encode())
         except ConsulError as error:  # the session has ended, or a permission is missing
-            LOGGER.warning("%s: a job ended: %s", self._node, error.text)
+            LOGGER.warning("%s: an `exec` job was aborted: %s", self._node, error.text)
         except (KeyError, TypeError, ValueError):
-            LOGGER.warning("%s: ignored a malformed job of `exec`", self._node)
+            LOGGER.warning("%s: ignored a malformed `exec` job", self._node)
 
     async def _write(self, place: str, session: str, name: str, value: bytes) -> None:
         """Write a key that is deleted when the session ends."""

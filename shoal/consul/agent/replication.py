@@ -76,8 +76,8 @@ class Replication:
             except ConsulError as error:
                 self.index, self.failed = 0, _now()
                 if error.text != self._complaint:
-                    place = f"{self.primary}, which this datacenter shares"
-                    LOGGER.warning("can't copy the tokens of %s: %s", place, error.text)
+                    place = f"the primary datacenter {self.primary}"
+                    LOGGER.warning("cannot replicate ACLs from %s: %s", place, error.text)
                 self._complaint = error.text
                 await asyncio.sleep(PAUSE)
 

@@ -19,36 +19,36 @@ class Settings:
 
     Attributes:
         node_name: Unique in the datacenter.
-        datacenter: The name of its datacenter.
+        datacenter: The name of the agent's datacenter.
         primary_datacenter: The authoritative datacenter for ACLs; "" for the local one.
-        server: Whether it is a server, with a copy of the state.
-        dev_mode: Whether it is for development: a single server that stores nothing.
+        server: Whether the agent is a server, which holds a replica of the state.
+        dev_mode: Whether to run a single development server that stores nothing.
         bootstrap_expect: The number of servers needed to bootstrap; 0 to only join a cluster.
-        data_dir: The directory of its data; None only in `dev_mode`.
-        bind_addr: The address to listen at for other agents.
+        data_dir: The data directory; None only in `dev_mode`.
+        bind_addr: The address to listen on for other agents.
         advertise_addr: The address to announce to other agents; "" for `bind_addr`.
-        serf_lan_addr: The address of gossip in the datacenter; "" for `bind_addr`.
-        serf_wan_addr: The address of gossip between datacenters; "" for `bind_addr`.
-        serf_lan_allowed: The networks whose members may take part in gossip; () for all.
-        serf_wan_allowed: The networks whose servers may take part in gossip between datacenters.
-        client_addr: The address of HTTP and DNS, or several with spaces between them.
-        http_addr: The address of HTTP; "" for `client_addr`.
-        https_addr: The address of HTTPS; "" for `client_addr`.
-        dns_addr: The address of DNS; "" for `client_addr`.
-        http_port: The port of HTTP. For each port, -1 turns it off and 0 stands for a free port.
-        https_port: The port of HTTPS.
-        dns_port: The port of DNS.
-        server_port: The port of a server for other agents.
-        serf_lan_port: The port of gossip in the datacenter.
-        serf_wan_port: The port of gossip between the servers of all datacenters.
+        serf_lan_addr: The LAN gossip address; "" for `bind_addr`.
+        serf_wan_addr: The WAN gossip address; "" for `bind_addr`.
+        serf_lan_allowed: The networks whose members may join LAN gossip; () for all.
+        serf_wan_allowed: The networks whose servers may join WAN gossip.
+        client_addr: The HTTP and DNS address, or several separated by spaces.
+        http_addr: The HTTP address; "" for `client_addr`.
+        https_addr: The HTTPS address; "" for `client_addr`.
+        dns_addr: The DNS address; "" for `client_addr`.
+        http_port: The HTTP port. For every port, -1 disables it and 0 selects a free port.
+        https_port: The HTTPS port.
+        dns_port: The DNS port.
+        server_port: The port on which a server accepts other agents.
+        serf_lan_port: The LAN gossip port.
+        serf_wan_port: The WAN gossip port.
         join: Addresses of agents to join at the start.
-        retry_join: Addresses of agents to join, tried again until it works.
+        retry_join: Addresses of agents to join, retried until the join succeeds.
         retry_interval: Seconds between two attempts to join.
         retry_max: The maximum number of join attempts; 0 for any number.
         join_wan: Addresses of servers of other datacenters to join at the start.
-        retry_join_wan: Addresses of such servers, tried again until it works.
-        encrypt: The key of gossip, in base64.
-        disable_keyring_file: Whether changed keys are not saved for a restart.
+        retry_join_wan: Addresses of WAN servers to join, retried until the join succeeds.
+        encrypt: The gossip encryption key, in base64.
+        disable_keyring_file: Whether to keep keyring changes in memory only.
         node_id: The node's id; "" to generate one.
         node_meta: The node's metadata in the catalog.
         tagged_addresses: The node's other addresses in the catalog: "lan", "wan", ...
@@ -58,18 +58,18 @@ class Settings:
         log_rotate_bytes: The size at which a new log file is started; 0 for no limit.
         log_rotate_duration: Seconds after which a new log file is started; 0 for no limit.
         log_rotate_max_files: How many old log files to keep; 0 for all, -1 for none.
-        leave_on_terminate: Whether SIGTERM makes it leave; None: only clients leave.
-        skip_leave_on_interrupt: Whether SIGINT does not make it leave; None: only clients leave.
+        leave_on_terminate: Whether to leave the cluster on SIGTERM; by default, clients do.
+        skip_leave_on_interrupt: Whether to skip leaving on SIGINT; by default, servers skip it.
         raft_multiplier: The factor for Raft's timeouts.
         rpc_hold_timeout: Seconds that a request waits for a leader.
-        leave_drain_time: Seconds for which a leaving server still answers.
+        leave_drain_time: Seconds for which a leaving server still responds.
         http_max_conns_per_client: The maximum connections from one address; 0 for any number.
         kv_max_value_size: The maximum size of a value in bytes; at most `REQUEST_BYTES_MAX`.
         txn_max_req_len: The maximum bytes of a transaction request; see `request_size_max`.
-        enable_script_checks: Whether script checks may be registered by HTTP.
-        enable_local_script_checks: Whether script checks may be in files.
+        enable_script_checks: Whether script checks may be registered over HTTP.
+        enable_local_script_checks: Whether configuration files may define script checks.
         disable_remote_exec: Whether to ignore jobs of `consul exec`.
-        discard_check_output: Whether the outputs of checks are thrown away.
+        discard_check_output: Whether check output is discarded.
         check_output_max_size: The maximum size of a check's stored output, in bytes.
         check_update_interval: Seconds after which a check's new output is written to the catalog
             if its status is the same.
@@ -79,30 +79,30 @@ class Settings:
         recursors: DNS servers for all other names.
         dns_config: As in Consul's files.
         autopilot: The initial autopilot settings, as in Consul's files.
-        acl_enabled: Whether access is controlled.
-        acl_default_policy: The rule where no other applies: "allow" or "deny".
+        acl_enabled: Whether ACLs are enabled.
+        acl_default_policy: The policy if no rule matches: "allow" or "deny".
         acl_key_list_policy: Whether listing keys needs the `list` permission.
-        acl_token_persistence: Whether own tokens that are set by HTTP outlive a restart.
-        acl_tokens: Our own tokens: "master", "agent", "default", "replication", "agent_master".
-        http_block_endpoints: Paths that are refused.
+        acl_token_persistence: Whether agent tokens that are set over HTTP survive a restart.
+        acl_tokens: Agent tokens: "master", "agent", "default", "replication", "agent_master".
+        http_block_endpoints: Path prefixes that are blocked.
         http_max_header_bytes: The maximum bytes of the request line or of one header.
-        allow_write_http_from: The networks whose clients may change something; () for all.
+        allow_write_http_from: The networks whose clients may write; () for all.
         http_response_headers: Additional headers for all responses.
-        acl_down_policy: The rule of clients while no server answers: "allow", "deny", or
-            "extend-cache" for what they know.
-        translate_wan_addrs: Whether answers about other datacenters have their WAN addresses.
-        ui: Whether to serve the web page.
-        ca_file: The CA of other certificates.
-        ca_path: A folder with more of them.
-        cert_file: Our certificate.
-        key_file: The private key of our certificate.
-        verify_incoming: Whether clients need a certificate, of HTTPS and of servers' port.
+        acl_down_policy: A client's policy while no server responds: "allow", "deny", or
+            "extend-cache" to keep using cached permissions.
+        translate_wan_addrs: Whether responses about other datacenters use WAN addresses.
+        ui: Whether to serve the web UI.
+        ca_file: The CA that verifies other parties' certificates.
+        ca_path: A directory of additional CA certificates.
+        cert_file: The agent's certificate.
+        key_file: The private key of the agent's certificate.
+        verify_incoming: Whether clients of HTTPS and of the server port need a certificate.
         verify_incoming_https: Whether clients of HTTPS need a certificate.
-        verify_incoming_rpc: Whether clients of the servers' port need a certificate.
+        verify_incoming_rpc: Whether clients of the server port need a certificate.
         verify_outgoing: Whether servers need a certificate.
         verify_server_hostname: Whether a server's certificate must have a server's name.
         tls_min_version: The lowest version of TLS: "tls10", "tls11", "tls12" or "tls13".
-        tls_cipher_suites: The allowed cipher suites of TLS 1.2 and below; () for the usual ones.
+        tls_cipher_suites: The allowed cipher suites of TLS 1.2 and below; () for the default.
         services: The services of configuration files, to register at the start.
         checks: The checks of configuration files.
         prometheus_retention_time: As in Consul, 0 disables the Prometheus format.

@@ -109,7 +109,9 @@ class Sync:
                     self._compare_at = min(self._compare_at, loop.time() + pause)
                     pause = min(2 * pause, COMPARE)
             except ConsulError as error:
-                LOGGER.warning("%s: the catalog refuses: %s", self._node["Node"], error.text)
+                LOGGER.warning(
+                    "%s: cannot sync with the catalog: %s", self._node["Node"], error.text
+                )
                 self._compare_at = 0.0  # our records in the catalog may have been changed
                 await asyncio.sleep(RETRY)
             else:
@@ -284,7 +286,7 @@ class Sync:
             if error.status != 403:
                 raise
             # The next comparison retries; continue with the other records.
-            LOGGER.warning("%s: %s stays in the catalog: permission denied", node, id_)
+            LOGGER.warning("%s: cannot deregister %s: permission denied", node, id_)
         del self._registered[kind, id_]
 
     async def _register_service(self, id_: str, service: LocalService) -> None:
@@ -319,7 +321,7 @@ class Sync:
             if error.text == NO_LEADER or (what is self._node and error.status != 403):
                 raise
             # The next comparison retries; continue with the other records.
-            LOGGER.warning("%s: a registration was refused: %s", self._node["Node"], error.text)
+            LOGGER.warning("%s: a registration was rejected: %s", self._node["Node"], error.text)
             self._is_refused |= error.status != 403
 
 

@@ -15,18 +15,18 @@ from shoal.metrics import Distribution, Recorder
 
 #: Counters, and their descriptions.
 COUNTERS: Final = {
-    "consul.client.rpc": "Requests of this agent to the servers.",
-    "consul.client.rpc.exceeded": "Those refused by a limit of their rate, which there is none.",
-    "consul.client.rpc.failed": "Those that no server answered.",
-    "consul.rpc.query": "Reads among them.",
-    "consul.rpc.request": "Changes among them.",
+    "consul.client.rpc": "Requests from this agent to the servers.",
+    "consul.client.rpc.exceeded": "Rate-limited requests; always 0, as there is no limit.",
+    "consul.client.rpc.failed": "Requests to which no server responded.",
+    "consul.rpc.query": "Read requests from this agent to the servers.",
+    "consul.rpc.request": "Write requests from this agent to the servers.",
 }
 
 #: Distributions; times are in milliseconds.
 TIMES: Final = {
-    "consul.acl.ResolveToken": "Looking up the rights of a token.",
+    "consul.acl.ResolveToken": "Resolving a token to its permissions.",
     "consul.acl.login": "Logins.",
-    "consul.acl.logout": "Their ends.",
+    "consul.acl.logout": "Logouts.",
     **{
         f"consul.acl.{kind}.{done}": f"{change} {what}."
         for kind, what in (
@@ -40,14 +40,14 @@ TIMES: Final = {
     },
     "consul.catalog.deregister": "Deregistrations in the catalog.",
     "consul.catalog.register": "Registrations in the catalog.",
-    "consul.dns.domain_query": "Answers about names.",
-    "consul.dns.ptr_query": "Answers about addresses.",
+    "consul.dns.domain_query": "Forward DNS lookups.",
+    "consul.dns.ptr_query": "Reverse DNS lookups.",
     "consul.kvs.apply": "Changes of keys.",
-    "consul.raft.leader.lastContact": "As the leader, since a follower was heard.",
-    "consul.runtime.gc_pause_ns": "Stops for Python's garbage collector, in nanoseconds.",
-    "consul.serf.queue.Event": "Events that wait to be gossiped; their number.",
-    "consul.serf.queue.Intent": "The same for news of members.",
-    "consul.serf.queue.Query": "The same for queries.",
+    "consul.raft.leader.lastContact": "Time since the leader's last contact with a follower.",
+    "consul.runtime.gc_pause_ns": "Garbage collection pauses, in nanoseconds.",
+    "consul.serf.queue.Event": "Number of user events in the gossip queue.",
+    "consul.serf.queue.Intent": "Number of join and leave intents in the gossip queue.",
+    "consul.serf.queue.Query": "Number of queries in the gossip queue.",
     "consul.prepared-query.apply": "Changes of prepared queries.",
     "consul.prepared-query.execute": "Executions of prepared queries.",
     "consul.session.apply": "Creating and destroying sessions.",

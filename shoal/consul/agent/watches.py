@@ -76,10 +76,10 @@ def read_watch(value: Any) -> Mapping[str, Any]:
     kind = watch.get("handler_type", "script")
     if kind == "http":
         if not watch.get("http_handler_config", {}).get("path"):
-            raise Malformed("watches: a watch of the type http needs http_handler_config.path")
+            raise Malformed("watches: an http watch needs http_handler_config.path")
         return watch
     if kind != "script":
-        raise Malformed(f"watches: handler_type is script or http, not {kind!r}")
+        raise Malformed(f"watches: handler_type must be script or http, not {kind!r}")
     if bool(watch.get("args")) == bool(watch.get("handler")):
         raise Malformed("watches: a watch needs either args or a handler")
     return watch
@@ -138,7 +138,7 @@ async def _follow(options: Sequence[str], environment: Mapping[str, str]) -> Non
         except asyncio.CancelledError:
             await kill(process)
             raise
-        LOGGER.warning("the watch %s ended with code %d, restarting", options[0], code)
+        LOGGER.warning("the watch %s exited with code %d, restarting", options[0], code)
         await asyncio.sleep(_PAUSE)
 
 

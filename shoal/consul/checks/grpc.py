@@ -127,7 +127,7 @@ def _take(answer: _Answer, event: Event) -> None:
         case StreamEnded():
             answer.is_over = True
         case StreamReset() | ConnectionTerminated():
-            raise _Failed("Unavailable", "the server has ended the request")
+            raise _Failed("Unavailable", "the server aborted the request")
 
 
 def _varint(number: int) -> bytes:

@@ -148,7 +148,7 @@ class Checks:
         elif (way := _WAYS.get(kind)) is not None:
             await self._repeat(check, way)
         else:
-            self._set(check.id, Result(CRITICAL, f"checks of this kind are not run here: {kind}"))
+            self._set(check.id, Result(CRITICAL, f"unsupported check type: {kind}"))
 
     async def _repeat(self, check: LocalCheck, way: _Way) -> None:
         """Run a check at regular intervals."""
@@ -247,6 +247,8 @@ class Checks:
                 limit = seconds(check.definition, "DeregisterCriticalServiceAfter", 0.0)
                 if limit and now - since >= max(limit, REAP_MIN):
                     service = check.record["ServiceID"]
-                    LOGGER.warning("service %r was critical for too long: deregistered", service)
+                    LOGGER.warning(
+                        "deregistered the service %r: it was critical for too long", service
+                    )
                     with suppress(ConsulError):  # another check has deregistered it already
                         self._local.remove_service(service)

@@ -83,9 +83,11 @@ def _described() -> Command:
     abouts |= {name: " ".join(text.split()) for name, text in found}
     options = [Option(key.flag, abouts.get(key.name, ""), key.takes) for key in KEYS if key.flag]
     options += [
-        Option("config-dir", "A folder with configuration files.", "path"),
+        Option("config-dir", "A directory of configuration files.", "path"),
         Option("config-file", "A configuration file in JSON or HCL.", "path"),
-        Option("config-format", "The format of all files, whatever they are called.", "hcl|json"),
+        Option(
+            "config-format", "The format of all files, regardless of their extensions.", "hcl|json"
+        ),
         Option("hcl", "Settings in HCL, which override all others.", "text"),
         Option("dev", "Run a single server for development, which stores nothing."),
     ]
@@ -121,7 +123,7 @@ async def _live(
     print("==> Starting Consul agent...", flush=True)
     code = await _run(settings, arguments, log, signals)
     while code is None:
-        LOGGER.error("the agent has ended by itself, and starts again")
+        LOGGER.error("the agent stopped unexpectedly and is restarting")
         with suppress(TimeoutError):
             async with asyncio.timeout(PAUSE):
                 while await signals.get() is signal.SIGHUP:

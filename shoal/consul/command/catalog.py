@@ -97,7 +97,7 @@ COMMANDS: Final = {
         options=(
             _META,
             Option("node", "Only services of this node.", "name"),
-            Option("tags", "Show the tags of each."),
+            Option("tags", "Show the tags of each service."),
         ),
         reads=True,
     ),

@@ -192,7 +192,7 @@ class Client:
         try:
             return response.read()
         except (OSError, HTTPException) as error:
-            raise RequestError(f"unexpected end of the answer: {error}") from error
+            raise RequestError(f"unexpected end of the response: {error}") from error
 
     def _connection(self, timeout: float | None) -> HTTPConnection:
         if self._scheme == "unix":

@@ -56,7 +56,7 @@ def debug(line: Line) -> int:
     try:
         _capture(line, folder, targets, duration, interval)
     except SystemExit:  # a signal ends it sooner: what there is may help already
-        print("==> Stopped: the archive has what was captured until now")
+        print("==> Interrupted: the archive contains the data captured so far")
     index = {"Version": _VERSION, "AgentVersion": version, "Interval": _text(interval)}
     _write(folder / "index.json", index | {"Duration": _text(duration), "Targets": targets})
     if saved != str(folder):
@@ -143,11 +143,11 @@ def _text(seconds: float) -> str:
 
 COMMAND: Final = Command(
     run=debug,
-    about="Writes an archive with what the agent tells about itself while the command runs. Read "
-    "it before you give it away: the log and the settings may have secrets.",
+    about="Captures the agent's diagnostics in an archive while the command runs. Review the "
+    "archive before you share it: the log and the settings may contain secrets.",
     stopped=0,
     options=(
-        Option("archive", "Whether to pack the files; it does by default."),
+        Option("archive", "Whether to create a .tar.gz archive; true by default."),
         Option("capture", f"One of {', '.join(_TARGETS)}; may be given several times.", "what"),
         Option("duration", "How long to capture; 2m by default.", "duration"),
         Option("interval", "How often to read the metrics; 30s by default.", "duration"),

@@ -112,7 +112,7 @@ def _script(file: str) -> str:
 
 COMMAND: Final = Command(
     run=run_everywhere,
-    about="Runs a command on all nodes that allow it, and prints its output. Agents allow it by "
+    about="Runs a command on all nodes that allow it, and prints its output. Agents allow it with "
     "disable_remote_exec=false.",
     takes="[COMMAND ...]",
     stopped=1,
@@ -122,7 +122,7 @@ COMMAND: Final = Command(
         Option("script", "A file to run instead of a command.", "file"),
         Option("service", "Only on nodes with a service whose name matches.", "regexp"),
         Option("tag", "Only on nodes where that service has a matching tag.", "regexp"),
-        Option("wait", "End after this long without news from a node.", "duration"),
+        Option("wait", "Stop after this long without output from any node.", "duration"),
     ),
     reads=True,
 )

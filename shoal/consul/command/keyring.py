@@ -19,7 +19,11 @@ def keyring(line: Line) -> int:
     chosen = [name for name in _ACTIONS if line.get(name)]
     actions = len(chosen) + line.has("list")
     if actions != 1:
-        text = "Only a single action is allowed" if actions else "An action is needed"
+        text = (
+            "Only a single action is allowed"
+            if actions
+            else "One of -install, -list, -remove or -use is required"
+        )
         raise CommandError(text, shows_usage=not actions)
     options = {"relay-factor": line.get("relay-factor")} if line.has("relay-factor") else {}
     options |= {"local-only": "true"} if line.has("local-only") else {}
@@ -48,7 +52,7 @@ COMMAND: Final = Command(
     about="Changes the keys that encrypt gossip, in all pools: install a new one, use it, remove "
     "the old one.",
     options=(
-        Option("install", "Install a further key at all members.", "key"),
+        Option("install", "Install an additional key on all members.", "key"),
         Option("list", "List the keys, and how many members have each."),
         Option("local-only", "With -list: only the keys of the local datacenter."),
         Option("relay-factor", "Accepted, but without effect.", "number"),

@@ -197,7 +197,7 @@ def import_(line: Line) -> int:
 
 
 _CAS: Final = (
-    Option("cas", "Only if the key has the index of -modify-index."),
+    Option("cas", "Only if the key's ModifyIndex equals -modify-index."),
     Option("modify-index", "The index for -cas; 0 if the key must not exist.", "number"),
 )
 
@@ -214,33 +214,35 @@ COMMANDS: Final = {
     ),
     "get": Command(
         run=get,
-        about="Prints the value of a key, or several.",
+        about="Prints the value of a key, or the keys with a prefix.",
         takes="[KEY_OR_PREFIX]",
         options=(
             Option("base64", "Print values in base64."),
             Option("detailed", "Show indexes, flags and session, too."),
             Option("keys", "List the names of keys with this prefix."),
             Option("recurse", "Print all keys with this prefix."),
-            Option("separator", "Where -keys cuts names off; / by default.", "string"),
+            Option(
+                "separator", "The separator at which -keys truncates names; / by default.", "string"
+            ),
         ),
         reads=True,
     ),
     "import": Command(
         run=import_,
-        about="Writes keys that `export` printed: @FILE, - for the input, or the JSON itself.",
+        about="Writes keys that `export` printed: @FILE, - for standard input, or JSON.",
         takes="DATA",
-        options=(Option("prefix", "Put this in front of all keys.", "string"),),
+        options=(Option("prefix", "Add this prefix to all keys.", "string"),),
         reads=True,
     ),
     "put": Command(
         run=put,
-        about="Writes a key. Its value is the argument, a file for @FILE, the input for -.",
+        about="Writes a key. The value is the argument, @FILE, or - for standard input.",
         takes="KEY [DATA]",
         options=(
             *_CAS,
             Option("acquire", "Lock the key for the session of -session."),
             Option("base64", "The value is in base64."),
-            Option("flags", "A number to keep with the key.", "number"),
+            Option("flags", "An integer to store with the key.", "number"),
             Option("release", "Unlock the key."),
             Option("session", "The session for -acquire and -release.", "id"),
         ),

@@ -67,17 +67,19 @@ class Command(NamedTuple):
 #: The options for the connection to an agent, the same for all commands.
 HTTP_OPTIONS: Final = (
     Option("ca-file", "The CA of the agent's certificate (CONSUL_CACERT).", "file"),
-    Option("ca-path", "A folder with such CAs (CONSUL_CAPATH).", "folder"),
-    Option("client-cert", "Our own certificate (CONSUL_CLIENT_CERT).", "file"),
-    Option("client-key", "The key of our certificate (CONSUL_CLIENT_KEY).", "file"),
-    Option("http-addr", "The agent, by default 127.0.0.1:8500 (CONSUL_HTTP_ADDR).", "address"),
+    Option("ca-path", "A directory of CA certificates (CONSUL_CAPATH).", "folder"),
+    Option("client-cert", "The client certificate (CONSUL_CLIENT_CERT).", "file"),
+    Option("client-key", "The client certificate's key (CONSUL_CLIENT_KEY).", "file"),
+    Option(
+        "http-addr", "The agent's address, by default 127.0.0.1:8500 (CONSUL_HTTP_ADDR).", "address"
+    ),
     Option("tls-server-name", "The agent's name in its certificate.", "name"),
     Option("token", "The token to use (CONSUL_HTTP_TOKEN).", "secret"),
-    Option("token-file", "A file with that token (CONSUL_HTTP_TOKEN_FILE).", "file"),
+    Option("token-file", "A file that contains the token (CONSUL_HTTP_TOKEN_FILE).", "file"),
 )
 READ_OPTIONS: Final = (
     Option("datacenter", "The datacenter; the agent's own by default.", "name"),
-    Option("stale", "Let any server answer, even if its copy is a little old."),
+    Option("stale", "Allow any server to respond, even with stale data."),
 )
 #: What Go reads as false.
 _NO: Final = frozenset({"0", "f", "false"})
@@ -172,7 +174,7 @@ class Line:
         try:
             return read_text_file(file).strip()
         except (OSError, ValueError) as error:
-            reason = error.strerror if isinstance(error, OSError) else "it is not text"
+            reason = error.strerror if isinstance(error, OSError) else "not a text file"
             raise CommandError(f"Error loading token file {file}: {reason}") from None
 
     def _setting(self, name: str, variable: str) -> str:

@@ -140,7 +140,7 @@ class Lock:
             known = json.loads(base64.b64decode(entry["Value"]))
             limit, holders = known["Limit"], dict(known["Holders"])
         except (KeyError, TypeError, ValueError):
-            raise CommandError(f"{self._prefix}/.lock is not a lock with several places") from None
+            raise CommandError(f"{self._prefix}/.lock is not a semaphore") from None
         if limit != self._limit:
             reason = f"existing semaphore limit is {limit}, not {self._limit}"
             raise CommandError(f"Lock acquisition failed: {reason}")
@@ -274,16 +274,18 @@ def _guard(child: subprocess.Popen[bytes], held: Lock, retries: int) -> None:
 COMMAND: Final = Command(
     run=lock,
     about="Runs a command while it holds a lock, so that no other holder runs at the same time. "
-    "The command is ended if the lock is lost.",
+    "The command is terminated if the lock is lost.",
     takes="PREFIX COMMAND ...",
     stopped=0,
     options=(
-        Option("child-exit-code", "End with 2 if the command fails."),
-        Option("monitor-retry", "How often to retry if the agent fails; 3 by default.", "number"),
+        Option("child-exit-code", "Exit with code 2 if the command fails."),
+        Option(
+            "monitor-retry", "How many times to retry if the agent fails; 3 by default.", "number"
+        ),
         Option("n", "How many holders the lock may have; 1 by default.", "number"),
         Option("name", "The session's name.", "string"),
-        Option("pass-stdin", "Let the command read our input."),
-        Option("shell", "Whether a shell runs the command; it does by default."),
+        Option("pass-stdin", "Pass standard input to the command."),
+        Option("shell", "Whether to run the command in a shell; true by default."),
         Option("timeout", "How long to wait for the lock; forever by default.", "duration"),
         Option("try", "The former name of -timeout.", "duration"),
         Option("verbose", "Accepted, but without effect."),

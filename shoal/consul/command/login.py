@@ -35,11 +35,13 @@ def login(line: Line) -> int:
 COMMAND: Final = Command(
     run=login,
     failed="Error logging in:",
-    about="Exchanges a token that an auth method trusts, such as a JWT, for a token of Consul. "
-    "End it by `logout`.",
+    about="Exchanges a token that an auth method trusts, such as a JWT, for a Consul token. "
+    "`logout` deletes that token.",
     options=(
-        Option("bearer-token-file", "The file with the token to show.", "file"),
-        Option("meta", "A note for the description; may be given several times.", "key=value"),
+        Option("bearer-token-file", "The file that contains the bearer token.", "file"),
+        Option(
+            "meta", "Metadata for the token's description; may be given several times.", "key=value"
+        ),
         Option("method", "The name of the auth method.", "name"),
         Option("token-sink-file", "The file for the secret of the new token.", "file"),
     ),

@@ -45,12 +45,12 @@ def _list(line: Line) -> int:
 
 COMMAND: Final = Command(
     run=maint,
-    about="Begins or ends the maintenance of the agent's node or of one of its services. Meanwhile "
-    "DNS and health leave it out. Without options it lists all that is in maintenance.",
+    about="Enables or disables maintenance mode for the agent's node or one of its services, which "
+    "DNS and health queries then treat as failed. Without options, lists what is in maintenance.",
     options=(
         Option("disable", "End the maintenance."),
         Option("enable", "Begin the maintenance."),
-        Option("reason", "The reason, for people.", "text"),
+        Option("reason", "A human-readable reason.", "text"),
         Option("service", "For this service only.", "id"),
     ),
 )

@@ -147,7 +147,7 @@ COMMANDS: Final = {
     "raft remove-peer": Command(
         run=remove_peer,
         failed="Error removing peer:",
-        about="Removes a server that is gone for good.",
+        about="Removes a permanently failed server.",
         options=(
             Option("address", "The server's address with its port.", "address"),
             Option("id", "The server's id.", "id"),
@@ -161,10 +161,20 @@ COMMANDS: Final = {
         about="Changes the settings of autopilot.",
         options=(
             Option("cleanup-dead-servers", "Whether dead servers are removed automatically."),
-            Option("last-contact-threshold", "The most silence of a healthy server.", "duration"),
-            Option("max-trailing-logs", "How many entries a healthy server may lack.", "number"),
-            Option("min-quorum", "How many servers are never removed.", "number"),
-            Option("server-stabilization-time", "How long until a new server votes.", "duration"),
+            Option(
+                "last-contact-threshold",
+                "Maximum time without leader contact for a healthy server.",
+                "duration",
+            ),
+            Option(
+                "max-trailing-logs", "Maximum log entries that a healthy server may lag.", "number"
+            ),
+            Option("min-quorum", "Minimum number of servers to keep.", "number"),
+            Option(
+                "server-stabilization-time",
+                "How long a new server must be healthy to become a voter.",
+                "duration",
+            ),
         ),
     ),
     "autopilot state": Command(

@@ -72,8 +72,8 @@ COMMANDS: Final = {
         about="Registers the services of files, or one that the options describe.",
         takes="[FILE ...]",
         options=(
-            Option("address", "Its address, if it is not the node's.", "address"),
-            Option("id", "Its id, unique on the node; its name by default.", "id"),
+            Option("address", "The service address; the node's address by default.", "address"),
+            Option("id", "The service ID, unique on the node; the name by default.", "id"),
             Option("meta", "Metadata; may be given several times.", "key=value"),
             Option("name", "Its name.", "name"),
             Option("port", "Its port.", "number"),

@@ -27,7 +27,7 @@ def event(line: Line) -> int:
     if line.get("tag") and not line.get("service"):
         raise CommandError("Cannot provide tag filter without service filter.")
     if len(line.rest) > 1:
-        raise CommandError("Too many command line arguments: a payload is one of them.")
+        raise CommandError("Too many command line arguments: the payload must be one argument.")
     filters = {name: line.get(name) for name in ("node", "service", "tag") if line.get(name)}
     payload = line.rest[0].encode(errors="surrogateescape") if line.rest else None
     fired = line.client.ask("PUT", f"/v1/event/fire/{name}", payload, filters).json
@@ -151,24 +151,24 @@ COMMANDS: Final = {
     "force-leave": Command(
         run=force_leave,
         failed="Error force leaving:",
-        about="Declares that a failed member has left for good. A live one comes back by itself.",
+        about="Marks a failed member as left. A live member rejoins automatically.",
         takes="NODE",
-        options=(Option("prune", "Remove it from the list of members."),),
+        options=(Option("prune", "Also remove the member from the member list."),),
     ),
     "info": Command(run=info, about="Prints the agent's statistics."),
     "join": Command(
         run=join,
-        about="Has the agent join a cluster, by the address of any member.",
+        about="Joins the agent to a cluster, given the address of any member.",
         takes="ADDRESS ...",
         options=(Option("wan", "Join servers of another datacenter."),),
     ),
     "keygen": Command(
-        run=keygen, about="Creates a key for gossip, for the setting `encrypt`.", asks=False
+        run=keygen, about="Creates a gossip encryption key, for the setting `encrypt`.", asks=False
     ),
     "leave": Command(
         run=leave,
         failed="Error leaving:",
-        about="Has the agent leave the cluster and end. Others then don't consider it failed.",
+        about="Makes the agent leave the cluster gracefully and exit.",
     ),
     "logout": Command(
         run=logout,
@@ -179,23 +179,23 @@ COMMANDS: Final = {
     "monitor": Command(
         run=monitor,
         failed="Error starting monitor:",
-        about="Prints the log of the agent as it grows, until interrupted.",
+        about="Streams the agent's log until interrupted.",
         stopped=0,
         options=(
             Option("log-json", "Print the lines as JSON."),
-            Option("log-level", "The least level: trace, debug, info, warn, err.", "level"),
+            Option("log-level", "The minimum log level: trace, debug, info, warn, err.", "level"),
         ),
     ),
     "reload": Command(
         run=reload,
         failed="Error reloading:",
-        about="Has the agent read its configuration files again, as SIGHUP does.",
+        about="Reloads the agent's configuration files, as SIGHUP does.",
     ),
     "validate": Command(
         run=validate,
         about="Checks whether an agent could start with these configuration files or folders.",
         takes="FILE_OR_FOLDER ...",
-        options=(Option("quiet", "Print nothing if they are valid."),),
+        options=(Option("quiet", "Print nothing if the configuration is valid."),),
         asks=False,
     ),
     "version": Command(

@@ -132,8 +132,8 @@ COMMANDS: Final = {
     "inspect": Command(run=inspect, about="Describes a snapshot.", takes="FILE", asks=False),
     "restore": Command(
         run=restore,
-        about="Replaces the whole state by a snapshot. Of HashiCorp's Consul it adds the keys, "
-        "tokens with their rights, queries and nodes.",
+        about="Replaces the whole state with a snapshot. A HashiCorp Consul snapshot is merged "
+        "instead: its keys, ACLs, prepared queries and nodes are added.",
         takes="FILE",
         failed="Error restoring snapshot:",
     ),

@@ -43,7 +43,7 @@ def take_over(client: Client, records: Mapping[str, list[Record]]) -> Iterator[s
         except RequestError as error:
             if "ACL support disabled" not in str(error):
                 raise
-            yield "no policies, roles and tokens, as this cluster has no access control"
+            yield "no policies, roles and tokens, as ACLs are disabled in this cluster"
         else:
             yield from _rights(client, records)
     yield f"queries: {_queries(client, records['queries'])}"
@@ -92,7 +92,7 @@ def _rights(client: Client, records: Mapping[str, list[Record]]) -> Iterator[str
                 raise
         count += 1
     left = len(records["tokens"]) - count
-    yield f"tokens: {count}" + (f", without {left} that expire or have old rules" if left else "")
+    yield f"tokens: {count}" + (f" ({left} expiring or legacy tokens skipped)" if left else "")
 
 
 def _put(client: Client, path: str, id_: str, body: Record) -> None:

@@ -34,15 +34,15 @@ def template(line: Line) -> int:
 
 COMMAND: Final = Command(
     run=template,
-    about="Writes files from services and keys, and writes them again after each change. Templates "
-    "are Jinja2's, with the functions service(), services(), key(), tree(), nodes() and env(). "
-    "SIGHUP has it read them again.",
+    about="Renders files from services and keys, and updates the files after each change. Templates "
+    "use Jinja2, with the functions service(), services(), key(), tree(), nodes() and env(). "
+    "SIGHUP reloads the templates.",
     takes="SOURCE[:TARGET[:COMMAND]] ...",
     stopped=0,
     options=(
         Option("dry", "Print the files instead of writing them."),
-        Option("once", "End when all files are written."),
-        Option("template", "Like an argument; may be given several times.", "job"),
+        Option("once", "Exit when all files are written."),
+        Option("template", "A template, as in the arguments; may be given several times.", "job"),
     ),
     reads=True,
 )

@@ -22,9 +22,9 @@ from shoal.serf.files import replace
 
 ABOUT: Final = "Creates certificates for agents and their clients."
 
-_WARNING: Final = """==> WARNING: whoever has a server's certificate can become a server, and read
-    and change all there is, with all tokens. Leave it on hosts that are servers,
-    and guard it like the CA's key."""
+_WARNING: Final = """==> WARNING: anyone with a server certificate can act as a server, and read
+    and change all data, including all tokens. Keep it only on server hosts,
+    and protect it like the CA's key."""
 
 #: The keys that a CA may have.
 _Signing: TypeAlias = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
@@ -219,29 +219,39 @@ _DOMAIN: Final = Option("domain", "The domain of Consul's names; consul by defau
 COMMANDS: Final = {
     "ca create": Command(
         run=ca_create,
-        about="Creates a CA in this folder: DOMAIN-agent-ca.pem and DOMAIN-agent-ca-key.pem.",
+        about="Creates a CA and its key, named DOMAIN-agent-ca.pem and DOMAIN-agent-ca-key.pem.",
         options=(
             _DOMAIN,
-            Option("additional-name-constraint", "Another name for -name-constraint.", "domain"),
-            Option("cluster-id", "Have the CA's URI name this cluster, as SPIFFE does.", "id"),
+            Option(
+                "additional-name-constraint",
+                "An additional DNS name for -name-constraint.",
+                "domain",
+            ),
+            Option("cluster-id", "The cluster ID for the CA's SPIFFE URI.", "id"),
             Option("common-name", "The CA's name.", "name"),
-            Option("days", f"How long it is valid; {_CA_DAYS} days by default.", "number"),
-            Option("name-constraint", "Let it sign only names of the domain, and localhost."),
+            Option("days", f"The validity period; {_CA_DAYS} days by default.", "number"),
+            Option("name-constraint", "Restrict the CA to names in the domain, and localhost."),
         ),
         asks=False,
     ),
     "cert create": Command(
         run=cert_create,
-        about="Creates a certificate in this folder, and its key, such as dc1-server-consul-0.pem "
+        about="Creates a certificate and its key, in files such as dc1-server-consul-0.pem "
         "and dc1-server-consul-0-key.pem.",
         options=(
             _DOMAIN,
-            Option("additional-dnsname", "Another name; may be given several times.", "name"),
-            Option("additional-ipaddress", "An address; may be given several times.", "address"),
+            Option(
+                "additional-dnsname", "An additional DNS name; may be given several times.", "name"
+            ),
+            Option(
+                "additional-ipaddress",
+                "An additional IP address; may be given several times.",
+                "address",
+            ),
             Option("ca", "The CA; DOMAIN-agent-ca.pem by default.", "file"),
             Option("cli", "For commands."),
             Option("client", "For a client agent."),
-            Option("days", f"How long it is valid; {_CERT_DAYS} days by default.", "number"),
+            Option("days", f"The validity period; {_CERT_DAYS} days by default.", "number"),
             Option("dc", "The datacenter; dc1 by default.", "name"),
             Option("key", "The CA's key; DOMAIN-agent-ca-key.pem by default.", "file"),
             Option("node", "Add the name of this server: NODE.server.DC.DOMAIN.", "name"),

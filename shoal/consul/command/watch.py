@@ -111,20 +111,18 @@ def _run(line: Line, text: str, index: int) -> None:
 COMMAND: Final = Command(
     run=watch,
     about="Waits for changes and runs a command after each, with the new state on its standard "
-    "input. Without a command it prints the state and ends.",
+    "input. Without a command, prints the state and exits.",
     takes="[COMMAND ...]",
     stopped=0,
     options=(
-        Option("key", "For key: the key.", "key"),
-        Option("name", "For event: only events with this name.", "name"),
-        Option("passingonly", "For service: only healthy instances."),
-        Option("prefix", "For keyprefix: the prefix.", "prefix"),
-        Option("service", "For service, and for checks: the service.", "name"),
-        Option("shell", "Whether a shell runs the command; it does by default."),
-        Option("state", "For checks: any, passing, warning or critical.", "state"),
-        Option(
-            "tag", "For service: only instances with this tag; may be given several times.", "tag"
-        ),
+        Option("key", "The key, for -type=key.", "key"),
+        Option("name", "The event name, for -type=event.", "name"),
+        Option("passingonly", "Only healthy instances, for -type=service."),
+        Option("prefix", "The key prefix, for -type=keyprefix.", "prefix"),
+        Option("service", "The service, for -type=service or -type=checks.", "name"),
+        Option("shell", "Whether to run the command in a shell; true by default."),
+        Option("state", "For -type=checks: any, passing, warning or critical.", "state"),
+        Option("tag", "For -type=service: a required tag; may be given several times.", "tag"),
         Option("type", f"What to watch: {', '.join(_KINDS)}.", "type"),
     ),
     reads=True,

@@ -46,7 +46,7 @@ async def fetch(
         ConsulError: The server does not respond, or the response is not JSON.
     """
     if urlsplit(url).scheme not in {"http", "https"}:
-        raise ConsulError(500, f"not an address of HTTP: {url}")
+        raise ConsulError(500, f"not an HTTP or HTTPS URL: {url}")
     headers = {"Authorization": f"Bearer {token}"} if token else {}
     try:
         context = ssl.create_default_context(cadata=authority or None)
@@ -65,10 +65,10 @@ async def fetch(
             while not answer.content.at_eof() and len(data) < _ANSWER_MAX:
                 data += await answer.content.read(_ANSWER_MAX - len(data))
             if answer.status not in {200, 201}:
-                raise ConsulError(500, f"error fetching {url}: it answers {answer.status}")
+                raise ConsulError(500, f"error fetching {url}: HTTP status {answer.status}")
             return json.loads(data)
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        reason = "no answer in time" if isinstance(error, TimeoutError) else str(error)
+        reason = "the request timed out" if isinstance(error, TimeoutError) else str(error)
         raise ConsulError(500, f"error fetching {url}: {reason}") from None
 
 
@@ -123,10 +123,10 @@ async def fetch_keys(settings: Settings) -> dict[str, Any]:
         if not isinstance(told, dict) or told.get("issuer", "").rstrip("/") != (
             settings.discovery_url
         ):
-            raise ConsulError(500, f"{place} is of another issuer")
+            raise ConsulError(500, f"{place} names a different issuer")
         url = str(told.get("jwks_uri"))
     try:
         keys = jwt.PyJWKSet.from_dict(await fetch(url, settings.authority)).keys
     except (jwt.PyJWTError, AttributeError, TypeError, ValueError) as error:
-        raise ConsulError(500, f"{url} has no set of keys: {error}") from None
+        raise ConsulError(500, f"{url} did not return a JSON Web Key Set: {error}") from None
     return {key.key_id or str(number): key.key for number, key in enumerate(keys)}

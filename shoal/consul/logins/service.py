@@ -95,7 +95,7 @@ class LoginService:
                         value = error.status, error.text
                     return Done(bytes(msgpack.packb(value)))
             if others is None:
-                return Refused("no other cluster is known here")
+                return Refused("this server is not in a WAN pool")
             return await others(data)
 
         return answer
@@ -113,8 +113,8 @@ class LoginService:
             if error.status != 500:
                 raise
             # Do not reveal the issuer's address to an unauthenticated client.
-            LOGGER.warning("a login by %s failed: %s", method["Name"], error.text)
-            raise ConsulError(500, "the issuer of these tokens does not answer") from None
+            LOGGER.warning("a login with the auth method %s failed: %s", method["Name"], error.text)
+            raise ConsulError(500, "the token issuer does not respond") from None
 
 
 def _has_texts(meta: dict[Any, Any]) -> bool:

@@ -186,7 +186,7 @@ class ConsulReplica(Replica):
             call = b""
             is_call = kind != RequestKind.WATCH
         if not is_call:
-            return Refused("this is a Consul: use its HTTP interface")
+            return Refused("this is a Consul server: use its HTTP interface")
         return None if not call or self._admits_encoded(call) else Retry(NOT_IN_EFFECT)
 
     def _admits_encoded(self, data: bytes) -> bool:
@@ -422,7 +422,7 @@ def _whole(value: object) -> object:
         return b"".join(value)
     if isinstance(value, Shown):
         return list(value)
-    raise TypeError(f"no answer has {type(value).__name__}")
+    raise TypeError(f"{type(value).__name__} cannot be encoded in a response")
 
 
 def read_answer(data: bytes) -> Any:

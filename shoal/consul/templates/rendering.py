@@ -82,7 +82,7 @@ class Template:
         try:
             self._template = self._environment.from_string(source)
         except jinja2.TemplateSyntaxError as error:
-            reason = f"{error.message}; it is read as Jinja2's, not consul-template's"
+            reason = f"{error.message}; templates use Jinja2 syntax, not consul-template syntax"
             raise TemplateFault(f"{name}, line {error.lineno}: {reason}") from None
 
     def render(self, known: Mapping[Lookup, Any], environment: Mapping[str, str]) -> Rendered:

@@ -128,7 +128,7 @@ class Runner:
         try:
             self._works = [_Work(work.job, _load(work.job.source)) for work in self._works]
         except TemplateFault as error:
-            print(f"template: {error}; the earlier templates stay", file=sys.stderr)
+            print(f"template: {error}; keeping the previous templates", file=sys.stderr)
 
     # --- changes
 
@@ -213,5 +213,5 @@ def _write(job: Job, text: str) -> int:
     # The operator's command; no data enters it.
     code = subprocess.run(job.command, shell=True, check=False).returncode  # noqa: S602
     if code:
-        print(f"template: {job.command!r} ended with {code}", file=sys.stderr)
+        print(f"template: {job.command!r} exited with code {code}", file=sys.stderr)
     return code

@@ -79,7 +79,7 @@ class WanPool:
         """Announce this server's port for other servers to the pool."""
         own = next(peer for peer in node.known if peer.name == node.name)
         server = parse_server(own.tags.get(TAG, ""))
-        assert server is not None, "only servers are in this pool"
+        assert server is not None, "only servers may join the WAN pool"
         tag = server._replace(stage=Stage.MEMBER).encode()
         await self._member.set_tags(self._tags | {"port": own.tags["port"], TAG: tag})
 

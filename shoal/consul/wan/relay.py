@@ -68,7 +68,7 @@ class Relay:
             ):
                 pool = self.pool if everywhere else None
                 return await self._change_keys(token, _CHANGES[change], key, pool)
-        return answers.Refused("there is no way to that datacenter")
+        return answers.Refused("no path to the requested datacenter")
 
     def _may(self, token: str, resource: str, name: str, level: Level) -> bool:
         """Return whether a token has a permission in the local datacenter."""

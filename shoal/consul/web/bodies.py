@@ -49,7 +49,7 @@ class Bodies:
                         time.reschedule(began + TIME + size / RATE)
                     self._make_room(max(SIZE_MAX, limit))
         except TimeoutError:
-            raise ConsulError(408, "The body of the request takes too long") from None
+            raise ConsulError(408, "Timed out reading the request body") from None
         finally:
             self._size -= self._sizes.pop(time, 0)
         return b"".join(parts), size

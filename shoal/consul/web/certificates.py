@@ -41,7 +41,9 @@ def https_context(settings: Settings) -> ssl.SSLContext:
         raise ConfigurationError("HTTPS needs 'cert_file' and 'key_file'")
     if settings.tls_min_version not in _VERSIONS:
         known = ", ".join(_VERSIONS)
-        raise ConfigurationError(f"tls_min_version: {settings.tls_min_version!r} is not in {known}")
+        raise ConfigurationError(
+            f"tls_min_version: {settings.tls_min_version!r} is not one of {known}"
+        )
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.minimum_version = _VERSIONS[settings.tls_min_version]
     if settings.tls_cipher_suites:

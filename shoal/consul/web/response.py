@@ -145,7 +145,7 @@ def _encode(value: object) -> object:
         return base64.b64encode(value).decode()
     if isinstance(value, Shown):
         return list(value)
-    raise TypeError(f"no JSON has {type(value).__name__}")
+    raise TypeError(f"{type(value).__name__} is not JSON serializable")
 
 
 _COMPACT: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), default=_encode)

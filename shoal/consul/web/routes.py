@@ -39,7 +39,7 @@ def route(method: str, path: str, *, is_public: bool = False) -> Callable[[Endpo
 
     def register(endpoint: Endpoint) -> Endpoint:
         methods = ROUTES.setdefault(path, {})
-        assert method not in methods, f"{method} {path} is answered twice"
+        assert method not in methods, f"{method} {path} is registered twice"
         methods[method] = endpoint
         if is_public:
             PUBLIC.add((method, path))

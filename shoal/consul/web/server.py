@@ -366,7 +366,11 @@ def _checked(request: Request, answer: Response) -> Response:
         or answer.status >= HTTPStatus.BAD_REQUEST
     ):
         return answer
-    LOGGER.error("%s %s has checked no right", request.method, request.route)
+    LOGGER.error(
+        "%s %s: response withheld: the endpoint checked no permission",
+        request.method,
+        request.route,
+    )
     return text_of("Permission denied", 403)
 
 

@@ -58,7 +58,7 @@ def test_only_calls_of_an_agent_are_answered() -> None:
     with server() as consul:
         assert ask(f"{consul.url}/v1/kv/secret", "PUT", b"word") is True
         *refused, waited = asyncio.run(say(port_of(consul)))
-        assert refused == [Refused("this is a Consul: use its HTTP interface")] * 4
+        assert refused == [Refused("this is a Consul server: use its HTTP interface")] * 4
         assert waited == Done(b"")
         assert ask(f"{consul.url}/v1/kv/secret?raw") == b"word"
 

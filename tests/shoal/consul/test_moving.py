@@ -71,7 +71,7 @@ def test_a_snapshot_imports_keys_acls_queries_and_nodes(restore: Callable[[Serve
 @pytest.mark.slow
 def test_without_access_control_the_rest_is_taken_over(restore: Callable[[Server], str]) -> None:
     with server() as consul:
-        assert restore(consul).splitlines()[0].endswith("as this cluster has no access control")
+        assert restore(consul).splitlines()[0].endswith("as ACLs are disabled in this cluster")
         assert len(ask(consul, "GET", "/v1/kv/?keys")) == 3
 
 

@@ -34,15 +34,17 @@ ABOUT: Final = "Manages tokens, policies, roles, auth methods and binding rules.
 
 _FORMAT: Final = Option("format", "pretty or json.", "format")
 _META: Final = Option("meta", "Print the hash and the indexes, too.")
-_ID: Final = Option("id", "Its id, or the beginning of it.", "id")
+_ID: Final = Option("id", "The ID, or a unique prefix of the ID.", "id")
 _NAME: Final = Option("name", "Its name.", "name")
 _ABOUT: Final = Option("description", "Its description.", "text")
-_NO_MERGE: Final = Option("no-merge", "Replace all of it, and not only what is named.")
+_NO_MERGE: Final = Option(
+    "no-merge", "Replace the whole record instead of merging the given fields."
+)
 _RULES: Final = (
-    Option("from-token", "Take the rules of this token of Consul before 1.4.", "id"),
-    Option("rules", "The rules in HCL or JSON, @FILE, or - for the input.", "rules"),
-    Option("token-secret", "The token is given by its secret."),
-    Option("valid-datacenter", "Only valid there; may be given several times.", "name"),
+    Option("from-token", "Use the rules of this legacy (pre-1.4) token.", "id"),
+    Option("rules", "The rules in HCL or JSON, @FILE, or - for standard input.", "rules"),
+    Option("token-secret", "The token is identified by its secret ID."),
+    Option("valid-datacenter", "Restrict to this datacenter; may be given several times.", "name"),
 )
 _LINKS: Final = (
     Option("node-identity", "Grants a node agent's permissions.", "node:datacenter"),
@@ -55,20 +57,22 @@ _ROLES: Final = (
     Option("role-name", "A role by its name; may be given several times.", "name"),
 )
 _METHOD: Final = (
-    Option("config", "Its settings as JSON, @FILE, or - for the input.", "json"),
-    Option("display-name", "Another name, for people.", "name"),
+    Option("config", "The configuration as JSON, @FILE, or - for standard input.", "json"),
+    Option("display-name", "A human-readable name.", "name"),
     Option("kubernetes-ca-cert", "The CA of the Kubernetes API, or @FILE.", "pem"),
     Option("kubernetes-host", "The address of the Kubernetes API.", "url"),
-    Option("kubernetes-service-account-jwt", "Our own token there.", "jwt"),
-    Option("max-token-ttl", "How long tokens of its logins are valid.", "duration"),
-    Option("token-locality", "Whether these are local or global.", "locality"),
+    Option(
+        "kubernetes-service-account-jwt", "The service account token for the Kubernetes API.", "jwt"
+    ),
+    Option("max-token-ttl", "The lifetime of the tokens that logins create.", "duration"),
+    Option("token-locality", "Whether logins create local or global tokens.", "locality"),
     Option("type", "jwt or kubernetes.", "type"),
 )
 _RULE: Final = (
-    Option("bind-name", "The name of what it brings; ${...} are attributes.", "name"),
-    Option("bind-type", "What it brings: service, node or role.", "type"),
+    Option("bind-name", "The name to bind to; ${...} inserts an attribute.", "name"),
+    Option("bind-type", "The type to bind to: service, node or role.", "type"),
     Option("method", "The name of the auth method.", "name"),
-    Option("selector", "For which attributes; for all by default.", "expression"),
+    Option("selector", "An expression that selects logins; all by default.", "expression"),
 )
 
 
@@ -86,10 +90,10 @@ COMMANDS: Final = {
     ),
     "translate-rules": Command(
         run=translate_rules,
-        about="Translates rules of Consul before 1.4 into today's language.",
-        takes="RULES, @FILE, - for the input, or a token",
+        about="Translates legacy (pre-1.4) rules into the current syntax.",
+        takes="RULES, @FILE, - for standard input, or a token",
         options=(
-            Option("token-accessor", "Translate the rules of the token with this id."),
+            Option("token-accessor", "Translate the rules of the token with this accessor ID."),
             Option("token-secret", "Translate the rules of the token with this secret."),
         ),
         reads=True,
@@ -100,28 +104,30 @@ COMMANDS: Final = {
         _ABOUT,
         *_LINKS,
         *_ROLES,
-        Option("accessor", "Its id, instead of a random one.", "uuid"),
-        Option("expires-ttl", "How long it is valid.", "duration"),
-        Option("local", "Only for this datacenter."),
-        Option("secret", "The secret, instead of a random one.", "uuid"),
+        Option("accessor", "The accessor ID; random by default.", "uuid"),
+        Option("expires-ttl", "The lifetime of the token.", "duration"),
+        Option("local", "Create a token that is valid only in this datacenter."),
+        Option("secret", "The secret ID; random by default.", "uuid"),
     ),
     "token read": _command(
         reader("token"), "Shows a token.", _ID, Option("self", "The token that this request uses.")
     ),
     "token update": _command(
         token_update,
-        "Changes a token. Named policies take the place of its policies, and so do roles and "
-        "identities; the rest stays.",
+        "Changes a token. The given policies replace its policies, and so do roles and "
+        "identities; other fields are kept.",
         _ID,
         _ABOUT,
         *_LINKS,
         *_ROLES,
-        Option("merge-node-identities", "Add the named node identities to those it has."),
-        Option("merge-policies", "Add the named policies to those it has."),
-        Option("merge-roles", "Add the named roles to those it has."),
-        Option("merge-service-identities", "Add the named service identities to those it has."),
+        Option("merge-node-identities", "Add the named node identities to the existing ones."),
+        Option("merge-policies", "Add the named policies to the existing ones."),
+        Option("merge-roles", "Add the named roles to the existing ones."),
+        Option(
+            "merge-service-identities", "Add the named service identities to the existing ones."
+        ),
         Option("replace", "Remove policies, roles and identities even if none is named."),
-        Option("upgrade-legacy", "Remove the rules of a token of Consul before 1.4."),
+        Option("upgrade-legacy", "Remove the rules of a legacy (pre-1.4) token."),
     ),
     "token clone": _command(token_clone, "Creates a token with the same permissions.", _ID, _ABOUT),
     "token delete": _command(deleter("token"), "Deletes a token.", _ID),
@@ -149,7 +155,11 @@ COMMANDS: Final = {
     "role delete": _command(deleter("role"), "Deletes a role.", _ID, _NAME),
     "role list": _command(lister("role"), "Lists the roles."),
     "auth-method create": _command(
-        method_create, "Creates an auth method: whose tokens to trust.", _NAME, _ABOUT, *_METHOD
+        method_create,
+        "Creates an auth method, which trusts an external token issuer.",
+        _NAME,
+        _ABOUT,
+        *_METHOD,
     ),
     "auth-method read": _command(method_read, "Shows an auth method.", _NAME),
     "auth-method update": _command(
@@ -157,7 +167,7 @@ COMMANDS: Final = {
     ),
     "auth-method delete": _command(
         deleter("auth-method"),
-        "Deletes an auth method, its rules, and the tokens of its logins.",
+        "Deletes an auth method, its rules, and the tokens that it created.",
         _NAME,
     ),
     "auth-method list": _command(lister("auth-method"), "Lists the auth methods."),
