@@ -86,7 +86,7 @@ def running(settings: Settings) -> Iterator[Server]:
         settings: The agent's settings.
 
     Raises:
-        TimeoutError: It isn't ready in time.
+        TimeoutError: The agent is not ready in time.
     """
     started: Future[Server] = Future()
     ending: Future[tuple[asyncio.AbstractEventLoop, asyncio.Event]] = Future()

@@ -176,7 +176,7 @@ def _fits(place: Place, kind: str, wanted: str) -> bool:
     """Return whether an address matches a filter."""
     if kind == "network":
         return place.address in ip_network(wanted, strict=False)
-    if kind == "rfc":  # 1918 and 6890 are the only ones that people use here
+    if kind == "rfc":  # only RFC 1918 and 6890 are used in practice
         return place.address.is_private
     if kind == "flags":
         flags = {

@@ -285,7 +285,7 @@ def _with_addresses(settings: Settings) -> Settings:
             given = (seed for seed in seeds if seed.strip() and "provider=" not in seed)
             changed[name] = tuple(given)
             for seed in changed[name]:
-                with_port(seed, LAN_PORT)  # refuses a wrong one
+                with_port(seed, LAN_PORT)  # raises if it is invalid
         tagged = {name: expand(text) for name, text in settings.tagged_addresses.items()}
     except ValueError as error:
         raise ConfigurationError(str(error)) from None

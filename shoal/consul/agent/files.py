@@ -20,7 +20,7 @@ from shoal.parsing.text import read_text_file
 
 FORMATS: Final = frozenset({"hcl", "json"})
 
-#: Blocks that may be there more than once.
+#: Blocks that may be repeated.
 _LISTS: Final = {
     "check",
     "checks",
@@ -31,7 +31,7 @@ _LISTS: Final = {
     "watches",
 }
 
-#: Blocks that are one object here, of which a second would replace the first.
+#: Blocks that may not be repeated, because a second one would replace the first.
 _SINGLE: Final = {"service.check", "services.check"}
 
 #: The maximum nesting depth of objects.

@@ -39,7 +39,7 @@ class CatalogKeeper:
         self._datacenter = datacenter
         # The last status written for each member since this server became the leader.
         self._written: dict[str, Any] = {}
-        # Members that claim the node id of another one.
+        # Members that claim another member's node ID.
         self._twins: set[str] = set()
 
     def forget(self) -> None:

@@ -47,7 +47,7 @@ def pairs(value: Any) -> dict[str, str]:
 
 
 def autopilot(value: Any) -> Any:
-    """Read settings of autopilot."""
+    """Read the autopilot settings."""
     given = fields(value)
     read_autopilot(given)
     return given
@@ -144,7 +144,7 @@ class Key:
     """One setting.
 
     Attributes:
-        key: Its name in a file; dots lead into objects.
+        key: The setting's name in a file; dots separate nested objects.
         name: The attribute of `Settings`.
         read: Reads a file's value or a flag's text.
         flag: Its name on the command line, if it has one.

@@ -85,7 +85,7 @@ class Runners(Protocol):
 
 
 class PersistedState(Protocol):
-    """Saves what was registered by HTTP, and the results of TTL checks, for the next start."""
+    """Persists HTTP registrations and the results of TTL checks across restarts."""
 
     def save(self, service: LocalService | None, checks: Sequence[LocalCheck]) -> None:
         """Save a registration.
@@ -232,7 +232,7 @@ class LocalState:
             self.changed["Check", check_id] = None
             self._on_change()
         if check is not None and check.record["Type"] == "ttl" and self.persisted is not None:
-            self.persisted.save_result(check)  # the time until which it is valid has changed, too
+            self.persisted.save_result(check)  # its expiry time has changed, too
 
     def maintain(self, service_id: str, reason: str, token: str = "", *, enabled: bool) -> None:
         """Enable or disable maintenance mode for a service, or for the node if `service_id` is "".

@@ -1,4 +1,4 @@
-"""The arguments of a `shoal.Node` that follow from Consul's settings."""
+"""Derives the arguments of a `shoal.Node` from Consul's settings."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from shoal.consul.state.acl_gate import AclGate
 from shoal.net.addresses import format_address
 from shoal.node.wire.framing import ENTRY_BYTES_MAX
 
-#: The port of gossip, unless another is given.
+#: The default LAN gossip port.
 LAN_PORT: Final = 8301
 
 #: The tag of agents that encrypt the connections to servers.
@@ -120,7 +120,7 @@ def gossip_tags(settings: Settings, id_: str) -> dict[str, str]:
 
 
 def keyring_file(settings: Settings, pool: str) -> Path | None:
-    """Return the file for the changed keys of a pool, "local" or "remote"; None for no file."""
+    """Return the keyring file of the "local" or "remote" pool; None if keys are not saved."""
     if settings.data_dir is None or settings.disable_keyring_file:
         return None
     return settings.data_dir / "serf" / f"{pool}.keyring"

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from raft import Raft
     from shoal.consul.agent.agent import Agent
 
-#: Go's names of processors.
+#: Go's names for CPU architectures.
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 
 

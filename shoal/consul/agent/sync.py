@@ -219,7 +219,7 @@ class Sync:
         """Write a check to the catalog, unless it is up to date or the write can be deferred."""
         check = self.local.checks.get(id_)
         if check is None or self._knows("Check", id_, check.record):
-            self._late.pop(id_, None)  # it has gone, or its output is the old one again
+            self._late.pop(id_, None)  # it was removed, or its output changed back
             return
         service = check.record["ServiceID"]
         if service and ("Service", service) not in self._registered:
@@ -235,7 +235,7 @@ class Sync:
     def _knows(self, kind: str, id_: str, record: Definition) -> bool:
         """Return whether the catalog has exactly this record."""
         known = self._registered.get((kind, id_))
-        return known is record or known == record  # the quick test first
+        return known is record or known == record  # the cheaper comparison first
 
     def _may_wait(self, check: LocalCheck) -> bool:
         """Return whether only the output of a check is new, and has not waited long enough."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-#: Keys in files. One that stands for an object means all of its fields.
+#: Configuration keys. The key of an object covers all of its fields.
 WITHOUT_EFFECT: Final = frozenset(
     {
         "acl.disabled_ttl",

@@ -129,7 +129,7 @@ async def _follow(options: Sequence[str], environment: Mapping[str, str]) -> Non
     while True:
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", __name__, *options),
-            stdin=asyncio.subprocess.PIPE,  # closed when we end, which `main` waits for
+            stdin=asyncio.subprocess.PIPE,  # `main` exits when this pipe closes
             env=environment,
             start_new_session=True,
         )

@@ -123,7 +123,7 @@ def _take(answer: _Answer, event: Event) -> None:
             read = {name: bytes(value).decode(errors="replace") for name, value in headers}
             answer.headers |= {bytes(name).decode(): value for name, value in read.items()}
         case DataReceived(data=data):
-            answer.body += data  # 64 KiB at most, as we never ask for more
+            answer.body += data  # at most 64 KiB: the window is never raised
         case StreamEnded():
             answer.is_over = True
         case StreamReset() | ConnectionTerminated():

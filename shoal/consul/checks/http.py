@@ -35,7 +35,7 @@ _REDIRECTS_MAX: Final = 10
 #: Headers that are sent only to the host of the check's own URL, as with Go's client.
 _PRIVATE: Final = frozenset({"authorization", "cookie", "cookie2", "host", "proxy-authorization"})
 _CHUNK: Final = 65_536
-#: The argument by which `zlib` reads gzip.
+#: The `wbits` value with which `zlib` reads gzip.
 _GZIP: Final = 16 + zlib.MAX_WBITS
 
 

@@ -1,4 +1,4 @@
-"""Runs the checks, and passes on their results."""
+"""Runs the checks, and reports their results."""
 
 from __future__ import annotations
 
@@ -162,7 +162,7 @@ class Checks:
         while True:
             try:
                 result = await way(definition)
-            except Exception as error:  # else the last status would stay
+            except Exception as error:  # otherwise the check would keep its last status
                 LOGGER.exception("the check %r can't be run", check.id)
                 result = Result(CRITICAL, f"the check can't be run: {type(error).__name__}")
             if streak.counts(result.status):
@@ -236,7 +236,7 @@ class Checks:
             self._critical_since.pop(check_id, None)
 
     async def reap(self) -> None:
-        """Deregister services that have been critical for as long as their checks allow."""
+        """Deregister services whose checks were critical for `DeregisterCriticalServiceAfter`."""
         while True:
             await asyncio.sleep(_REAP_INTERVAL)
             now = time.monotonic()

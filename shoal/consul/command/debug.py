@@ -17,7 +17,7 @@ from shoal.consul.command.client import RequestError
 from shoal.consul.command.line import Command, CommandError, Line, Option
 from shoal.parsing.durations import SECOND, format_duration
 
-#: What is read once, with its path.
+#: The targets that are captured once, with their paths.
 _ONCE: Final = {
     "host": "/v1/agent/host",
     "agent": "/v1/agent/self",
@@ -55,7 +55,7 @@ def debug(line: Line) -> int:
         print(f"{name:>18}: '{value}'", flush=True)
     try:
         _capture(line, folder, targets, duration, interval)
-    except SystemExit:  # a signal ends it sooner: what there is may help already
+    except SystemExit:  # a signal stops early; the partial capture is saved
         print("==> Interrupted: the archive contains the data captured so far")
     index = {"Version": _VERSION, "AgentVersion": version, "Interval": _text(interval)}
     _write(folder / "index.json", index | {"Duration": _text(duration), "Targets": targets})

@@ -20,7 +20,7 @@ from shoal.consul.command.lock import session
 from shoal.parsing.durations import SECOND
 from shoal.process.terminal import say
 
-#: How long without output until the command ends, by default.
+#: The default time without output after which the command exits.
 _QUIET: Final = "2s"
 #: Seconds for the job to reach all servers.
 _SETTLING: Final = 0.2

@@ -81,7 +81,7 @@ READ_OPTIONS: Final = (
     Option("datacenter", "The datacenter; the agent's own by default.", "name"),
     Option("stale", "Allow any server to respond, even with stale data."),
 )
-#: What Go reads as false.
+#: The strings that Go parses as false.
 _NO: Final = frozenset({"0", "f", "false"})
 _HELP: Final = Option("help", "Print this help.")
 

@@ -171,7 +171,7 @@ class Lock:
 
 @contextmanager
 def session(client: Client, name: str) -> Iterator[str]:
-    """Keep a session during the block."""
+    """Create a session, and renew it during the block."""
     sent = {"Name": name, "TTL": f"{_TTL:.0f}s"}
     id_: str = client.put("/v1/session/create", sent)["ID"]
     over = threading.Event()

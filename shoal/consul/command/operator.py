@@ -1,4 +1,4 @@
-"""`shoal consul operator`: the servers, and the settings of autopilot."""
+"""`shoal consul operator`: the servers, and the autopilot settings."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def remove_peer(line: Line) -> int:
 
 
 def get_config(line: Line) -> int:
-    """Print the settings of autopilot."""
+    """Print the autopilot settings."""
     config = line.client.get(_AUTOPILOT)
     for name in _SHOWN:
         print(f"{name} = {_shown(config.get(name, _SHOWN[name]))}")
@@ -76,7 +76,7 @@ def _shown(value: Any) -> str:
     return str(value) if value else '""' if value is None or value == "" else "0"
 
 
-#: The settings by their options, and how these are read.
+#: The setting and the parser for each option.
 _SETTINGS: Final[dict[str, tuple[str, Callable[[Line, str], Any]]]] = {
     "cleanup-dead-servers": ("CleanupDeadServers", Line.has),
     "last-contact-threshold": ("LastContactThreshold", Line.get),
@@ -87,7 +87,7 @@ _SETTINGS: Final[dict[str, tuple[str, Callable[[Line, str], Any]]]] = {
 
 
 def set_config(line: Line) -> int:
-    """Change the settings of autopilot."""
+    """Change the autopilot settings."""
     config = line.client.get(_AUTOPILOT)
     for option, (name, read) in _SETTINGS.items():
         if option in line.values:
@@ -154,11 +154,11 @@ COMMANDS: Final = {
         ),
     ),
     "autopilot get-config": Command(
-        run=get_config, about="Prints the settings of autopilot.", reads=True
+        run=get_config, about="Prints the autopilot settings.", reads=True
     ),
     "autopilot set-config": Command(
         run=set_config,
-        about="Changes the settings of autopilot.",
+        about="Changes the autopilot settings.",
         options=(
             Option("cleanup-dead-servers", "Whether dead servers are removed automatically."),
             Option(

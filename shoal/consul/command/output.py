@@ -1,4 +1,4 @@
-"""Keeps the control characters in other people's text from reaching the user's terminal.
+"""Escapes control characters in untrusted text before it reaches the user's terminal.
 
 Names, descriptions, values, error messages and the output of remote commands all come from the
 cluster. Output to a file or a pipe is data, and is written unchanged.

@@ -28,7 +28,7 @@ def ended_by_signals(code: int) -> Iterator[None]:
 
     def end(number: int, _: object) -> None:
         for handled in before:
-            signal.signal(handled, signal.SIG_IGN)  # we are ending already
+            signal.signal(handled, signal.SIG_IGN)  # the command is already stopping
         raise SystemExit(code if number in _STOPPING else _SIGNALLED + number)
 
     before = {

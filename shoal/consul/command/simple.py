@@ -94,7 +94,7 @@ def logout(line: Line) -> int:
 
 
 def monitor(line: Line) -> int:
-    """Print an agent's log as it grows."""
+    """Stream an agent's log."""
     options = {"loglevel": line.get("log-level", "INFO")}
     if line.has("log-json"):
         options["logjson"] = "true"

@@ -40,7 +40,7 @@ def save(line: Line) -> int:
 
 
 def restore(line: Line) -> int:
-    """Restore a snapshot from a file, or import what is supported of a HashiCorp Consul one."""
+    """Restore a snapshot from a file, or import a HashiCorp Consul snapshot."""
     data = _read(_file(line))
     with suppress(BadArchive):  # the agent reports the error
         if is_original(state := unpack(data)[1]):

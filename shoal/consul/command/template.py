@@ -34,7 +34,7 @@ def template(line: Line) -> int:
 
 COMMAND: Final = Command(
     run=template,
-    about="Renders files from services and keys, and updates the files after each change. Templates "
+    about="Renders files from services and keys, and updates them after each change. Templates "
     "use Jinja2, with the functions service(), services(), key(), tree(), nodes() and env(). "
     "SIGHUP reloads the templates.",
     takes="SOURCE[:TARGET[:COMMAND]] ...",

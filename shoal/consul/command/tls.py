@@ -26,7 +26,7 @@ _WARNING: Final = """==> WARNING: anyone with a server certificate can act as a 
     and change all data, including all tokens. Keep it only on server hosts,
     and protect it like the CA's key."""
 
-#: The keys that a CA may have.
+#: The supported types of CA keys.
 _Signing: TypeAlias = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
 #: Days for which a CA and a certificate are valid by default.

@@ -25,7 +25,7 @@ from attrs import evolve, frozen
 from shoal.consul.rules.dns_answers import Answer, Record
 from shoal.consul.rules.dns_config import DnsConfig
 
-#: The maximum number of bytes of an answer by UDP, if the client doesn't accept more.
+#: The maximum size of a UDP response in bytes, unless the client accepts more.
 _UDP_SIZE: Final = 512
 _TCP_SIZE: Final = 65_535
 _UDP_HEADER: Final = 8
@@ -33,7 +33,7 @@ _UDP_HEADER: Final = 8
 #: 64 KiB that TCP allows takes a quarter of a second.
 _QUESTION_MAX: Final = 4096
 _HEADER: Final = 12
-#: The first offset that a pointer to a name can't have, and the bits that mark a pointer.
+#: The first offset that a compression pointer cannot encode, and a pointer's marker bits.
 _POINTERS_END: Final = 0x4000
 _POINTER: Final = 0xC000
 _LABEL_MAX, _NAME_MAX = 63, 255
@@ -47,7 +47,7 @@ _TYPES: Final = {
 
 @frozen
 class Question:
-    """A question about one name.
+    """A DNS query for one name.
 
     Attributes:
         message: The whole message.

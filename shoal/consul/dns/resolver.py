@@ -37,7 +37,7 @@ P = ParamSpec("P")
 
 #: The maximum number of names that are followed to find an address.
 _HOPS_MAX: Final = 3
-#: The maximum number of servers in an answer about the servers of our domain.
+#: The maximum number of servers in an NS or SOA answer.
 _SERVERS_MAX: Final = 3
 #: The maximum number of cached results of reads, which are valid until the state changes.
 _FOUND_MAX: Final = 1024
@@ -52,7 +52,7 @@ class Resolver:
         agent: The agent.
 
     Raises:
-        ValueError: Its `dns_config` is wrong.
+        ValueError: The agent's `dns_config` is invalid.
     """
 
     def __init__(self, agent: Agent) -> None:

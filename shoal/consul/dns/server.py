@@ -28,13 +28,13 @@ _IDLE_MAX: Final = 10.0
 
 
 class DnsServer(asyncio.DatagramProtocol):
-    """Serves an agent's names.
+    """An agent's DNS server.
 
     Args:
         agent: The agent.
 
     Raises:
-        ValueError: Its `dns_config` is wrong.
+        ValueError: The agent's `dns_config` is invalid.
     """
 
     def __init__(self, agent: Agent) -> None:

@@ -56,5 +56,5 @@ async def connect(agent: Agent, request: Request) -> Response:  # noqa: ARG001
 @route("GET", "/debug/pprof/")
 @with_acl
 async def profile(agent: Agent, request: Request) -> Response:  # noqa: ARG001
-    """Return 404: only a program in Go has these profiles."""
+    """Return 404: Go's pprof profiles do not exist here."""
     return empty(404)

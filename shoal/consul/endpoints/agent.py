@@ -22,7 +22,7 @@ from shoal.metrics import CONTENT_TYPE
 
 _TOKEN: Final = Shape("api.AgentToken", {"Token": TEXT})
 
-#: The agent's own tokens, by their names in the path; the second ones are those before Consul 1.4.
+#: The agent's own tokens, by name in the path, including the names before Consul 1.4.
 TOKENS: Final = {
     "default": "default",
     "agent": "agent",
@@ -95,7 +95,7 @@ async def join(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/agent/leave")
 async def leave(agent: Agent, request: Request) -> Response:
-    """Leave the cluster, and end the agent."""
+    """Leave the cluster, and stop the agent."""
     await need_agent(agent, request, WRITE)
     await agent.leave()
     return empty()
@@ -113,7 +113,7 @@ async def force_leave(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/agent/reload")
 async def reload(agent: Agent, request: Request) -> Response:
-    """Read the configuration again."""
+    """Reload the configuration."""
     await need_agent(agent, request, WRITE)
     try:
         agent.reload()

@@ -21,7 +21,7 @@ from shoal.consul.web.routes import route
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent
 
-#: The status of HTTP for the worst state of a service's checks.
+#: The HTTP status code for the worst state of a service's checks.
 _STATUSES = {"passing": 200, "warning": 429, "critical": 503, "maintenance": 503}
 
 
@@ -197,7 +197,7 @@ def _health(
 
 
 def worst_of(statuses: list[str]) -> str:
-    """Return the worst of some states.
+    """Return the worst of several check statuses.
 
     >>> worst_of(["passing", "warning"]), worst_of([])
     ('warning', 'passing')

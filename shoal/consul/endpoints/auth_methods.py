@@ -142,7 +142,7 @@ async def put_rule(agent: Agent, request: Request) -> Response:
     elif not written["AuthMethod"]:
         refuse(500, "Invalid Binding Rule: no AuthMethod is set")
     found = (await agent.read(request, auth_methods.method, written["AuthMethod"])).value
-    if found is not None:  # else the write refuses it
+    if found is not None:  # otherwise the write rejects it
         check_rule(written, found["Type"], variables_of(found))
     return json_of(await agent.write(request, auth_methods.put_rule, written, not id_))
 

@@ -1,4 +1,4 @@
-"""Options of requests that several endpoints share."""
+"""Request handling that several endpoints share."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def filtered(request: Request, fields: Fields, values: Iterable[T]) -> list[T]:
     """Return the values that match `?filter=`.
 
     Raises:
-        ConsulError: The filter is wrong.
+        ConsulError: The filter is invalid.
     """
     try:
         return select(request.get("filter"), fields, values)

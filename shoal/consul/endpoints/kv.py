@@ -13,7 +13,7 @@ from shoal.consul.web.routes import route
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent
 
-#: Keeps a browser from running a value as a page or a script.
+#: Headers that prevent a browser from running a value as a page or a script.
 _RAW: Final = {"X-Content-Type-Options": "nosniff", "Content-Security-Policy": "sandbox"}
 
 
@@ -23,7 +23,7 @@ async def get(agent: Agent, request: Request) -> Response:
     if request.has("keys") or request.has("recurse"):
         return await _list(agent, request)
     if not request.rest:
-        request.reading()  # Consul refuses wrong options before a missing name
+        request.reading()  # Consul reports invalid parameters before a missing name
     key = request.named("Missing key name")
     if request.has("raw"):
         reply = await agent.read(request, keys.get, key)
@@ -58,7 +58,7 @@ async def _list(agent: Agent, request: Request) -> Response:
 @route("PUT", "/v1/kv/")
 async def put(agent: Agent, request: Request) -> Response:
     """Write a key; with `cas`, `acquire` or `release` only if that condition holds."""
-    request.reading()  # Consul refuses wrong options of reads here, too
+    request.reading()  # Consul rejects invalid read parameters for writes too
     key = request.named("Missing key name")
     _check_conflict(request, "cas", "acquire", "release")
     acquire = request.get("acquire") if request.has("acquire") else None

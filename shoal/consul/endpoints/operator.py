@@ -99,7 +99,7 @@ _DURATIONS: Final = ("LastContactThreshold", "ServerStabilizationTime")
 
 @route("GET", "/v1/operator/autopilot/configuration")
 async def autopilot_configuration(agent: Agent, request: Request) -> Response:
-    """Return the settings of autopilot."""
+    """Return the autopilot settings."""
     reply = await agent.read(request, autopilot.configuration)
     shown = reply.value | {name: format_duration(reply.value[name]) for name in _DURATIONS}
     return json_of(shown)
@@ -107,7 +107,7 @@ async def autopilot_configuration(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/operator/autopilot/configuration")
 async def configure_autopilot(agent: Agent, request: Request) -> Response:
-    """Change the settings of autopilot."""
+    """Change the autopilot settings."""
     body = request.decode(_CONFIGURATION, "Bad request: Error parsing autopilot config: ")
     cas = request.get("cas") if request.has("cas") else None
     if cas is not None and not re.fullmatch(r"[0-9]+", cas):

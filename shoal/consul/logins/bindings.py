@@ -20,7 +20,7 @@ FIELDS: Final[Mapping[str, Fields]] = {
     "kubernetes": {"serviceaccount": dict.fromkeys(("namespace", "name", "uid"), TEXT)},
 }
 
-#: The types of binding rules, and the names that they may bring.
+#: The types of binding rules, and the names that each type may bind.
 BIND_TYPES: Final = {
     "service": re.compile(r"[a-z0-9]([a-z0-9\-_]{0,254}[a-z0-9])?"),
     "node": re.compile(r"[a-z0-9]([a-z0-9\-_]{0,254}[a-z0-9])?"),

@@ -24,7 +24,7 @@ ALGORITHMS: Final = (
     *("RS256", "RS384", "RS512", "ES256", "ES384", "ES512", "PS256", "PS384", "PS512", "EdDSA"),
 )
 
-#: Seconds that a token is valid around the one time that it has, and by which clocks may differ.
+#: The default validity of a token with only one timestamp, and the clock skew, in seconds.
 _LEEWAY, _SKEW = 150.0, 60.0
 
 CONFIG: Final = Shape(

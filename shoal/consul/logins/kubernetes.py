@@ -59,7 +59,7 @@ async def verify(token: str, config: dict[str, Any]) -> Identity:
         ConsulError: The Kubernetes API server does not know the token, or does not respond.
     """
     try:
-        jwt.decode(token, options={"verify_signature": False})  # the cluster does that
+        jwt.decode(token, options={"verify_signature": False})  # Kubernetes verifies it
     except jwt.PyJWTError as error:
         raise ConsulError(403, f"Permission denied: {error}") from None
     host = config["Host"].rstrip("/")

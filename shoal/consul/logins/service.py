@@ -28,7 +28,7 @@ from shoal.node.wire.responses import Answer, Done, Refused
 
 LOGGER = logging.getLogger("shoal.consul.logins")
 
-#: Answers the requests that agents pass on; see `wan.relay`.
+#: Handles the requests that agents forward; see `wan.relay`.
 Relay: TypeAlias = Callable[[bytes], Awaitable[Answer]]
 
 #: The maximum length of a bearer token, in characters.

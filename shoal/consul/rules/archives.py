@@ -15,7 +15,7 @@ from typing import Any, Final
 
 _META, _STATE, _SUMS = "meta.json", "state.bin", "SHA256SUMS"
 
-#: Bytes that an archive may have when it is unpacked.
+#: The maximum uncompressed size of an archive, in bytes.
 SIZE_MAX: Final = 1 << 32
 
 

@@ -19,9 +19,9 @@ ORDER: Final = (PASSING, WARNING, CRITICAL)
 
 #: The default number of bytes of a check's output that are kept.
 OUTPUT_MAX: Final = 4096
-#: Seconds between two runs, at least.
+#: The minimum interval between two runs, in seconds.
 INTERVAL_MIN: Final = 1.0
-#: Seconds for which a service has to be critical before it is deregistered, at least.
+#: The minimum seconds for which a service must be critical before it is deregistered.
 REAP_MIN: Final = 60.0
 
 
@@ -96,7 +96,7 @@ class Tail:
 
 
 def seconds(definition: Mapping[str, Any], name: str, default: float) -> float:
-    """Return a duration of a definition."""
+    """Return a duration field of a check definition."""
     return definition.get(name, 0) / SECOND or default
 
 

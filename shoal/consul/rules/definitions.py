@@ -260,7 +260,7 @@ def validate_check(check: Definition) -> None:
 
 
 def kind_of(check: Definition) -> str:
-    """Return the kind of a check: the first that its fields fit.
+    """Return a check's type: the first type that matches its fields.
 
     >>> kind_of({"HTTP": "http://localhost/", "TCP": "localhost:80"}), kind_of({"TTL": 5})
     ('http', 'ttl')

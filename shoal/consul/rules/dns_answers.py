@@ -56,10 +56,10 @@ class Answer:
 
 _PORT_MAX: Final = 0xFFFF
 
-#: Types of questions that an address of each version answers.
+#: The query types that an address of each IP version answers.
 _FOR_IPV4: Final = frozenset({"A", "ANY", "NS", "SRV", "TXT"})
 _FOR_IPV6: Final = frozenset({"AAAA", "ANY", "NS", "SRV", "TXT"})
-#: Types of questions that a node has records for.
+#: The query types for which a node has records.
 NODE_TYPES: Final = frozenset({"A", "AAAA", "ANY", "TXT"})
 
 Known = Mapping[str, Sequence[Record]]
@@ -173,7 +173,7 @@ def _srv_answer(
     seen = set()
     for instance in instances:
         node, service = instance["Node"], instance["Service"]
-        port = service.get("Port", 0) & _PORT_MAX  # as Go makes a port of any number
+        port = service.get("Port", 0) & _PORT_MAX  # truncated to 16 bits, as in Go
         place = node["Node"], service["Address"], port
         if place in seen:
             continue

@@ -5,7 +5,7 @@
            | SEL "is" ["not"] "empty" | SEL ["not"] "matches" VALUE
     SEL   := NAME ("." NAME | "[" STRING "]")*
 
-A `Fields` has the kind of each field of an answer, by name. A list of records matches if any record
+A `Fields` maps each field of a response to its type. A list of records matches if any record
 does. Where a map lacks the key, `==`, `in` and `is not empty` are false, and all others true.
 
 Source: hashicorp/go-bexpr.
@@ -64,10 +64,10 @@ class FilterError(ValueError):
 
 
 def compile_filter(expression: str, fields: Fields) -> Test:
-    """Return the test that an expression describes.
+    """Compile an expression into a predicate.
 
     Raises:
-        FilterError: `expression` is wrong, or does not fit `fields`.
+        FilterError: `expression` is invalid, or does not match `fields`.
 
     >>> test = compile_filter('Port == 80 and "a" in Tags', {"Port": NUMBER, "Tags": [TEXT]})
     >>> test({"Port": 80, "Tags": ["a"]}), test({"Port": 80, "Tags": None})

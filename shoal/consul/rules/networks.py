@@ -7,7 +7,7 @@ from ipaddress import IPv6Address, ip_address, ip_network
 
 
 class Networks:
-    """Knows which addresses are in one of some networks; without networks, all are.
+    """A set of IP networks; an empty set matches every address.
 
     Args:
         texts: The networks, such as `10.0.0.0/8`.

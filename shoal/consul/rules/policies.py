@@ -39,7 +39,7 @@ _GO: Final = {
 }
 
 
-#: What stands between the name of a resource and its value.
+#: The separator between a resource's name and its value.
 _BEFORE_VALUE: Final = re.compile(r"[^=]*=\s*(?:\[\s*)?")
 
 

@@ -169,7 +169,7 @@ _ADDRESSES: Final[Fields] = {"*": {"Address": IS_TEXT, "Port": IS_NUMBER}}
 _WEIGHTS: Final[Fields] = {"Passing": IS_NUMBER, "Warning": IS_NUMBER}
 _MAP: Final[Fields] = {"*": IS_TEXT}
 
-#: What a field is for filters, by how it is read.
+#: A field's type in filters, by the function that decodes the field.
 _KINDS: Final[dict[Kind, Fields]] = {
     TEXT: IS_TEXT,
     FLAG: IS_FLAG,

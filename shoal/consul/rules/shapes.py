@@ -181,7 +181,7 @@ def delay(value: Any, field: str) -> int:
 
 
 def list_of(kind: Kind) -> Kind:
-    """Return the kind of lists whose items are of a given kind."""
+    """Return a decoder for lists whose items the given decoder reads."""
 
     def read(value: Any, field: str) -> list[Any]:
         if not isinstance(value, list):
@@ -197,7 +197,7 @@ def texts(value: Any, field: str) -> list[str]:
 
 
 def map_of(kind: Kind) -> Kind:
-    """Return the kind of objects with any names, whose values are of a given kind."""
+    """Return a decoder for objects with arbitrary keys, given the decoder of the values."""
 
     def read(value: Any, field: str) -> dict[str, Any]:
         if not isinstance(value, dict):

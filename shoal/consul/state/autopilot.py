@@ -1,4 +1,4 @@
-"""The settings of autopilot: `/v1/operator/autopilot/configuration`."""
+"""The autopilot settings: `/v1/operator/autopilot/configuration`."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ from shoal.consul.state import (
     transactions,
 )
 
-#: The modules with such functions, which they list in `CALLS`.
+#: The modules that define callable functions; each lists its functions in `CALLS`.
 MODULES: Final[tuple[ModuleType, ...]] = (
     keys,
     sessions,
@@ -65,7 +65,7 @@ class Call:
 
     Attributes:
         name: The name of the function.
-        arguments: Its arguments besides the state, of types that msgpack has.
+        arguments: The arguments after the state; msgpack must be able to encode them.
         token: The secret of the request's token; "" if it has none.
         at: The time of the request, in seconds since 1970.
     """

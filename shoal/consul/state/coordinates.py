@@ -66,7 +66,7 @@ def by_distance(
 
     Args:
         state: The state.
-        near: That node; "", or a node without a coordinate, keeps the order.
+        near: The reference node; "", or a node without a coordinate, keeps the order.
         values: The values to sort.
         node_of: Returns the node of a value.
     """

@@ -47,7 +47,7 @@ class Draft(Reader):
         #: A store that replaces the current one after the write, or None.
         self.replacement: Store | None = None
         self._written: dict[str, bytes | None] = {}
-        # By directory: the keys that were written below it. A touched one stays here.
+        # The written keys by directory. A key stays here even if `touch` replaces its write.
         self._below: dict[str, dict[str, None]] = {}
         self._owners: dict[str, str] = {}
         self._changed: dict[str, None] = {}
@@ -115,7 +115,7 @@ class Draft(Reader):
         return is_first
 
     def end_sessions(self, binding: str) -> None:
-        """End the sessions with a binding, after all writes."""
+        """Invalidate the sessions that are bound to a node or check, after all writes."""
         self._ended[binding] = None
 
     def commit(self, operations: Sequence[Operation] = ()) -> Sequence[Any] | TxnFailed:

@@ -12,12 +12,12 @@ from shoal.consul.state.tree import SERVICE, VANISHED, Record, escape, path
 
 
 def node_binding(node: str) -> str:
-    """Return the binding of sessions to their node."""
+    """Return the name under which sessions are bound to a node."""
     return f"node:{node.lower()}"
 
 
 def check_binding(node: str, check_id: str) -> str:
-    """Return the binding of sessions to a check."""
+    """Return the name under which sessions are bound to a check."""
     return f"check:{escape(node.lower())}/{check_id}"
 
 
@@ -70,7 +70,7 @@ def instances_of(state: Reader, name: str) -> Iterator[tuple[Record, Record]]:
 
 
 def checks_named(state: Reader, name: str) -> Iterator[Record]:
-    """Yield the checks with the name of a service but without the id of an instance."""
+    """Yield the checks that name a service but have no service ID."""
     for node_name, check_id in state.names("named", name.lower()):
         check = state.record("checks", node_name, check_id)
         if check is not None:
@@ -134,7 +134,7 @@ def describe_service(service: Record) -> Record:
 
 
 def tagged(record: Record) -> Record:
-    """Return a service, an instance or a check with a list of tags, which is [] without any."""
+    """Return a service, an instance or a check with missing tags replaced by []."""
     name = "Tags" if "Tags" in record else "ServiceTags"
     return record if record[name] is not None else record | {name: []}
 

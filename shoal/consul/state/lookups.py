@@ -86,7 +86,7 @@ class Lookups:
 def _text(table: str, row: Row) -> str:
     try:
         return text_of(table, decode(row[VALUE]))
-    except (KeyError, TypeError, ValueError):  # a strange record, of a snapshot made elsewhere
+    except (KeyError, TypeError, ValueError):  # a malformed record from a foreign snapshot
         return ""
 
 

@@ -13,7 +13,7 @@ from shoal.consul.state.inventory import find_node
 from shoal.consul.state.registering import delete_node, put_check, put_node, put_service
 from shoal.consul.state.tree import Record
 
-#: The check with an agent's state in gossip.
+#: The check that reports an agent's gossip status.
 SERF_HEALTH: Final = "serfHealth"
 
 _ALIVE: Final = ("passing", "Agent alive and reachable")
@@ -25,7 +25,7 @@ def alive(state: Draft, node: Record, service: Record | None) -> None:
 
     Args:
         state: The state.
-        node: Its node. Addresses and metadata that the agent has registered itself are kept.
+        node: The agent's node. Addresses and metadata that the agent registered are kept.
         service: The service `consul` of a server, None for a client.
     """
     need(state.access, "operator", "", WRITE)

@@ -18,7 +18,7 @@ from shoal.consul.state.rights import ACL
 from shoal.consul.state.tokens import delete_token, put_token
 from shoal.consul.state.tree import Record
 
-#: The tables that are copied, in the order in which a token needs them.
+#: The tables that are copied, dependencies first.
 TABLES: Final = ("policies", "roles", "tokens")
 
 _INDEXES: Final = ("CreateIndex", "ModifyIndex")

@@ -89,7 +89,7 @@ def _summary(name: str, datacenter: str) -> Record:
 def _count(summary: Record, node: str, service: Record, checks: list[Record]) -> None:
     """Add an instance to the summary of its service."""
     summary["InstanceCount"] += 1
-    if node not in summary["Nodes"][-1:]:  # nodes come one after the other
+    if node not in summary["Nodes"][-1:]:  # instances are sorted by node
         summary["Nodes"].append(node)
     summary["Tags"].update(service["Tags"] or ())
     for check in checks:

@@ -1,4 +1,4 @@
-"""The state for one request: records, their indexes, and the request's permissions."""
+"""A request's view of the state: records, their indexes, and the request's permissions."""
 
 from __future__ import annotations
 

@@ -58,7 +58,7 @@ _CACHEABLE: Final = (*_OF_RECORDS, "keys.", "sessions.")
 #: The kinds of requests that are calls.
 _CALLED: Final = frozenset({RequestKind.READ, RequestKind.STALE})
 
-#: The key of the settings of access control.
+#: The key of the ACL settings.
 SETTINGS: Final = path("settings", ACL)
 
 #: A key whose revision is the index at which the cluster was last recovered from one server.
@@ -127,7 +127,7 @@ class ConsulReplica(Replica):
         self._recovered_at = 0 if recovered is None else recovered.mod_revision
 
     def skip_to(self, index: int) -> None:
-        """Also record the index: no read reports a lower one, so all blocking queries return."""
+        """Skip to an index; no read reports a lower one, so all blocking queries return."""
         super().skip_to(index - 1)
         self.store.apply(Put(_RECOVERED, b"\x80"), index=index)  # an empty record
         self._records_version += 1
@@ -279,7 +279,7 @@ class ConsulReplica(Replica):
     def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
         """Execute an entry; return the encoded response."""
         now = milliseconds if milliseconds is None or milliseconds <= TIME_MAX else None
-        largest = max(ANSWER_BYTES_MAX, 2 * len(data))  # it is kept, in case the client retries
+        largest = max(ANSWER_BYTES_MAX, 2 * len(data))  # responses are stored for retries
         if data.startswith(CALL):
             return answered(lambda: self._write(index, decode_call(data[1:]), now, largest))
         command, own_time, actor = read_command(data)
@@ -319,7 +319,7 @@ class ConsulReplica(Replica):
             self._records_version += 1
             self.lookups = Lookups(self.store)
             self._apply(index, Noop(), now, largest)  # so that its index is above all earlier ones
-            if settings is not None:  # else there would be a moment with those of the snapshot
+            if settings is not None:  # the snapshot's ACL settings must never apply
                 self._apply(index, Put(SETTINGS, settings.value), now, largest)
             self._keys_index = self.store.applied_index
         return value

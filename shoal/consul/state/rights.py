@@ -25,7 +25,7 @@ ANONYMOUS: Final = "00000000-0000-0000-0000-000000000002"
 #: The name that is touched when permissions may have changed.
 ACL: Final = "acl"
 
-#: The key of its index, which every request reads.
+#: The key with the index of the last ACL change, which every request reads.
 _CHANGED: Final = path("changed", ACL)
 
 #: The maximum number of tokens whose permissions are cached.
@@ -87,7 +87,7 @@ class Rights:
 
     def _refresh(self, store: Store) -> None:
         """Clear the cache if it may be stale."""
-        changed = store.state.tree.records.get(_CHANGED)  # each change makes a new one
+        changed = store.state.tree.records.get(_CHANGED)  # each change creates a new row
         is_same = store is self._store and changed is self._changed
         if not is_same or len(self._known) >= _CACHE_MAX:
             self._store, self._changed = store, changed

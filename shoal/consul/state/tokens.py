@@ -29,7 +29,7 @@ from shoal.parsing.durations import SECOND, format_duration
 
 _EXPIRY_MIN: Final = 60 * SECOND
 _EXPIRY_MAX: Final = 24 * 3600 * SECOND
-#: Seconds by which a time may differ that a client sends back, as clients may round it.
+#: The tolerance in seconds for a timestamp that a client sends back, possibly rounded.
 _SAME_TIME: Final = 0.001
 
 _RESOURCES: Final = (

@@ -120,7 +120,7 @@ def _run_keys(
             errors[places[error.op_index]] = error.what
         return
     for (place, op), result in zip(keys.items(), done.results, strict=False):
-        if isinstance(result, RangeOk):  # there may be very many: see `Shown`
+        if isinstance(result, RangeOk):  # converted lazily: see `Shown`
             results[place] = _readable(state.access, op.key, result.records)
             continue
         pairs = answer([op], TxnOk(True, (result,))).results
@@ -197,7 +197,7 @@ def _may(access: Access, verb: str, key: str) -> bool:
     if verb == "delete-tree":
         return access.allows_all(key, WRITE)
     if verb in {"get", "get-tree"}:
-        return access.may_name(key)  # keys that may not be read are left out of the answer
+        return access.may_name(key)  # keys that may not be read are omitted from the response
     is_look = verb in {"check-index", "check-session"}
     return access.allows("key", key, READ if is_look else WRITE)
 

@@ -1,4 +1,4 @@
-"""`shoal consul template`: files made from services and keys, and updated when these change.
+"""`shoal consul template`: files rendered from services and keys, and kept up to date.
 
 | module | what |
 |---|---|
@@ -6,5 +6,5 @@
 | lookups | the data that templates can use, and the requests for it |
 | running | waits for changes, writes files and runs commands |
 
-The language of templates is Jinja2's.
+Templates use Jinja2 syntax.
 """

@@ -63,7 +63,7 @@ class Request(NamedTuple):
 
     Attributes:
         path: The path of the endpoint.
-        options: The options after the question mark.
+        options: The query parameters.
         read: Turns the response into the value that templates see.
     """
 

@@ -24,7 +24,7 @@ class TemplateFault(Exception):
 
 @frozen
 class Rendered:
-    """The result of filling a template.
+    """The result of rendering a template.
 
     Attributes:
         text: The text; complete only if nothing is missing.
@@ -65,7 +65,7 @@ class Template:
         name: The template's name in errors.
 
     Raises:
-        TemplateFault: The template is wrong.
+        TemplateFault: The template is invalid.
     """
 
     def __init__(self, source: str, name: str) -> None:
@@ -86,14 +86,14 @@ class Template:
             raise TemplateFault(f"{name}, line {error.lineno}: {reason}") from None
 
     def render(self, known: Mapping[Lookup, Any], environment: Mapping[str, str]) -> Rendered:
-        """Fill the template.
+        """Render the template.
 
         Args:
             known: The data found so far.
             environment: The variables for the function `env`.
 
         Raises:
-            TemplateFault: The template can't be filled although no data is missing.
+            TemplateFault: Rendering fails although no data is missing.
         """
         used, missing = set[Lookup](), set[Lookup]()
 

@@ -21,7 +21,7 @@ from vivaldi.saved_text import decode_saved
 
 #: Seconds without another change before files are written, so that a burst writes them once.
 _QUIET: Final = 0.1
-#: Seconds to wait after each failure in a row; the last holds for all further ones.
+#: Seconds to wait after each consecutive failure; the last value is repeated.
 _PAUSES: Final = (0.25, 0.5, 1, 2, 5, 10, 30)
 
 
@@ -67,7 +67,7 @@ class Runner:
         jobs: The files.
 
     Raises:
-        TemplateFault: A template can't be read, or is wrong.
+        TemplateFault: A template cannot be read, or is invalid.
     """
 
     def __init__(self, client: Client, jobs: Sequence[Job]) -> None:
@@ -91,7 +91,7 @@ class Runner:
             0, or with `once` the exit code of a command that failed.
 
         Raises:
-            TemplateFault: A template can't be filled.
+            TemplateFault: A template cannot be rendered.
             OSError: A file can't be written.
         """
         reported: frozenset[Lookup] = frozenset()

@@ -45,7 +45,7 @@ class WanClient:
 
     async def refresh(self) -> None:
         """Update the datacenters and their servers, by asking one of our servers."""
-        with suppress(ShoalError):  # keep what we know
+        with suppress(ShoalError):  # keep the last known datacenters
             answer = await self._node.requests.read(
                 msgpack.packb(("known",)), kind=RequestKind.RELAY
             )

@@ -151,7 +151,7 @@ class Datacenters:
         Args:
             token: The secret of the token to use.
             query: The query.
-            origin: The query's own datacenter; "" is ours.
+            origin: The query's own datacenter; "" for the local one.
 
         Returns:
             The datacenter that responded, how many were tried, and what was found, with addresses
@@ -191,12 +191,12 @@ class Datacenters:
     # --- the servers of all datacenters
 
     def members(self) -> list[dict[str, Any]]:
-        """Return the servers of all datacenters as members of their pool, if we are in it."""
+        """Return the members of the WAN pool, if this agent is one of them."""
         peers = self._pool.peers if isinstance(self._pool, WanPool) else ()
         return [describe(peer) for peer in peers]
 
     def statistics(self) -> dict[str, str]:
-        """Return the pool's values as in `serf info`; {} if this agent is not in the pool."""
+        """Return the pool's statistics as in `serf info`; {} if this agent is not in the pool."""
         return self._pool.statistics() if isinstance(self._pool, WanPool) else {}
 
     def peers(self, name: str) -> list[tuple[str, Any]]:

@@ -29,10 +29,10 @@ from shoal.node.wire.certificates import encrypting
 
 LOGGER = logging.getLogger("shoal.consul.wan")
 
-#: The port of this gossip, unless another is given.
+#: The default WAN gossip port.
 WAN_PORT: Final = 8302
 
-#: The prefix of events for one datacenter, whose name follows.
+#: The prefix of events for one datacenter; the datacenter's name follows the prefix.
 EVENT: Final = "shoal:event:"
 
 #: Seconds between two searches for servers of our own datacenter that are not in the pool.
@@ -127,7 +127,7 @@ class WanPool:
         return {} if found is None else dict(found.to_json())
 
     def statistics(self) -> dict[str, str]:
-        """Return the pool's values as in `serf info`."""
+        """Return the pool's statistics as in `serf info`."""
         return self._member.machine.statistics()
 
     # --- requests to other datacenters

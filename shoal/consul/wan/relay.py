@@ -26,7 +26,7 @@ _KINDS: Final = frozenset(
     {RequestKind.WRITE, RequestKind.READ, RequestKind.STALE, RequestKind.WAIT, RequestKind.WATCH}
 )
 
-#: The changes of keys, by their names.
+#: The keyring operations by name.
 _CHANGES: Final = {None: None} | {change.value: change for change in KeyChange}
 
 _DENIED: Final = answers.Refused("Permission denied")

@@ -50,7 +50,7 @@ class Reading:
     max_stale: float | None = None
 
 
-#: How a request without options is read.
+#: The read options of a request without query parameters.
 _PLAIN: Final = Reading()
 
 
@@ -169,7 +169,7 @@ class Request:
         """Return the options of a read.
 
         Raises:
-            ConsulError: An option is wrong, or two contradict each other.
+            ConsulError: An option is invalid, or two options conflict.
         """
         if not self.options:
             return _PLAIN
@@ -245,7 +245,7 @@ def _seconds(text: str, complaint: str) -> float:
 
 
 def parse_options(query: str) -> dict[str, list[str]]:
-    """Return the options after the question mark.
+    """Parse a query string.
 
     Raises:
         BadQuery: `query` can't be decoded.

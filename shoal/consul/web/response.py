@@ -69,7 +69,7 @@ def write_json(value: Any, *, pretty: bool = False) -> bytes:
     """
     if pretty:
         text = json.dumps(value, ensure_ascii=False, indent=4, default=_encode) + "\n"
-    elif isinstance(value, bool):  # the answer to most writes
+    elif isinstance(value, bool):  # the response to most writes
         text = "true" if value else "false"
     else:
         text = _COMPACT.encode(value)

@@ -24,7 +24,7 @@ from urllib.parse import quote
 
 from aiohttp import HttpVersion11, web
 
-import shoal.consul.endpoints  # noqa: F401 (they enter themselves into the routes)
+import shoal.consul.endpoints  # noqa: F401 (the import registers the routes)
 from shoal.consul import page
 from shoal.consul.errors import ConsulError
 from shoal.consul.rules.networks import Networks
@@ -70,7 +70,7 @@ _BODY_MAX: Final = 8 << 20
 #: The maximum number of bytes of a snapshot.
 _SNAPSHOT_MAX: Final = 1 << 30
 
-#: What a proxy puts before the path (RFC 9112, 3.2.2).
+#: The scheme and authority that a proxy puts before the path (RFC 9112, 3.2.2).
 _ABSOLUTE: Final = re.compile(r"^https?://[^/?]*", re.IGNORECASE)
 _PRETTY: Final = re.compile(r"(^|&)pretty(=|&|$)")
 _MANUAL: Final = "https://www.consul.io/docs/agent/options.html"

@@ -10,7 +10,7 @@ from shoal.consul.command.line import CommandError, Line
 from shoal.consul.rules.policies import BadRules, translate
 from shoal.parsing.text import read_text_file
 
-#: The lists of the HTTP interface, by what they list.
+#: The paths of the list endpoints, by record type.
 PLURALS: Final = {
     "auth-method": "auth-methods",
     "binding-rule": "binding-rules",
@@ -19,14 +19,14 @@ PLURALS: Final = {
     "token": "tokens",
 }
 
-#: The length of a whole id; a shorter one is the beginning of an id, or a name of `_FIXED`.
+#: The length of a full ID; a shorter string is an ID prefix, or a name in `_FIXED`.
 _ID_SIZE: Final = 36
 _FIXED: Final = {
     ("policy", "global-management"): "00000000-0000-0000-0000-000000000001",
     ("token", "anonymous"): "00000000-0000-0000-0000-000000000002",
 }
 
-#: The fields by which links and identities are known.
+#: The fields that identify links and identities.
 _KEYS: Final = ("ID", "Name", "ServiceName", "NodeName")
 
 
@@ -105,7 +105,7 @@ def named(line: Line, kind: str, about: Record) -> Record:
     return sent
 
 
-#: The option that has to name a record, for the kinds with one only.
+#: The option that selects a record, for record types with only one such option.
 _NEEDED: Final = {
     "auth-method": ("name", "the -name parameter"),
     "binding-rule": ("id", "the -id parameter"),
@@ -114,7 +114,7 @@ _NEEDED: Final = {
 
 
 def id_of(line: Line, kind: str) -> str:
-    """Return the id of the record that the options name; an auth method is known by its name."""
+    """Return the id of the record that the options name; an auth method's ID is its name."""
     option, what = _NEEDED.get(kind, ("id", f"either the -id or -name of the {kind}"))
     if line.get(option):
         return line.get(option) if option == "name" else whole_id(line, kind, line.get(option))

@@ -83,7 +83,7 @@ def rules_of_token(line: Line, id_: str, *, is_secret: bool) -> str:
         id_: The token's ID or secret.
         is_secret: Whether `id_` is the secret.
     """
-    if is_secret:  # it must not stand in a path, which may be logged
+    if is_secret:  # keep the secret out of the path, which may be logged
         token = Client(line.target()._replace(token=id_)).get("/v1/acl/token/self")
     else:
         token = line.client.get(f"/v1/acl/token/{whole_id(line, 'token', id_)}")
