@@ -82,7 +82,7 @@ def test_what_shells_read_in_a_check_is_kept(tmp_path: Path) -> None:
 def test_a_second_check_does_not_replace_the_first_unseen(tmp_path: Path) -> None:
     text = 'service { name = "a" check { ttl = "5s" } check { ttl = "6s" } }'
 
-    with pytest.raises(ConfigurationError, match=r"service.check is there 2 times: write checks"):
+    with pytest.raises(ConfigurationError, match=r"service.check is defined 2 times: use checks"):
         read(tmp_path, ("a.hcl", text))
 
 
@@ -174,18 +174,18 @@ def test_options_win_over_files_and_later_files_over_earlier_ones(tmp_path: Path
         ('{"bootstrap_expect": 3}', "'bootstrap_expect > 0' requires 'server = true'"),
         ('{"bootstrap_expect": -1, "server": true}', "bootstrap_expect cannot be -1."),
         ('{"encrypt": "c2hvcnQ="}', "key size must be 16, 24 or 32 bytes"),
-        ('{"bind_addr": "10.0.0.1 127.0.0.1"}', "bind_addr: '10.0.0.1 127.0.0.1' isn't one"),
+        ('{"bind_addr": "10.0.0.1 127.0.0.1"}', "bind_addr: '10.0.0.1 127.0.0.1' must be a single"),
         ('{"addresses": {"http": "unix:///run/c"}}', "http_addr: Unix sockets are not supported"),
         ('{"dns_config": {"node_ttl": "soon"}}', "dns_config.node_ttl: time: invalid duration"),
-        ('{"bind_addr": "{{ GetFoo }}"}', "{{ GetFoo }}: GetFoo is not known here"),
+        ('{"bind_addr": "{{ GetFoo }}"}', "{{ GetFoo }}: the template function GetFoo is unknown"),
         (
             '{"bind_addr": "{{ GetInterfaceIP }}"}',
             "wrong number of arguments to a template function",
         ),
-        ('{"bind_addr": "{{ GetAllInterfaces }}"}', 'it has to end with | attr "address"'),
+        ('{"bind_addr": "{{ GetAllInterfaces }}"}', 'must end with | attr "address"'),
         (
             r'{"bind_addr": "{{ GetInterfaceIP \"none\" }}"}',
-            "finds no address on this machine",
+            "matches no address on this host",
         ),
     ],
 )

@@ -120,7 +120,7 @@ def test_a_server_does_not_relay_malformed_requests(
     async def answer(data: bytes) -> Answer:
         return await relay(data)
 
-    refusal = Refused("there is no way to that datacenter")
+    refusal = Refused("no path to the requested datacenter")
     assert asyncio.run(answer(msgpack.packb(asked))) == refusal
     assert asyncio.run(answer(b"\xc1")) == refusal
 

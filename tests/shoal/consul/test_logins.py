@@ -391,7 +391,7 @@ def test_an_issuer_that_does_not_answer_is_named(consul: Server) -> None:
         method = {"Name": "x", "Type": "jwt", "Config": {"JWKSURL": f"{url}/keys"}}
         status, text = refusal(consul, "PUT", "/acl/auth-method", method)
 
-    assert (status, text) == (500, f"error fetching {url}/keys: it answers 404")
+    assert (status, text) == (500, f"error fetching {url}/keys: HTTP status 404")
 
 
 @pytest.mark.slow
