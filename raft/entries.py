@@ -172,7 +172,7 @@ class Entries(Sequence[Entry]):
         >>> list(Entries.of([no_op, Entry(3, 8, b"set x")]).commands())
         [(8, b'set x')]
         """
-        numbered = zip(range(self.first_index, self.last_index + 1), self.payloads, strict=True)
+        numbered = enumerate(self.payloads, self.first_index)
         if not self.marks:
             return numbered
         marked = {index for index, _ in self.marks}

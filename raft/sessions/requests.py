@@ -117,16 +117,18 @@ def encode_request(request: Request) -> bytes:
     >>> decode_request(encode_request(Close(7)))
     Close(session=7)
     """
-    match request:
-        case Command(session, serial, acknowledged, payload):
-            elements: tuple[object, ...] = (_COMMAND, session, serial, acknowledged, payload)
-        case Close(session):
-            elements = (_CLOSE, session)
-        case Register():
-            elements = (_REGISTER,)
-        case _:
-            assert_never(request)
-    return bytes(msgpack.packb((_VERSION, *elements)))
+    elements: tuple[object, ...]
+    if isinstance(request, Command):
+        session, serial, acknowledged = request.session, request.serial, request.acknowledged
+        elements = (_VERSION, _COMMAND, session, serial, acknowledged, request.payload)
+    elif isinstance(request, Close):
+        elements = (_VERSION, _CLOSE, request.session)
+    elif isinstance(request, Register):
+        elements = (_VERSION, _REGISTER)
+    else:
+        assert_never(request)
+    data: bytes = msgpack.Packer().pack(elements)
+    return data
 
 
 def decode_request(data: bytes) -> Request:
@@ -143,8 +145,15 @@ def decode_request(data: bytes) -> Request:
         raise ValueError(_MALFORMED) from None
     request: Request
     match elements:
-        case (1, 2, int(session), int(serial), int(acknowledged), bytes(payload)):
-            if not (session > 0 and 0 < acknowledged <= serial <= _SERIAL_MAX):
+        case (1, 2, session, serial, acknowledged, payload):
+            if not (  # class patterns would take twice as long
+                isinstance(session, int)
+                and isinstance(serial, int)
+                and isinstance(acknowledged, int)
+                and isinstance(payload, bytes)
+                and session > 0
+                and 0 < acknowledged <= serial <= _SERIAL_MAX
+            ):
                 raise ValueError(_MALFORMED)
             request = Command(session, serial, acknowledged, payload)
         case (1, 1, int(session)):

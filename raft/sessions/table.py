@@ -290,9 +290,13 @@ class Sessions:
 
     def _acknowledge(self, record: _Record, acknowledged: int) -> None:
         """Drop the responses that the client has acknowledged."""
+        responses = record.responses
+        # Visit the shorter of the two, so that acknowledging one command never scans the window.
+        is_short = acknowledged - record.acknowledged <= len(responses)
+        for serial in range(record.acknowledged, acknowledged) if is_short else list(responses):
+            if serial < acknowledged:
+                self._retained_bytes -= len(responses.pop(serial, b""))
         record.acknowledged = acknowledged
-        for serial in [serial for serial in record.responses if serial < acknowledged]:
-            self._retained_bytes -= len(record.responses.pop(serial))
 
     def _expire(self) -> tuple[int, ...]:
         """Drop the least recently used sessions until the others fit, and return their ids."""

@@ -30,7 +30,7 @@ from struct import Struct
 from zlib import crc32
 
 import msgpack
-from attrs import evolve, frozen
+from attrs import define, evolve, frozen
 
 from raft.entries import INDEX_MAX, NO_ENTRIES, Entries
 from raft.membership.configuration import Configuration
@@ -130,9 +130,9 @@ class SnapshotMarker:
         return len(memoryview(data).cast("B")) == self.size and crc32(data) == self.checksum
 
 
-@frozen
+@define
 class Body:
-    """The contents of a record: changes to the preceding state.
+    """The contents of a record: changes to the preceding state. Not frozen, for speed.
 
     Attributes:
         hard_state: The new hard state.

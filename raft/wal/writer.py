@@ -181,7 +181,7 @@ class WalWriter:
             The segments without any entry that must be kept. The current segment is never returned,
             and no segment is returned until the current segment is durable.
         """
-        if not self.segment or self.durable < self._header_number:
+        if len(self._segments) == 1 or not self.segment or self.durable < self._header_number:
             return ()
         covered = self._durable_snapshot_index - trailing
         released = tuple(
