@@ -1,6 +1,7 @@
 """A replicated store of three servers on this machine, beside an etcd of three.
 
     python -m tests.benchmarks.bench_node
+    python -m tests.benchmarks.bench_node --jobs writes:1
 
 Needs the Debian package `etcd-server` and PyPI's `grpcio`. Both keep their logs in the same file
 system and sync before each answer, with their defaults. Each is asked by one client on one
@@ -22,7 +23,7 @@ import tempfile
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from itertools import count, product
+from itertools import count
 from pathlib import Path
 from statistics import median
 from typing import Any, TypeAlias
@@ -35,7 +36,7 @@ from shoal import Node
 from tests.interop.agents import text
 from tests.shoal.ports import free_address
 
-CLIENTS = (1, 16, 64)
+JOBS = "writes:1,writes:16,writes:64,reads:1,reads:16,reads:64"
 
 KEYS = 10_000
 
@@ -45,6 +46,9 @@ PATIENCE = 60.0
 NUMBERS = count()
 
 Call: TypeAlias = Callable[[int], Awaitable[object]]
+
+#: "writes" or "reads", and the number of concurrent requests.
+Job: TypeAlias = tuple[str, int]
 
 
 @contextmanager
@@ -188,7 +192,7 @@ async def rate(call: Call, clients: int, seconds: float) -> float:
     return done / (time.perf_counter() - began)
 
 
-async def measure(rounds: int, seconds: float, folder: Path) -> None:
+async def measure(jobs: list[Job], rounds: int, seconds: float, folder: Path) -> None:
     """Start both clusters, let them take turns, and print the medians."""
     ours, theirs = folder / "shoal", folder / "etcd"
     ours.mkdir()
@@ -213,13 +217,13 @@ async def measure(rounds: int, seconds: float, folder: Path) -> None:
             for side in sides.values():
                 for call in side.calls.values():
                     await rate(call, 16, seconds)
-            await take_turns(sides, rounds, seconds)
+            await take_turns(sides, jobs, rounds, seconds)
 
 
-async def take_turns(sides: dict[str, Side], rounds: int, seconds: float) -> None:
+async def take_turns(sides: dict[str, Side], jobs: list[Job], rounds: int, seconds: float) -> None:
     """Measure each side in each round, and print a line for each kind of load."""
     print(f"{'a second':22}{'shoal':>8}{'etcd':>8}{'ratio':>8}   CPU us a call: shoal, etcd")
-    for kind, clients in product(("writes", "reads"), CLIENTS):
+    for kind, clients in jobs:
         rates: dict[str, list[float]] = {name: [] for name in sides}
         costs: dict[str, list[float]] = {name: [] for name in sides}
         for turn in range(rounds):
@@ -240,9 +244,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--seconds", type=float, default=1.0, help="for each figure of a round")
+    parser.add_argument("--jobs", default=JOBS, help="KIND:CLIENTS,... (default: %(default)s)")
     options = parser.parse_args()
+    jobs = [(job.split(":")[0], int(job.split(":")[1])) for job in options.jobs.split(",")]
     with tempfile.TemporaryDirectory() as folder:
-        asyncio.run(measure(options.rounds, options.seconds, Path(folder)))
+        asyncio.run(measure(jobs, options.rounds, options.seconds, Path(folder)))
 
 
 if __name__ == "__main__":
