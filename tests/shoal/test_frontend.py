@@ -82,6 +82,9 @@ class Cluster:
     def check_size(self, request: bytes) -> None:
         pass
 
+    def forward(self, *_):
+        return None
+
     async def register(self) -> Session:
         return Session(5)
 

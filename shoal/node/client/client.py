@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from functools import partial
 from math import inf
 from random import Random
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from raft.sessions import Close, Register, Session, SessionFull
 from raft.sessions import encode_request as encode_session_request
@@ -139,6 +139,73 @@ class StoreClient:
             if not isinstance(answer, Gone):
                 return data_of(answer)
 
+    def forward(
+        self,
+        request: bytes,
+        on_done: Callable[[bytes], None],
+        on_retry: Callable[[Coroutine[Any, Any, bytes]], None],
+    ) -> Callable[[], None] | None:
+        """Start a write without a task, if a session and a connection to the leader are open.
+
+        Args:
+            request: The request, which has passed `check_size`.
+            on_done: Called with the response if the first attempt succeeds.
+            on_retry: Otherwise called with a coroutine that continues like `write`.
+
+        Returns:
+            A function that abandons the write, and that must also be called when a retry has
+            ended. None if nothing was sent, so `write` is needed.
+        """
+        session, server = self._session, self._leader_tracker.leader
+        connection = self._connections.find_open(server, self._servers().get(server))
+        if session is None or connection is None:
+            return None
+        try:
+            serial, entry = session.command(request)
+        except SessionFull:
+            return None
+        began = self.clock.time()
+
+        def on_response(outcome: Answer | ConnectionError) -> None:
+            if type(outcome) is Done:
+                self._release(session, serial)
+                on_done(outcome.result)
+                return
+            if isinstance(outcome, ConnectionError):
+                self._leader_tracker.lose(server, began)
+            elif isinstance(outcome, Retry):
+                self._leader_tracker.leader = outcome.leader or ""
+            on_retry(self._resume(outcome, request, (session, serial, entry), began + self.timeout))
+
+        def abandon() -> None:
+            connection.cancel(number)
+            self._release(session, serial)
+
+        number = connection.submit(RequestKind.WRITE, entry, on_response)
+        return abandon
+
+    async def _resume(
+        self,
+        outcome: Answer | ConnectionError,
+        request: bytes,
+        command: tuple[Session, int, bytes],
+        until: float,
+    ) -> bytes:
+        """Continue a forwarded write whose first attempt did not succeed."""
+        if isinstance(outcome, (ConnectionError, Retry)):
+            self.repeated += 1
+            return await self.repeat(*command, until)
+        if not isinstance(outcome, Gone):
+            return data_of(outcome)
+        if self._session is command[0]:  # the session has expired, so nothing was applied
+            self._session = None
+        return await self.write(request, timeout=until - self.clock.time())
+
+    def _release(self, session: Session, serial: int) -> None:
+        """Free a command's serial number. The next command prevents a late execution."""
+        session.answered(serial)
+        self._room.set()
+
     async def register(self, until: float | None = None) -> Session:
         """Open an additional session, for a caller that assigns serial numbers itself."""
         request = encode_session_request(Register())
@@ -169,8 +236,7 @@ class StoreClient:
                 raise OutcomeUnknown(f"{error}; the command may have been applied") from error
             raise
         finally:
-            session.answered(serial)
-            self._room.set()
+            self._release(session, serial)
         if isinstance(answer, Gone):
             if self._session is session:
                 self._session = None

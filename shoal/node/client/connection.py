@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Final
+from functools import partial
+from typing import Final, TypeAlias
 
 from memberlist import Address
 from shoal.engine.deadlines import DeadlineClock, Timer
@@ -25,6 +26,9 @@ SILENCE: Final = 0.75
 
 #: Maximum size of a response in bytes, including all its parts.
 ANSWER_MAX: Final = 1 << 30
+
+#: Receives the response to a request, or the error if the connection was lost before the response.
+OnResponse: TypeAlias = Callable[[Answer | ConnectionError], None]
 
 
 class Unsent(ConnectionError):
@@ -61,7 +65,7 @@ class ClientConnection(FramedConnection):
         self._clock = clock or DeadlineClock()
         self._loop = asyncio.get_running_loop()
         self._is_open: asyncio.Future[None] = self._loop.create_future()
-        self._pending: dict[int, asyncio.Future[Answer]] = {}
+        self._pending: dict[int, OnResponse] = {}
         self._parts: dict[int, list[bytes]] = {}
         self._count = 0
         self._heard_at = 0.0
@@ -111,21 +115,34 @@ class ClientConnection(FramedConnection):
                 raise Unsent from error
         if self.transport is None:
             raise Unsent("the server closed the connection")
-        self._count += 1
-        number = self._count
         future: asyncio.Future[Answer] = self._loop.create_future()
-        self._pending[number] = future
-        self.write_soon(encode_request(kind, number, data))
-        if self._watchdog is None:
-            self._heard_at = self._clock.time()
-            self._watchdog = self._clock.call_later(SILENCE, self._watch)
+        number = self.submit(kind, data, partial(resolve, future))
         try:
             return await future
         except asyncio.CancelledError:
-            self._parts.pop(number, None)
-            if self._pending.pop(number, None) is not None:
-                self.write_soon(encode_request(RequestKind.CANCEL, number))
+            self.cancel(number)
             raise
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the handshake is complete and the connection has not been closed."""
+        return self.transport is not None and self._is_open.done() and not self._is_over
+
+    def submit(self, kind: RequestKind, data: bytes, on_response: OnResponse) -> int:
+        """Send a request on an open connection, and return the request's number for `cancel`."""
+        self._count += 1
+        self._pending[self._count] = on_response
+        self.write_soon(encode_request(kind, self._count, data))
+        if self._watchdog is None:
+            self._heard_at = self._clock.time()
+            self._watchdog = self._clock.call_later(SILENCE, self._watch)
+        return self._count
+
+    def cancel(self, number: int) -> None:
+        """Drop a request, and notify the server if the request is still pending."""
+        self._parts.pop(number, None)
+        if self._pending.pop(number, None) is not None:
+            self.write_soon(encode_request(RequestKind.CANCEL, number))
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start the handshake (called by asyncio)."""
@@ -155,13 +172,10 @@ class ClientConnection(FramedConnection):
         if self._watchdog is not None:
             self._clock.forget(self._watchdog)
         self._on_closed()
-        for future in self._pending.values():
-            if not future.done():
-                future.set_exception(
-                    ConnectionError(f"the connection broke: {exc or 'end of stream'}")
-                )
-        self._pending.clear()
+        pending, self._pending = self._pending, {}
         self._parts.clear()
+        for on_response in pending.values():
+            on_response(ConnectionError(f"the connection broke: {exc or 'end of stream'}"))
 
     def data_received(self, data: bytes) -> None:
         """Receive bytes (asyncio calls this)."""
@@ -176,9 +190,8 @@ class ClientConnection(FramedConnection):
         number, answer = decode_reply(body)
         if (parts := self._parts.pop(number, None)) is not None and isinstance(answer, Done):
             answer = Done(b"".join([*parts, answer.result]))
-        future = self._pending.pop(number, None)
-        if future is not None:
-            resolve(future, answer)
+        if (on_response := self._pending.pop(number, None)) is not None:
+            on_response(answer)
 
     def _take_part(self, number: int, data: bytes) -> None:
         """Buffer one part of a large response, if its request is still pending."""
@@ -203,10 +216,14 @@ class ClientConnection(FramedConnection):
         self._watchdog = self._clock.call_later(SILENCE, self._watch)
 
 
-def resolve(future: asyncio.Future[Answer], answer: Answer) -> None:
-    """Set the response, unless the request was cancelled."""
-    if not future.done():
-        future.set_result(answer)
+def resolve(future: asyncio.Future[Answer], outcome: Answer | ConnectionError) -> None:
+    """Set the response or the error, unless the request was cancelled."""
+    if future.done():
+        return
+    if isinstance(outcome, ConnectionError):
+        future.set_exception(outcome)
+    else:
+        future.set_result(outcome)
 
 
 class ConnectionPool:
@@ -260,6 +277,13 @@ class ConnectionPool:
                 self._closed(server, channel)
                 raise
         return await channel.request(kind, data)
+
+    def find_open(self, server: str, known: ServerInfo | None) -> ClientConnection | None:
+        """Return the open connection to a server's current address, or None."""
+        channel = self._channels.get(server)
+        if channel is None or known is None or channel.address != known.address:
+            return None
+        return channel if channel.is_open else None
 
     def close(self) -> None:
         """Close all connections."""

@@ -1,7 +1,7 @@
 """A fast path to the local server that needs no task or timer per request.
 
-Most clients are connected to the leader, which can respond without forwarding. Requests that need
-another server or a retry are passed to `StoreClient`.
+The leader executes a write itself, and a follower forwards the write on its open connection to the
+leader. Requests that need a new connection, a new session or a retry run as tasks of `StoreClient`.
 """
 
 from __future__ import annotations
@@ -79,7 +79,9 @@ class LocalClient:
         applied.
         """
         self._client.check_size(request)
-        command = None if self._is_over or not self._leads else self._command(request)
+        if not self._is_over and not self._leads:
+            return self._forward(request, decode)
+        command = None if self._is_over else self._command(request)
         if command is None:
             return self._loop.create_task(_read(self._client.write(request), decode))
         session, serial, entry = command
@@ -96,6 +98,21 @@ class LocalClient:
                 self._continue(pending, again)
 
         self._server.submit(RequestKind.WRITE, entry, answered)
+        return pending
+
+    def _forward(self, request: bytes, decode: Decode[T]) -> Pending[T]:
+        """Send a write to the leader."""
+
+        def on_retry(work: Coroutine[Any, Any, bytes]) -> None:
+            assert abandon is not None
+            # A task that is cancelled before its first step runs no cleanup.
+            self._continue(pending, work).add_done_callback(lambda _: abandon())
+
+        abandon = self._client.forward(request, lambda result: pending.settle(result), on_retry)  # noqa: PLW0108 - `pending` is bound later
+        if abandon is None:
+            return self._loop.create_task(_read(self._client.write(request), decode))
+        pending: PendingRequest[T] = self._begin(decode, OutcomeUnknown)
+        pending.on_cancel = abandon
         return pending
 
     def read(
@@ -151,7 +168,7 @@ class LocalClient:
         """Fail the requests whose deadline has passed."""
         line, now, self._timer = self._pending, self._clock.time(), None
         while line and (line[0].until <= now or line[0].done()):
-            line.popleft().fail("our server did not answer")
+            line.popleft().fail("the server did not answer before the timeout")
         if line:
             self._timer = self._clock.call_later(line[0].until - now, self._expire)
 
@@ -177,7 +194,7 @@ class LocalClient:
         finally:
             self._opening = None
 
-    # --- what our server did not do
+    # --- retries
 
     async def _retry_write(
         self, answer: Answer, request: bytes, command: tuple[Session, int, bytes], until: float
@@ -192,10 +209,14 @@ class LocalClient:
             return await self._client.write(request, timeout=until - self._clock.time())
         return data_of(answer)
 
-    def _continue(self, pending: PendingRequest[T], work: Coroutine[Any, Any, bytes]) -> None:
+    def _continue(
+        self, pending: PendingRequest[T], work: Coroutine[Any, Any, bytes]
+    ) -> asyncio.Task[None]:
         """Complete a request from a coroutine, which is cancelled with the request."""
         task = self._loop.create_task(_settle(pending, work))
+        task.add_done_callback(lambda _: work.close())  # in case the task never started
         pending.on_cancel = task.cancel
+        return task
 
 
 def _not_read(why: str) -> ShoalError:

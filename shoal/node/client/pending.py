@@ -41,7 +41,7 @@ class PendingRequest(Generic[T]):
 
     Attributes:
         until: The deadline.
-        on_cancel: Called if the request is cancelled.
+        on_cancel: Called if the request is cancelled, or fails without a response.
     """
 
     __slots__ = (
@@ -78,14 +78,18 @@ class PendingRequest(Generic[T]):
                 self.end(result, None)
 
     def fail(self, why: str) -> None:
-        """Fail the request without a response."""
+        """Fail the request without a response, and stop the work for the request."""
+        on_cancel = self.on_cancel
         self.settle(self._error(why))
+        if on_cancel is not None:
+            on_cancel()
 
     def end(self, result: T | None, failure: BaseException | None) -> None:
         """Set the result or the exception, unless the request is already done."""
         if self._is_done:
             return
         self._is_done, self._result, self._failure = True, result, failure
+        self.on_cancel = None  # avoids a reference cycle
         if self._callback is not None:
             try:
                 self._callback(self)
@@ -112,9 +116,10 @@ class PendingRequest(Generic[T]):
         """Cancel the request; return whether it was still pending."""
         if self._is_done:
             return False
+        on_cancel = self.on_cancel
         self.end(None, asyncio.CancelledError())
-        if self.on_cancel is not None:
-            self.on_cancel()
+        if on_cancel is not None:
+            on_cancel()
         return True
 
     def exception(self) -> BaseException | None:

@@ -91,6 +91,11 @@ class LogWriter:
         self._is_writing = False
         self._pending: list[Persist] = []
 
+    @property
+    def has_pending(self) -> bool:
+        """Whether log writes are queued for the next `flush`."""
+        return bool(self._pending)
+
     def append(self, persist: Persist) -> None:
         """Queue a log write for the next `flush`."""
         self._pending.append(persist)

@@ -268,6 +268,17 @@ class StoreServer:
         if self.is_over:
             self._write_answers()
             return
+        self._send_outputs()
+        if (seq := self._log_writer.flush()) is not None:
+            # The write is already durable, so its acknowledgement need not wait for the loop.
+            self._store.persisted(seq, self._loop.time())
+            self._send_outputs()
+            if self._log_writer.has_pending:
+                self.schedule_flush()
+        self._wake_by(self._store.next_timeout())
+
+    def _send_outputs(self) -> None:
+        """Fetch all outputs, send the responses and messages, and queue the disk writes."""
         self._is_scheduled = True  # outputs that come meanwhile are handled below
         try:
             store = self._store
@@ -281,14 +292,12 @@ class StoreServer:
                 self.objects.flush()
         finally:
             self._is_scheduled = False
-        self._write_answers()
-        for to, frames in self._outgoing.items():
-            self._peers.send(to, frames)
-        self._outgoing.clear()
-        if (seq := self._log_writer.flush()) is not None:
-            store.persisted(seq, self._loop.time())
-            self.schedule_flush()
-        self._wake_by(store.next_timeout())
+        if self._answered:
+            self._write_answers()
+        if self._outgoing:
+            for to, frames in self._outgoing.items():
+                self._peers.send(to, frames)
+            self._outgoing.clear()
 
     def _write_answers(self) -> None:
         answered, self._answered = self._answered, []
@@ -297,30 +306,25 @@ class StoreServer:
 
     def take(self, output: object) -> None:
         """Handle one output, or queue it for the next flush."""
-        match output:
-            case SendMessage():
-                data = frame(encode(output.message))
-                self.timings.sent[output.to] += len(data)
-                self._outgoing.setdefault(output.to, []).append(data)
-            case Persist():
-                self._log_writer.append(output)
-            case Answered(request, answer):
-                if request == self.timings.request:
-                    self.timings.answered(answer, self._loop.time())
-                self._waiting.pop(request)(answer)
-                return
-            case SaveBootstrapState():
-                self._log_writer.save(output)
-                return
-            case EntriesCommitted():
-                return  # the store has applied them
-            case _:
-                if isinstance(output, LeaderChanged):
-                    self.timings.leader_changed(output, self._loop.time())
-                if text := narrate(output):
-                    self._logger.info("%s: %s", self._machine.name, text)
-                return
-        self.schedule_flush()
+        if type(output) is Answered:  # faster than `match`, whose class patterns are slow
+            if output.request == self.timings.request:
+                self.timings.answered(output.answer, self._loop.time())
+            self._waiting.pop(output.request)(output.answer)
+        elif type(output) is SendMessage:
+            data, to = frame(encode(output.message)), output.message.to
+            self.timings.sent[to] += len(data)
+            self._outgoing.setdefault(to, []).append(data)
+            self.schedule_flush()
+        elif type(output) is Persist:
+            self._log_writer.append(output)
+            self.schedule_flush()
+        elif type(output) is SaveBootstrapState:
+            self._log_writer.save(output)
+        elif type(output) is not EntriesCommitted:  # the store has applied the entries
+            if isinstance(output, LeaderChanged):
+                self.timings.leader_changed(output, self._loop.time())
+            if text := narrate(output):
+                self._logger.info("%s: %s", self._machine.name, text)
 
     def _written(self, seq: int) -> None:
         self._store.persisted(seq, self._loop.time())
