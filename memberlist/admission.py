@@ -32,7 +32,7 @@ class Admission:
             accept: The application's filter; False rejects a member.
         """
         self._members_max = config.members_max
-        self._table = table
+        self._by_name = not table.own.ip  # A member never changes its kind of transport.
         self._fits_probe = fits_probe
         self._accept = accept
         networks = config.allowed_networks
@@ -40,13 +40,13 @@ class Admission:
             None if networks is None else tuple(ipaddress.ip_network(text) for text in networks)
         )
 
-    def refusal(self, node: Node, known: Node | None, others: int = 0) -> str | None:
+    def refusal(self, node: Node, known: Node | None, members: int) -> str | None:
         """Return why a record is rejected, or None.
 
         Args:
             node: The new record.
             known: The record that it would replace, if there is one.
-            others: Members that were admitted and are not in the table yet.
+            members: The number of members, including admitted ones that are not in the table yet.
         """
         versions = node.versions
         if len(versions) >= 3 and not 0 < versions[0] <= versions[1]:
@@ -58,14 +58,14 @@ class Admission:
         ):
             return reason
         if known is None:
-            if len(self._table) + others >= self._members_max:
+            if members >= self._members_max:
                 return "table-full"
             if not self._fits_probe(node.name):
                 return "name-too-large"
         return None if self._accept(node) else "not-accepted"
 
     def _refusal_of_address(self, node: Node) -> str | None:
-        if not self._table.own.ip:  # Members are addressed by name.
+        if self._by_name:
             return "bad-address" if node.ip or not is_valid_name(node.name) else None
         if not 0 < node.address[1] < 65536:
             return "bad-address"

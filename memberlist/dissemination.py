@@ -49,8 +49,9 @@ class Dissemination:
         """
         self._core = core
         self._table = table
-        self._seal = packets.seal
-        self._datagram = transport.datagram
+        self._packets = packets
+        self._unsealed_below = packets.unsealed_below
+        self._transport = transport
         # Bytes of a packet that are free for messages, all headers counted.
         self.room = core.config.datagram_size - packets.overhead
         # Largest message that fits a compound.
@@ -83,15 +84,20 @@ class Dissemination:
             parts = self._collect(self.message_size_max - len(message), COMPOUND_PARTS_MAX - 1)
             if parts:
                 message = encode_compound([message, *parts])
-        self.send_plain(to, message)
+        if len(message) >= self._unsealed_below:
+            message = self._packets.seal(message, False)
+        stats = self._core.stats
+        stats.packets_sent += 1
+        stats.bytes_sent += len(message)
+        self._transport.datagram(to, message)
 
     def send_plain(self, to: Address, message: bytes, node: Node | None = None) -> None:
         """Send one message as it is; with a CRC if it goes to a `node` that checks one."""
-        data = self._seal(message, node is not None and supports_crc(node.versions))
+        data = self._packets.seal(message, node is not None and supports_crc(node.versions))
         stats = self._core.stats
         stats.packets_sent += 1
         stats.bytes_sent += len(data)
-        self._datagram(to, data)
+        self._transport.datagram(to, data)
 
     # --- broadcasts --------------------------------------------------------------------------
 

@@ -158,8 +158,7 @@ class Memberlist:
         self._messages = Messages(self._core) if by_name else None
         self._transport = self._messages or Sockets(self._core)
         self._check_peer: Callable[[Any], Address] = check_peer if by_name else check_seed
-        packets = _packet_codec(config, keyring, entropy)
-        self._open = packets.open
+        self._packets = packets = _packet_codec(config, keyring, entropy)
         self._news = Dissemination(self._core, self._table, packets, self._transport)
         self._check_meta(meta)
         stream.seed(f"{rng.getrandbits(64):x} {name}")
@@ -317,10 +316,10 @@ class Memberlist:
 
     def handle_timeout(self, now: float) -> None:
         """Fire the timers due at `now`, each once however late; an early call does nothing."""
-        self._advance(now)
+        core = self._core
+        core.advance(now)
         if self._over:
             return
-        core = self._core
         if not core.timers.fire(core.now) or not core.leaving or self._over:
             return
         if self._news.farewell_told or not self._table.has_company:
@@ -346,7 +345,7 @@ class Memberlist:
             check_source(source)
         core = self._core
         if type(now) is not float or not now <= core.now:
-            self._advance(now)
+            core.advance(now)
         if not self._over:
             self._receive_packet(data, source)
 
@@ -366,10 +365,11 @@ class Memberlist:
 
     def _receive_packet(self, data: bytes, source: Address) -> None:
         core = self._core
-        core.stats.packets_received += 1
-        core.stats.bytes_received += len(data)
+        stats = core.stats
+        stats.packets_received += 1
+        stats.bytes_received += len(data)
         try:
-            message = self._open(data)
+            message = self._packets.open(data)
             handler = self._handlers.get(message[0])
             if handler is None:
                 core.reject(source, "unknown-type", str(message[0]))

@@ -9,7 +9,7 @@ Source: SWIM section 4.3 (round robin over a shuffled list); memberlist `state.g
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from operator import attrgetter
@@ -69,7 +69,7 @@ class MemberTable:
         # When each member that is not alive came to its state.
         self._since: dict[str, float] = {}
         # The number of members for each set of versions, with alive members counted separately.
-        self._kinds = roster.kinds.copy()
+        self._kinds = defaultdict(int, roster.kinds)  # A `Counter` is slower to update.
         self.store(own, 0.0)
 
     def __len__(self) -> int:
@@ -189,7 +189,7 @@ class MemberTable:
             if index >= size:
                 index = self._cursor = 0
             name = rotation.exchange(index, index + int(self._rng.random() * (size - index)))
-            node = self.get(name)
+            node = self._records[name]
             if node is not None:
                 self._cursor = index + 1
                 if (node.state is ALIVE or node.state is SUSPECT) and name != self.own_name:

@@ -160,7 +160,7 @@ class Membership:
         if known is None:
             self._welcome_newcomers([node])
             return
-        if reason := self._refusal(node, known):
+        if reason := self._refusal(node, known, len(self._table)):
             self._refuse(node, reason)
             return
         since = self._table.since(node.name)
@@ -177,12 +177,13 @@ class Membership:
     def _welcome_newcomers(self, nodes: Iterable[Node]) -> None:
         """Add unknown members as alive, unless a local rule rejects them."""
         accepted: list[Node] = []
-        emit = self._core.outputs.append
+        emit, refusal, members = self._core.outputs.append, self._refusal, len(self._table)
         for node in nodes:
-            if reason := self._refusal(node, None, len(accepted)):
+            if reason := refusal(node, None, members):
                 self._refuse(node, reason)
             else:
                 accepted.append(node)
+                members += 1
                 emit(MemberJoined(node))
         if accepted:  # No timer can run for them, so `_store` would have nothing to cancel.
             self._table.add(accepted)

@@ -26,6 +26,7 @@ INCARNATION_MAX = 2**32 - 1
 NAME_SIZE_MAX = 512
 
 _MAPPED_PREFIX = bytes(10) + b"\xff\xff"
+_OCTETS = tuple(map(str, range(256)))
 
 
 class NodeState(IntEnum):
@@ -186,9 +187,13 @@ def unpack_ip(packed: bytes) -> str:
         raise DecodeError("bad-address", f"an IP of {len(packed)} bytes")
     if packed.startswith(_MAPPED_PREFIX) and len(packed) == 16:
         packed = packed[12:]
-    if len(packed) == 4:  # a tenth of the time that `ipaddress` takes
-        return ".".join(map(str, packed))
-    return str(ipaddress.IPv6Address(packed))
+    return unpack_ipv4(packed) if len(packed) == 4 else str(ipaddress.IPv6Address(packed))
+
+
+def unpack_ipv4(packed: bytes) -> str:
+    """Return the dotted form of 4 bytes; this is several times faster than `ipaddress`."""
+    a, b, c, d = packed
+    return f"{_OCTETS[a]}.{_OCTETS[b]}.{_OCTETS[c]}.{_OCTETS[d]}"
 
 
 def canonical(address: Address) -> Address:

@@ -60,24 +60,24 @@ class Sockets:
     """Emits the effects for a driver that has UDP and TCP."""
 
     def __init__(self, core: Core) -> None:
-        self._emit = core.outputs.append
+        self._outputs = core.outputs
 
     def datagram(self, to: Address, data: bytes) -> None:
         """Send a packet."""
-        self._emit(SendDatagram(to, data))
+        self._outputs.append(SendDatagram(to, data))
 
     def open(self, stream: int, to: Address, timeout: float) -> bool:
         """Open a stream; return False, as the driver reports later that it is connected."""
-        self._emit(OpenStream(stream, to, timeout))
+        self._outputs.append(OpenStream(stream, to, timeout))
         return False
 
     def send(self, stream: int, data: bytes, *, eof: bool) -> None:
         """Write to a stream."""
-        self._emit(SendStream(stream, data, eof))
+        self._outputs.append(SendStream(stream, data, eof))
 
     def close(self, stream: int) -> None:
         """Close a stream."""
-        self._emit(CloseStream(stream))
+        self._outputs.append(CloseStream(stream))
 
 
 @define(eq=False)

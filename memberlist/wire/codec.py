@@ -36,6 +36,7 @@ from memberlist.node import (
     pack_host,
     pack_ip,
     unpack_ip,
+    unpack_ipv4,
 )
 from memberlist.wire.dialect import (
     NIL,
@@ -79,7 +80,6 @@ _COMPRESSED_PREFIX: Final = b"\x82\xa4Algo\x00\xa3Buf"
 _ACK_PREFIX: Final = b"\x02\x82\xa7Payload"
 _EMPTY_ACK_PREFIX: Final = b"\x02\x82\xa7Payload\xc0\xa5SeqNo"
 _USUAL_ACK_PREFIX: Final = _EMPTY_ACK_PREFIX + b"\xce"
-_USUAL_ACK_SIZE: Final = len(_USUAL_ACK_PREFIX) + 4
 _U32_AT: Final = Struct(">I").unpack_from
 _PACK_U32: Final = Struct(">BI").pack
 _NACK_PREFIX: Final = b"\x0b\x81\xa5SeqNo"
@@ -398,7 +398,7 @@ def _usual_state(rest: bytes) -> Node | None:
         return known
     name = rest[name_at:name_end].decode("utf-8", "surrogateescape")
     ip = rest[1:5]
-    address = (unpack_ip(ip), port)
+    address = (unpack_ipv4(ip), port)
     node = Node(name, address, rest[meta_at:meta_end], versions, incarnation, state, ip)
     node.wire = wire
     if state is ALIVE:
@@ -491,29 +491,24 @@ def read_ping(data: bytes) -> PingFields:
         DecodeError: `malformed`, `too-large`, `bad-field` or `bad-address`.
     """
     # Type, map header, "Node" and its fixraw are 7 + 1 bytes; "SeqNo" is 6 more.
-    at = data[7] - 0xA0 + 14 if len(data) > 7 else 0
-    name = _ping_heads.recent.get(data[:at])
-    if name is not None:
-        sequence, end = _uint_at(data, at)
-        tail = _ping_tails.recent.get(data[end:])
-        if tail is not None:
-            return sequence, name, tail[0], tail[1]
+    try:
+        at = data[7] - 0xA0 + 14
+        name = _ping_heads.recent[data[:at]]
+        size, unpack = _UINT_FORMS[data[at]]
+        source, source_name = _ping_tails.recent[data[at + size :]]
+    except LookupError:
+        pass
+    else:  # A cached tail is never empty, so the number before it is complete.
+        return unpack(data, at)[0], name, source, source_name
     return _read_ping(data)
 
 
-def _uint_at(data: bytes, at: int) -> tuple[int, int]:
-    """Return the unsigned integer at an offset and where it ends; the end is 0 if there is none."""
-    first = data[at] if at < len(data) else 0xFF
-    if first < 0x80:
-        return first, at + 1
-    size = _UINT_SIZES.get(first, 0)
-    end = at + 1 + size
-    if not size or end > len(data):
-        return 0, 0
-    return int.from_bytes(data[at + 1 : end], "big"), end
-
-
-_UINT_SIZES: Final = {0xCC: 1, 0xCD: 2, 0xCE: 4}
+#: The size and the decoder of an unsigned integer of up to 32 bits, by its first byte.
+_UINT_FORMS: Final = dict.fromkeys(range(0x80), (1, Struct(">B").unpack_from)) | {
+    0xCC: (2, Struct(">xB").unpack_from),
+    0xCD: (3, Struct(">xH").unpack_from),
+    0xCE: (5, Struct(">xI").unpack_from),
+}
 
 
 def _read_ping(data: bytes) -> PingFields:
@@ -601,8 +596,8 @@ def read_ack(data: bytes) -> tuple[int, bytes]:
         DecodeError: `malformed`, `too-large` or `bad-field`.
     """
     # The usual acks have their fields in order, and a number as large as most of ours.
-    if len(data) == _USUAL_ACK_SIZE and data.startswith(_USUAL_ACK_PREFIX):
-        return _U32_AT(data, _USUAL_ACK_SIZE - 4)[0], b""
+    if data[:-4] == _USUAL_ACK_PREFIX:
+        return _U32_AT(data, -4)[0], b""
     if data.startswith(_ACK_PREFIX):
         begin, end = _raw_at(data, len(_ACK_PREFIX))
         if begin and data[end:-4] == b"\xa5SeqNo\xce":

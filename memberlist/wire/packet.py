@@ -33,6 +33,7 @@ COMPOUND_PART_OVERHEAD: Final = 2
 #: memberlist 0.2.2 computes the table of 128 and more parts with 8 bits and reads rubbish.
 COMPOUND_PARTS_MAX: Final = 127
 
+_DATAGRAM_SIZE_MAX: Final = 65535
 _COMPOUND: Final = MessageType.COMPOUND.value
 _COMPRESS: Final = MessageType.COMPRESS.value
 _LAYERS: Final = frozenset((_COMPOUND, _COMPRESS))
@@ -62,6 +63,8 @@ class PacketCodec:
     Attributes:
         overhead: The maximum number of bytes that `seal` adds: label, CRC, and encryption if there
             is a keyring, because an empty one may get keys at any time.
+        unsealed_below: `seal` returns a shorter message unchanged unless a CRC is requested, so the
+            caller can skip the call. It is 0 if there is a label or a keyring.
     """
 
     __slots__ = (
@@ -78,6 +81,7 @@ class PacketCodec:
         "_verify_incoming",
         "_verify_outgoing",
         "overhead",
+        "unsealed_below",
     )
 
     def __init__(
@@ -128,6 +132,9 @@ class PacketCodec:
         self._limits = limits
         encryption = 0 if keyring is None else ENCRYPTION_OVERHEAD[encryption_version]
         self.overhead = len(self._header) + encryption + CRC_SIZE
+        self.unsealed_below = compression_size_min if compression else _DATAGRAM_SIZE_MAX
+        if label or keyring is not None:
+            self.unsealed_below = 0
 
     def open(self, data: bytes) -> bytes:
         """Return the message inside a datagram, without label, encryption and CRC.
@@ -172,8 +179,6 @@ class PacketCodec:
             message: With its type byte.
             crc: Whether the receiver is known to understand a checksum.
         """
-        if not (crc or self._header or self._ring or self._compression):
-            return message
         if self._compression and len(message) >= self._compression_size_min:
             compressed = encode_compressed(message)
             if len(compressed) < len(message):

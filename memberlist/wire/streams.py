@@ -355,9 +355,12 @@ class StreamDecoder:
             if node is not None:
                 append(node)
                 continue
+            piece = pieces[place]
+            if len(piece) > _PIECE_SIZE_MAX:
+                self._bulk = False
+                return place
             try:
-                _check("an entry", len(pieces[place]), _PIECE_SIZE_MAX)
-                append(decode_ordered_node_state(pieces[place]))
+                append(decode_ordered_node_state(piece))
             except DecodeError as error:
                 if error.reason in ("malformed", "too-large"):
                     self._bulk = False

@@ -1,11 +1,12 @@
-"""What one packet, one tick and one push/pull cost, beside the Go library.
+"""CPU time of one packet, one tick and one push/pull, compared with the Go library.
 
-Run `python -m tests.benchmarks.bench_memberlist`. CPU time of this process per operation, the
-median and the least of several runs; 1,000 members unless said otherwise, no compression.
+Run `python -m tests.benchmarks.bench_memberlist`. It prints this process's CPU time per operation:
+the median and the minimum of several runs. Clusters have 1,000 members unless a row says otherwise,
+and compression is off.
 
-Where Debian's `golang-go` and `golang-github-hashicorp-memberlist-dev` are installed, the Go
-library does the same jobs before and after, and its least is printed. Figures in brackets were
-measured apart, on another day (hashicorp/memberlist 0.6.0, Go 1.27, two cores, mock transport).
+If `go` is on the `PATH` and Debian's `golang-github-hashicorp-memberlist-dev` is installed, the Go
+library runs the jobs that it shares with this benchmark. The two sides alternate `--rounds` times,
+and the last column compares their minimums.
 """
 
 from __future__ import annotations
@@ -14,12 +15,14 @@ import argparse
 import gc
 import statistics
 import time
+from collections import defaultdict
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
 
 from memberlist import Config, Keyring, Memberlist, Node, Output, SendDatagram, SendStream
+from memberlist.node import unpack_ip
 from memberlist.wire import codec
 from memberlist.wire.codec import encode_ack, encode_alive, encode_ping, intern
 from memberlist.wire.packet import PacketCodec, PacketLimits, encode_compound
@@ -241,6 +244,7 @@ def forget() -> None:
     for memo in (codec.known_node_states, codec._gossip):
         memo.recent.clear()
         memo._older.clear()
+    unpack_ip.cache_clear()
 
 
 def push_pull(members: int, *, known: bool, heard: bool = True) -> Run:
@@ -267,36 +271,31 @@ def push_pull(members: int, *, known: bool, heard: bool = True) -> Run:
     return run
 
 
-def measure(run: Run, count: int, repeats: int) -> tuple[float, float]:
-    """Return the median and the least CPU microseconds per operation."""
+def measure(run: Run, count: int, repeats: int) -> list[float]:
+    """Return the CPU microseconds per operation of each repeat."""
     run(count)
     gc.collect()
     gc.freeze()
-    figures = [run(count) / count * 1e6 for _ in range(repeats)]
-    return statistics.median(figures), min(figures)
+    return [run(count) / count * 1e6 for _ in range(repeats)]
 
 
-#: Operation, how to make it, operations a run, and what Go needed on another day, in us.
-ROWS: list[tuple[str, Callable[[], Run], int, float]] = [
-    ("ping in, ack out", ping, 20_000, 4.8),
-    ("alive, already known", alive_known, 20_000, 3.4),
-    ("alive, newer: update and queue", alive_newer, 10_240, 7.6),
-    ("compound of 10 known alives", compound, 5_000, 28),
-    ("probe tick: pick, ping, ack handled", probe, 5_000, 6.9),
-    ("gossip of 100 queued, per packet", lambda: gossip(100), 200, 8.5),
-    ("gossip of 10,000 queued, per packet", lambda: gossip(9_999), 200, 8.5),
-    ("ping in, ack out, AES-GCM", ping_encrypted, 20_000, 6.8),
-    ("push/pull of 5,000 known", lambda: push_pull(5000, known=True), 5, 10.5e3),
-    ("push/pull of 5,000 into empty", lambda: push_pull(5000, known=False), 5, 38e3),
-    (
-        "the same, of a cluster never heard of",
-        lambda: push_pull(5000, known=False, heard=False),
-        5,
-        38e3,
-    ),
+UNKNOWN_CLUSTER = "push/pull of 5,000, unknown cluster"
+#: The operation, the factory of its run, and the number of operations in one run.
+ROWS: list[tuple[str, Callable[[], Run], int]] = [
+    ("ping in, ack out", ping, 20_000),
+    ("alive, already known", alive_known, 20_000),
+    ("alive, newer: update and queue", alive_newer, 10_240),
+    ("compound of 10 known alives", compound, 5_000),
+    ("probe tick: pick, ping, ack handled", probe, 5_000),
+    ("gossip of 100 queued, per packet", lambda: gossip(100), 200),
+    ("gossip of 10,000 queued, per packet", lambda: gossip(9_999), 200),
+    ("ping in, ack out, AES-GCM", ping_encrypted, 20_000),
+    ("push/pull of 5,000 known", lambda: push_pull(5000, known=True), 5),
+    ("push/pull of 5,000 into empty", lambda: push_pull(5000, known=False), 5),
+    (UNKNOWN_CLUSTER, lambda: push_pull(5000, known=False, heard=False), 5),
 ]
-#: The Go library has no memory of decoded bytes: one figure of its stands beside both rows.
-SAME_IN_GO = {"the same, of a cluster never heard of": "push/pull of 5,000 into empty"}
+#: The Go library has no cache of decoded records, so one of its results applies to both rows.
+SAME_IN_GO = {UNKNOWN_CLUSTER: "push/pull of 5,000 into empty"}
 
 #: Whose cost must not grow with the table: 1,000 against 10,000 members.
 GROWTH: list[tuple[str, Callable[[int], Run]]] = [
@@ -310,19 +309,30 @@ GROWTH: list[tuple[str, Callable[[int], Run]]] = [
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--repeats", type=int, default=7)
+    parser.add_argument("--repeats", type=int, default=7, help="runs of each job in one round")
+    parser.add_argument("--rounds", type=int, default=2, help="alternations with the Go library")
+    parser.add_argument("--compared", action="store_true", help="only the jobs that Go runs too")
     arguments = parser.parse_args()
+    if arguments.compared and not memberlist_peer.available():
+        parser.error("--compared needs go and Debian's golang-github-hashicorp-memberlist-dev")
+    ours: dict[str, list[float]] = defaultdict(list)
+    theirs: list[dict[str, float]] = []
     with TemporaryDirectory() as folder:
         peer = memberlist_peer.build(Path(folder)) if memberlist_peer.available() else dict
-        before = peer()
-        ours = [measure(make(), count, arguments.repeats) for _, make, count, _ in ROWS]
-        after = peer()
-    print(f"{'CPU us per operation':38}{'median':>10}{'least':>10}{'Go':>12}{'least / Go':>12}")
-    for (name, _, _, apart), (median, least) in zip(ROWS, ours, strict=True):
-        same = SAME_IN_GO.get(name, name)
-        go = min(before[same], after[same]) if same in before else apart
-        shown = f"{go:.1f}" if same in before else f"({go:.1f})"
-        print(f"{name:38}{median:10.2f}{least:10.2f}{shown:>12}{least / go:12.2f}")
+        for _ in range(arguments.rounds):
+            theirs.append(peer())
+            for name, make, count in ROWS:
+                if not arguments.compared or SAME_IN_GO.get(name, name) in theirs[0]:
+                    ours[name] += measure(make(), count, arguments.repeats)
+    print(f"{'CPU us per operation':38}{'median':>10}{'minimum':>10}{'Go':>12}{'ratio':>8}")
+    for name, times in ours.items():
+        row = f"{name:38}{statistics.median(times):10.2f}{min(times):10.2f}"
+        if (same := SAME_IN_GO.get(name, name)) in theirs[0]:
+            go = min(results[same] for results in theirs)
+            row += f"{go:12.2f}{min(times) / go:8.2f}"
+        print(row)
+    if arguments.compared:
+        return
     print(f"\n{'growth with the table':38}{'1,000':>9}{'10,000':>9}{'ratio':>9}")
     for name, growing in GROWTH:
         runs = [growing(1000), growing(10_000)]

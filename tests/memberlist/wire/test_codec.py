@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from memberlist.errors import DecodeError
 from memberlist.node import ALIVE, DEAD, LEFT, NAME_SIZE_MAX, SUSPECT, Address, Node
 from memberlist.wire.codec import (
+    _read_ping,
     decode_ack,
     decode_compressed,
     decode_error,
@@ -26,6 +27,7 @@ from memberlist.wire.codec import (
     encode_ping,
     encode_suspect,
     intern,
+    read_ping,
 )
 from memberlist.wire.dialect import MESSAGE_SIZE_MAX, encode_raw, encode_uint
 from memberlist.wire.lzw import compress
@@ -563,3 +565,22 @@ def test_a_forwarded_message_reuses_the_received_bytes_if_they_are_canonical() -
 
     assert isinstance(node, Node)
     assert encode_alive(node) is received
+
+
+CACHED_PINGS = [
+    encode_ping(sequence, "cached", ("10.0.0.1", 7946), "go7")
+    for sequence in (0, 127, 128, 256, 65536, 2**32 - 1)
+]
+
+
+@given(mangled(CACHED_PINGS))
+def test_a_ping_read_from_the_caches_equals_the_fully_decoded_ping(data):
+    def outcome(read):
+        try:
+            return read(data)
+        except DecodeError as error:
+            return error.reason
+
+    decode_ping(CACHED_PINGS[0])
+
+    assert outcome(read_ping) == outcome(_read_ping)

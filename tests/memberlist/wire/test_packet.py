@@ -405,3 +405,23 @@ def test_any_datagram_gives_few_and_small_messages_or_a_decode_error(
     assert len(parts) <= 20
     assert all(parts)
     assert sum(map(len, parts)) <= len(data) + 10_000
+
+
+@given(
+    st.binary(max_size=80),
+    st.sampled_from([b"", b"dc1"]),
+    st.sampled_from([None, [], [KEY]]),
+    st.booleans(),
+    st.integers(0, 80),
+)
+def test_skipping_seal_for_a_short_message_changes_nothing(data, label, keys, compression, size):
+    keyring = None if keys is None else Keyring(keys)
+    packets = codec(
+        label=label, keyring=keyring, compression=compression, compression_size_min=size
+    )
+    if keys == []:
+        keyring.add(KEY)
+
+    for message in (data, bytes(80)):
+        if len(message) < packets.unsealed_below:
+            assert packets.seal(message, crc=False) == message
