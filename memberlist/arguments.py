@@ -58,7 +58,7 @@ def check_seed(seed: Address) -> Address:
     match seed:
         case [str(host), int(port)] if host and 0 < port < 65536:
             return host, port
-    raise ValueError(f"not an address (host, port), as `parse_address` reads from text: {seed!r}")
+    raise ValueError(f"not an address (host, port): {seed!r}; use `parse_address` for a string")
 
 
 def check_peer(peer: str | Address) -> Address:
@@ -104,8 +104,8 @@ def check_random(rng: Random) -> None:
     """Reject a value that is not a `random.Random`."""
     if not isinstance(rng, Random):
         raise TypeError(
-            f"rng must be a random.Random, not {type(rng).__name__}: Random() where a service "
-            "runs, Random(seed) in a test that must be repeatable"
+            f"rng must be a random.Random, not {type(rng).__name__}: pass Random() in "
+            "production, or Random(seed) in a test that must be repeatable"
         )
 
 
@@ -128,13 +128,13 @@ def check_address(address: Address) -> Address:
         packed = pack_ip(host)
     except ValueError:
         raise ValueError(
-            f"address must have an IP, not {host!r}: it is sent to others as it is, so resolve the "
-            "name first and pass the IP at which they reach this member"
+            f"address must have an IP, not {host!r}: it is advertised unchanged, so resolve the "
+            "name first and pass the IP at which peers reach this member"
         ) from None
     if not any(packed):
         raise ValueError(
-            f"address is {host}, at which others can't reach this member: pass the IP that they "
-            "should use, whatever the sockets are bound to"
+            f"address is {host}, at which others can't reach this member: pass the IP that peers "
+            "should use, which may differ from the bind address"
         )
     return unpack_ip(packed), port
 

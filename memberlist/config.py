@@ -200,8 +200,8 @@ class Config:
         if 2 * self.probe_timeout > self.probe_interval and not self.slow_helpers:
             raise ValueError(
                 f"probe_timeout {self.probe_timeout} is more than half of probe_interval "
-                f"{self.probe_interval}: helpers' answers would come after the probe is over, so "
-                "members would be suspected that helpers can reach; lower it, or accept that with "
+                f"{self.probe_interval}: indirect acks would arrive after the probe has ended, so "
+                "reachable members would be suspected; lower probe_timeout, or accept that with "
                 "slow_helpers=True"
             )
         if self.probe_timeout >= self.probe_interval:

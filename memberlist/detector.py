@@ -425,7 +425,7 @@ class FailureDetector:
         """Ping a member on behalf of another member."""
         core = self._core
         if len(request.node) > NAME_SIZE_MAX or not self._news.fits_probe(request.node):
-            core.reject(source, "name-too-large", "a ping with it would not fit a packet")
+            core.reject(source, "name-too-large", "a ping with the target's name exceeds a packet")
             return
         if len(self._waiting) >= core.config.pending_pings_max:
             core.reject(source, "too-many-pings", request.node)

@@ -74,7 +74,9 @@ class Inbox:
         parts, lost = self._split(message)
         core = self._core
         if lost:
-            core.reject(source, "truncated", f"{lost} parts of a compound are cut off")
+            core.reject(
+                source, "truncated", f"{lost} parts of a compound message are empty or truncated"
+            )
         handlers = self._part_handlers
         self._asked = 0
         for part in parts:
@@ -100,7 +102,9 @@ class Inbox:
         """Serve a ping of either kind in a compound, where honest peers put one at most."""
         self._asked += 1
         if self._asked > ASKED_MAX:
-            self._core.reject(source, "too-many-pings", f"more than {ASKED_MAX} in one packet")
+            self._core.reject(
+                source, "too-many-pings", f"more than {ASKED_MAX} pings in one packet"
+            )
         else:
             self.handlers[message[0]](message, source)
 

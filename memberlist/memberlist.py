@@ -52,7 +52,7 @@ from memberlist.wire.packet import PacketCodec, PacketLimits
 from memberlist.wire.security import Keyring
 
 _ACK_SIZE = 32  # bytes of an ack beside its payload, at most
-_NO_ADDRESS = "this member has no address: pass what arrives to `receive_message`"
+_NO_ADDRESS = "this member has no address: pass incoming data to `receive_message`"
 
 
 def _accept_all(_: object) -> bool:

@@ -271,10 +271,10 @@ class MemberTable:
         assert sorted(names) == sorted(node.name for node in self), (
             "a member is missing from the probe order"
         )
-        assert len(names) == self._size, "members miscounted"
+        assert len(names) == self._size, "the member count is wrong"
         assert {name for name in self._rotation if name not in self} == self._gone
         states = {node.name for node in self if node.state is not ALIVE}
         assert states == set(self._since), "a member's state has no timestamp"
         kinds = Counter((node.versions, node.state is ALIVE) for node in self)
-        assert dict(kinds) == dict(self._kinds), "versions miscounted"
+        assert dict(kinds) == dict(self._kinds), "the version counts are wrong"
         assert all(node.state in (SUSPECT, DEAD, LEFT, ALIVE) for node in self)

@@ -237,10 +237,10 @@ def parse_address(text: str, port: int) -> Address:
     if not host:
         raise ValueError(f"no host in {text!r}")
     if "," in host:
-        raise ValueError(f"not one address: {text!r}")
+        raise ValueError(f"not one address: {text!r} contains a comma")
     # The system takes 0 for 0.0.0.0, as people write it, but also 7946 for 0.0.31.10.
     if host.isdecimal() and 1023 < int(host) < 65536:
-        raise ValueError(f"{host} is a port and no host: write HOST:PORT")
+        raise ValueError(f"{host} is a port without a host: write HOST:PORT")
     if digits and not (digits.isascii() and digits.isdigit()):
         raise ValueError(f"not a port: {digits!r} in {text!r}")
     number = int(digits) if digits else port

@@ -221,7 +221,7 @@ class Messages:
                 self._send_chunks(RESPONSE, key, chunk.attempt, served.response)
             return
         if len(self._served) >= core.config.requests_remembered_max:
-            raise DecodeError("too-many-streams", "requests_remembered_max is reached")
+            raise DecodeError("too-many-streams", "the requests_remembered_max limit is reached")
         data = chunk.data if chunk.count == 1 else self._assemble(key, chunk)
         if data is not None:
             self._serve(key, chunk.attempt, data, streams)
@@ -232,7 +232,9 @@ class Messages:
         parts = self._incomplete.get(key)
         if parts is None:
             if len(self._incomplete) >= config.streams_max:
-                raise DecodeError("too-many-streams", "streams_max requests are incomplete")
+                raise DecodeError(
+                    "too-many-streams", "the incomplete requests have reached streams_max"
+                )
             parts = self._incomplete[key] = _Parts(expires=self._core.now + config.stream_timeout)
         data = self._add(parts, chunk)
         if data is not None:
@@ -264,7 +266,7 @@ class Messages:
     def _add(self, parts: _Parts, chunk: Chunk) -> bytes | None:
         """Store a chunk; return all chunks joined once they are complete."""
         if parts.chunks and chunk.count != parts.count:
-            raise DecodeError("bad-field", f"a chunk of {chunk.count} among those of {parts.count}")
+            raise DecodeError("bad-field", f"chunk count is {chunk.count}, expected {parts.count}")
         if chunk.index in parts.chunks:
             return None
         cost = len(chunk.data) + CHUNK_COST

@@ -39,7 +39,7 @@ def verify_protocol(alive: Iterable[bytes], everyone: Iterable[bytes]) -> str | 
 
     >>> verify_protocol([bytes([1, 5, 2, 0, 0, 0])], [bytes([1, 5, 2, 0, 0, 0])])
     >>> verify_protocol([bytes([3, 5, 3, 0, 0, 0])], [bytes([1, 2, 2, 0, 0, 0])])
-    'protocol version 2 of a member is not within 3 to 5, which all alive ones speak'
+    'protocol version 2 of a member is not within 3 to 5, the range of all alive members'
     """
     ranges = [versions for versions in alive if len(versions) >= _SIZE]
     currents = [versions for versions in everyone if len(versions) >= _SIZE]
@@ -56,7 +56,7 @@ def _verify(
         if not lowest <= current <= highest:
             return (
                 f"{what} version {current} of a member is not within {lowest} to {highest}, "
-                "which all alive ones speak"
+                "the range of all alive members"
             )
     return None
 

@@ -290,7 +290,7 @@ class Answers:
             self._deliver(message, None)
             return
         if query.address is None:
-            core.reject(None, "bad-address", f"no answer to a query of {query.source!r}")
+            core.reject(None, "bad-address", f"cannot respond to a query from {query.source!r}")
             return
         core.reply(query.address, query.source, message)
         # Only if there are enough members to pass it on; and only to an asker that is a member:
@@ -332,13 +332,13 @@ class Answers:
         relay = decode_relay(payload)
         message = relay.message
         if message[:1] != _QUERY_RESPONSE:
-            raise DecodeError("relay-bad-message", "only answers to queries are passed on")
+            raise DecodeError("relay-bad-message", "only query responses are relayed")
         limit = max(core.config.query_response_size_limit, RELAYED_SIZE_MAX)
         if len(message) > limit:
-            raise DecodeError("too-large", f"{len(message)} bytes to pass on, limit {limit}")
+            raise DecodeError("too-large", f"{len(message)} bytes to relay, limit {limit}")
         address = self._reachable(relay.name, relay.address)
         if address is None:
-            raise DecodeError("bad-address", "no address to pass an answer on to")
+            raise DecodeError("bad-address", "the relayed response has no destination address")
         entry = self._find(relay.name, address)
         if entry is None:
             raise DecodeError("relay-unknown-destination", f"{relay.name!r} at {relay.address}")

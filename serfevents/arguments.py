@@ -78,7 +78,7 @@ def check_address(address: Address) -> Address:
         case _:
             raise ValueError(f"not an address (host, port): {address!r}")
     if not any(packed):
-        raise ValueError(f"others can't reach {host}: give the address that they should use")
+        raise ValueError(f"others can't reach {host}: pass the address that peers should use")
     return unpack_ip(packed), port
 
 

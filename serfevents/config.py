@@ -156,7 +156,7 @@ class Config:
             if bool(getattr(self, period)) != bool(getattr(self, quiescent)):
                 raise ValueError(
                     f"{period} and {quiescent} must both be 0 or both above 0: otherwise events "
-                    "would be gathered but never reported, or reported at once and never gathered"
+                    "would be coalesced but never delivered, or delivered without coalescing"
                 )
 
     @classmethod

@@ -232,7 +232,7 @@ class Core:
         if ltime < clock.time:
             return True
         if ltime - clock.time > self.config.ltime_jump_max:
-            self.reject(source, "ltime-too-far", f"{ltime} while our clock is at {clock.time}")
+            self.reject(source, "ltime-too-far", f"Lamport time {ltime}, local clock {clock.time}")
             return False
         clock.witness(ltime)
         self.clock_moved()

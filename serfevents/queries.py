@@ -282,7 +282,7 @@ class Queries:
             if key in self._over:
                 core.stats.query_late += 1
             else:
-                core.reject(source, "unknown-query", f"an answer of {response.source!r}")
+                core.reject(source, "unknown-query", f"a response from {response.source!r}")
             return False
         if response.flags & FLAG_ACK:
             return self._process_ack(opened, response.source, source)
@@ -291,7 +291,7 @@ class Queries:
     def _process_ack(self, opened: _Open, name: str, source: Source) -> bool:
         stats = self._core.stats
         if not opened.wants_ack:
-            self._core.reject(source, "unwanted-ack", f"of {name!r}")
+            self._core.reject(source, "unwanted-ack", f"from {name!r}")
             return False
         if name in opened.acks:
             stats.query_duplicate_acks += 1
@@ -325,7 +325,7 @@ class Queries:
         if name in opened.expected or name in opened.acks or name in opened.responses:
             return True
         if not opened.room:
-            self._core.reject(source, "too-many-answers", f"of {name!r}")
+            self._core.reject(source, "too-many-answers", f"from {name!r}")
             return False
         opened.room -= 1
         return True

@@ -123,7 +123,7 @@ class KeyRotation:
     def stop(self) -> None:
         """Stop the rotation, because this member is stopping."""
         if self._rotation is not None:
-            self._stop(self._rotation, "this member ends", None)
+            self._stop(self._rotation, "this member is stopping", None)
 
 
 def _fault(rotation: Rotation, result: KeysAnswered) -> str:

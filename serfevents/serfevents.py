@@ -601,7 +601,7 @@ class SerfEvents:
         """Declare that a failed member has left; with `prune` it is forgotten altogether."""
         self._require_running()
         if check_name(name) == self._core.name:
-            raise ValueError("this is our own name: call `leave`")
+            raise ValueError("cannot force this member itself to leave: call `leave`")
         self._at(now, lambda: self._force_leave(name, prune=prune))
 
     def _force_leave(self, name: str, *, prune: bool) -> None:

@@ -69,7 +69,7 @@ def read_table(text: str) -> tuple[tuple[tuple[float, ...], ...], tuple[str, ...
     if lines and re.fullmatch("sep=.", lines[0][1]):
         del lines[0]  # spreadsheets write it
     if not lines:
-        raise ValueError("the text holds no numbers")
+        raise ValueError("the text contains no numbers")
     if len(lines) == 1:
         raise ValueError("the matrix has 1 row: round trips need at least two nodes")
     plain = _read_plain(lines)
@@ -136,7 +136,7 @@ def _read_marked(lines: Sequence[tuple[int, str]]) -> tuple[list[_Row], tuple[st
         first, second, *_ = next(values for values in pairs if len({*values}) > 1)
         raise ValueError(
             f"a number may be {first} or {second}: a comma or point before three digits is "
-            "ambiguous. Write decimal points, and nothing between thousands"
+            "ambiguous. Use decimal points and no thousands separators"
         )
     return found[0]
 

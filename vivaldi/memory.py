@@ -70,8 +70,8 @@ class Memory:
             raise DecodeError(f"Version is {version!r}, not a positive integer")
         if version > FORMAT_VERSION:
             raise DecodeError(
-                f"the memory has version {version}, and this release reads up to {FORMAT_VERSION}: "
-                "use the release that wrote it, or begin without a memory"
+                f"saved state has version {version}; this release reads up to {FORMAT_VERSION}: "
+                "use the release that wrote it, or start without the saved state"
             )
         round_trips = fields.get("RoundTrips")
         if not isinstance(round_trips, Sequence) or isinstance(round_trips, str | bytes):
@@ -87,7 +87,7 @@ def _round_trips(pair: object) -> tuple[str, tuple[float, ...]]:
         case [str(peer), [*rtts]]:
             return peer, tuple([number(rtt, "RoundTrips") for rtt in rtts])
         case _:
-            raise DecodeError("RoundTrips holds something other than [peer, [seconds, ...]]")
+            raise DecodeError("each entry of RoundTrips must be [peer, [seconds, ...]]")
 
 
 def aged(memory: Memory, *, age: float, error_max: float) -> Memory:

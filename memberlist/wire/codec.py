@@ -250,7 +250,7 @@ def _accusation_of(fields: Fields) -> tuple[int, str, str]:
     if not 0 < len(node) <= NAME_SIZE_MAX:
         raise DecodeError("bad-name", f"a name of {len(node)} bytes")
     if len(sender) > NAME_SIZE_MAX:  # It is kept as long as a suspicion runs.
-        raise DecodeError("bad-name", f"an accuser's name of {len(sender)} bytes")
+        raise DecodeError("bad-name", f"a sender's name of {len(sender)} bytes")
     return (
         take_uint(fields, b"Incarnation", U32_MAX),
         node.decode("utf-8", "surrogateescape"),

@@ -153,7 +153,7 @@ class PacketCodec:
                 raise DecodeError("crc", "the checksum is wrong")
             message = message[CRC_SIZE:]
         if not message:
-            raise DecodeError("empty", "nothing is inside")
+            raise DecodeError("empty", "the packet contains no message")
         return message
 
     def split(self, message: bytes) -> tuple[list[bytes], int]:
@@ -225,7 +225,7 @@ class _Unfolding:
     def unfold(self, message: bytes, depth: int) -> None:
         """Split a compound or compressed message; `depth` layers are allowed from here."""
         if depth <= 0:
-            raise DecodeError("too-deep", "too many layers inside each other")
+            raise DecodeError("too-deep", "compound or compressed messages are nested too deeply")
         inner: Sequence[bytes]
         if message[0] == _COMPRESS:
             inner = (decode_compressed(message, self._budget),)
@@ -308,7 +308,7 @@ def decode_compound(body: bytes) -> tuple[list[bytes], int]:
     at = 1 + 2 * count
     size = len(body)
     if not body or size < at:
-        raise DecodeError("truncated", "a compound without its table of lengths")
+        raise DecodeError("truncated", "the compound message's length table is truncated")
     parts = []
     for length in _LENGTHS[count].unpack_from(body, 1):
         end = at + length

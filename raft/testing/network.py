@@ -122,7 +122,7 @@ class Network:
             return
         kind, hint = type(machine).__name__, nearest(method, dir(machine))
         if hasattr(machine, method):
-            hint = f"; that is a value: read `machine({name!r}).{method}`"
+            hint = f"; it is an attribute: read `machine({name!r}).{method}`"
         raise AttributeError(f"{name}, a {kind}, has no input {method!r}{hint}")
 
     def conditions(
@@ -282,7 +282,7 @@ class Network:
 
     def enter(self, name: str, machine: Any) -> None:
         """Start a state machine under a name that no running machine has."""
-        assert name not in self.machines, f"{name} runs already"
+        assert name not in self.machines, f"{name} is already running"
         self.machines[name] = machine
         self._entered[name] = None
         self._armed[name] = inf

@@ -118,7 +118,9 @@ def repeated(fragment: Fragment, least: int, most: int | None, *, counted: bool)
         times = least if most is None else most
         copies = 1 if most == 0 else copies * max(1, times)
         if times >= 2 and copies > COPIES_MAX:
-            raise InvalidExpression("invalid-repeat-size", f"{copies} copies of one piece")
+            raise InvalidExpression(
+                "invalid-repeat-size", f"{copies} repetitions of one subexpression"
+            )
     body = fragment.instructions
     size = len(body) * max(least, 1) + 2 if most is None else (len(body) + 1) * most - least
     _check_size(size)

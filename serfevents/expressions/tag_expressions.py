@@ -188,7 +188,7 @@ def check_steps(steps: int) -> None:
         InvalidExpression: `too-costly`.
     """
     if steps > STEPS_MAX:
-        raise InvalidExpression("too-costly", f"more than {STEPS_MAX} steps for one text")
+        raise InvalidExpression("too-costly", f"more than {STEPS_MAX} steps to match one tag value")
 
 
 def compile_expression(expression: str) -> TagExpression:

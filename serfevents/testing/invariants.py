@@ -117,7 +117,10 @@ class Invariants:
             InvariantBroken: The event is not newer.
         """
         if ltime < before:
-            raise InvariantBroken("order", f"{name} fires at {ltime}, and was at {before} before")
+            raise InvariantBroken(
+                "order",
+                f"{name} fired an event at Lamport time {ltime}, but its clock was {before}",
+            )
 
     def asked(self, name: str, query: int, deadline: float) -> None:
         """Record a query, which must end by its deadline."""
@@ -213,13 +216,17 @@ class Invariants:
     ) -> None:
         sources = life.answers.setdefault(query, (set(), set()))[not is_ack]
         if query in life.finished or source in sources:
-            raise InvariantBroken("query", f"{source} counts twice or late at {name}: {query}")
+            raise InvariantBroken(
+                "query", f"{name} counted a duplicate or late response from {source}: {query}"
+            )
         sources.add(source)
 
     def _check_finished(self, name: str, life: _Life, outcome: QueryFinished) -> None:
         acks, answers = life.answers.get(outcome.query, (set(), set()))
         counted = len(acks), len(answers)
         if outcome.query in life.finished or counted != (outcome.acks, outcome.responses):
-            raise InvariantBroken("query", f"{name} ends {outcome} after {counted}")
+            raise InvariantBroken(
+                "query", f"{name} finished a query with {outcome} after counting {counted}"
+            )
         life.finished.add(outcome.query)
         life.deadlines.pop(outcome.query, None)

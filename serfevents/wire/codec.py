@@ -205,7 +205,7 @@ def decode_conflict_response(payload: bytes) -> ConflictResponse:
         DecodeError: `payload` is not such a message.
     """
     if payload[:1] != _CONFLICT_RESPONSE:
-        raise DecodeError("unknown-type", "not the answer to a conflict")
+        raise DecodeError("unknown-type", "not a response to a name conflict query")
     fields = decode_fields(payload[1:])
     tags = fields.get(b"Tags")
     if tags is None:
@@ -239,7 +239,7 @@ def decode_key_response(payload: bytes) -> KeyResponse:
         DecodeError: `payload` is not such a message.
     """
     if payload[:1] != _KEY_RESPONSE:
-        raise DecodeError("unknown-type", "not the answer to a key query")
+        raise DecodeError("unknown-type", "not a response to a key query")
     fields = decode_fields(payload[1:])
     return KeyResponse(
         take_bool(fields, b"Result"),

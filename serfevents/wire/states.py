@@ -153,7 +153,7 @@ class _StateReader:
         events: list[UserEvent] = []
         slots = self._unpacker.read_array_header()
         if slots > SLOTS_MAX:
-            raise DecodeError("too-large", f"a state with {slots} times of events")
+            raise DecodeError("too-large", f"a state with {slots} event slots")
         for _ in range(slots):
             if not self._is_nil():
                 self._read_slot(events)
@@ -222,7 +222,7 @@ class _StateReader:
         first = self._peek()
         if first == NIL[0] or 0xA0 <= first <= 0xBF or first in _RAW:
             return self._unpacker.unpack() or b""
-        raise DecodeError("bad-field", "a value that is not text")
+        raise DecodeError("bad-field", "a value that is not a string")
 
     def _text(self) -> str:
         return self._raw().decode("utf-8", "surrogateescape")

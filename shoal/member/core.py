@@ -192,7 +192,7 @@ class MemberCore(Running):
         """
         if len(self.members) < count:
             here = ", ".join(sorted(member.name for member in self.members))
-            self._log.log(logging.INFO, f"waits for {count} members; here: {here}")
+            self._log.log(logging.INFO, f"waits for {count} members; present: {here}")
         while len(self.members) < count:
             await self._changed.wait()
 
@@ -317,7 +317,10 @@ class MemberCore(Running):
                 if has_company:
                     await self._wait_until_left(self._limits)
         except TimeoutError:
-            self._log.log(logging.WARNING, "left, but could not announce it to the others")
+            self._log.log(
+                logging.WARNING,
+                "left the cluster, but could not announce the leave to other members",
+            )
         finally:
             await self.close()
 
@@ -399,7 +402,7 @@ class MemberCore(Running):
                 if not isinstance(refusal.__cause__, QueueFull):
                     raise
                 if not waits:
-                    text = f"waits to fire {name}: too many events are still to be sent"
+                    text = f"waits to fire {name}: too many events are queued for gossip"
                     self._log.complain("", "events", text, logging.INFO)
                 waits = True
                 await asyncio.sleep(self._gossip.gossip_interval)

@@ -149,7 +149,7 @@ class Discovery:
             raise ValueError("seeds is empty: pass the address of at least one member")
         contacted, reasons = await self._contact(seeds)
         if not contacted:
-            own = dict.fromkeys(map(format_address, seeds), "that is ourselves")
+            own = dict.fromkeys(map(format_address, seeds), "the seed is this member's own address")
             raise CannotJoin(reasons or own)
         return contacted
 

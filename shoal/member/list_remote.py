@@ -84,7 +84,7 @@ def members_in(answer: object, address: Address, key: bytes | None) -> tuple[Nod
         case PushPull():
             return tuple(answer.nodes)
         case ErrorReply():
-            raise Unreachable(f"{format_address(address)} refuses: {answer.text}")
+            raise Unreachable(f"{format_address(address)} rejected the request: {answer.text}")
         case _:
             raise Unreachable(f"{format_address(address)} closed without a response: {_guess(key)}")
 

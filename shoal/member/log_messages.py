@@ -105,7 +105,7 @@ class MemberLogger(Journal):
                 text = f"{node.name} is suspected by {evidence.suspected_by}: probe failed"
                 self.log(logging.INFO, text)
             case MemberRefuted(node):
-                self.log(logging.INFO, f"{node.name} is alive after all")
+                self.log(logging.INFO, f"{node.name} refuted the suspicion and is alive")
             case DatagramsBlocked(probe):
                 text = f"{probe.node} is reachable by TCP only: UDP packets are being dropped"
                 self.complain(probe.node, "udp", text)
@@ -113,15 +113,17 @@ class MemberLogger(Journal):
                 # Once is normal: after a restart the others still considered this member dead.
                 if self._was_gone:
                     where = format_address(address)
-                    text = f"no member can reach us at our advertised address {where}"
+                    text = f"no member can reach this member at its advertised address {where}"
                     self.complain(
                         "", "address", f"{text}: does the firewall allow UDP and TCP to it?"
                     )
                 self._was_gone = True
             case AccusationRefuted(accuser, claim):
-                self.log(logging.INFO, f"{accuser} said that we are {claim}; we refuted it")
+                self.log(
+                    logging.INFO, f"refuted a {claim} message about this member from {accuser}"
+                )
             case NodeRefused(node, reason):
-                self.complain(node.name, reason, f"{node.name} was refused as a member: {reason}")
+                self.complain(node.name, reason, f"{node.name} was rejected as a member: {reason}")
             case StreamRejected(_, source, "unreachable" | "timeout" | "closed" as reason):
                 # A member that failed, or a seed: other lines report those at a higher level.
                 text = f"state exchange with {format_address(source)} failed: {reason}"
@@ -132,7 +134,7 @@ class MemberLogger(Journal):
                     source[0], reason, f"dropped a message from {format_address(source)}: {why}"
                 )
             case MergeRefused(source, reason):
-                text = f"did not merge the members that {format_address(source)} knows: {reason}"
+                text = f"rejected the member list of {format_address(source)}: {reason}"
                 self.complain(source[0], reason, text)
             case WrongPool(reason):
                 self.complain("", reason, f"not joined: {reason}")
@@ -140,7 +142,10 @@ class MemberLogger(Journal):
                 self.complain(str(source), reason, f"dropped a payload: {reason} {detail}")
             case NameConflictSeen(name, address, other):
                 first, second = format_address(address), format_address(other)
-                text = f"{first} and {second} both call themselves {name}"
+                text = f"{first} and {second} both use the name {name}"
                 self.complain(name, "conflict", f"{text}: give each member its own name")
             case NameConflictDecided(kept=False):
-                self.log(logging.ERROR, "most members know another member by this name")
+                self.log(
+                    logging.ERROR,
+                    "lost the name conflict: most members know another member by this name",
+                )

@@ -38,5 +38,5 @@ def member_metrics(machine: SerfAgent) -> Iterator[Family]:
     )
     yield gauge("shoal_health_score", "Local health score; 0 is healthy.", membership.health)
     yield gauge("shoal_queue_length", "Messages queued for gossip.", queues, "queue")
-    yield counter("shoal_packets_total", "Packets of gossip.", traffic, "direction")
-    yield counter("shoal_packet_bytes_total", "Bytes in these packets.", sizes, "direction")
+    yield counter("shoal_packets_total", "Gossip packets.", traffic, "direction")
+    yield counter("shoal_packet_bytes_total", "Bytes of gossip packets.", sizes, "direction")

@@ -91,7 +91,7 @@ def read_directory(directory: str | PathLike[str] | None) -> Path | None:
     if not isinstance(directory, (str, PathLike)):
         raise TypeError(f"directory must be a path, not {type(directory).__name__}")
     if not str(directory):
-        raise ValueError("directory is empty: is it a variable that is not set?")
+        raise ValueError("directory is empty: is an environment variable unset?")
     return Path(directory)
 
 

@@ -165,7 +165,9 @@ class QueryResponses(Stream[QueryAnswered]):
     def __aiter__(self) -> Stream[QueryAnswered]:
         # A second loop would otherwise look like a query to which no member responded.
         if self._is_exhausted and self.outcome is not None and self.outcome.responses:
-            raise RuntimeError("the responses to this query were read already: keep them in a list")
+            raise RuntimeError(
+                "the responses to this query were already read: store them in a list"
+            )
         return self
 
     def finish(self, outcome: QueryFinished) -> None:

@@ -122,7 +122,7 @@ class Commands:
                     asked, body=records.coordinate(service.machine.coordinate(fields["Node"]))
                 )
             case command:
-                raise AssertionError(f"nobody executes {command}")
+                raise AssertionError(f"no handler for command {command}")
 
     @property
     def _own(self) -> Member:

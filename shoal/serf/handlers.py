@@ -55,7 +55,7 @@ def parse_script(text: str) -> tuple[Script, ...]:
     try:
         return tuple(Script(wanted, command.strip()) for wanted in parse_filters(filters))
     except ValueError as error:
-        advice = f"there are {', '.join(KINDS)}; if the script itself has a =, write *={text}"
+        advice = f"valid kinds are {', '.join(KINDS)}; if the script contains '=', write *={text}"
         raise ValueError(f"{error}: {advice}") from None
 
 

@@ -47,18 +47,18 @@ def narrate(event: object, journal: Journal) -> None:  # noqa: C901, PLR0912 - a
         case MemberSuspected(node):
             journal.info("memberlist", f"Suspect {node.name} has failed, no acks received")
         case MemberRefuted(node, seconds):
-            journal.info("memberlist", f"{node.name} is alive after all, {seconds:.1f} s later")
+            journal.info("memberlist", f"{node.name} refuted the suspicion after {seconds:.1f} s")
         case MemberFailed(node, declared_by, evidence):
             others = 0 if evidence is None else len(evidence.confirmed_by)
             text = f"Marking {node.name} as failed, suspect timeout reached ({others} peer "
-            journal.info("memberlist", f"{text}confirmations), says {declared_by}")
+            journal.info("memberlist", f"{text}confirmations), declared by {declared_by}")
         case ProbeFailed(probe):
             journal.debug("memberlist", f"Failed ping: {probe.node} (timeout reached)")
         case DatagramsBlocked(probe):
             text = f"Was able to connect to {probe.node} over TCP but UDP probes failed, "
             journal.warn("memberlist", f"{text}network may be misconfigured")
         case AddressUnreachable(address, accuser):
-            text = f"No member can reach us at {address[0]}:{address[1]}, which we advertise"
+            text = f"No member can reach the advertised address {address[0]}:{address[1]}"
             journal.warn("memberlist", f"{text} (from: {accuser})")
         case AccusationRefuted(accuser, claim):
             journal.warn("memberlist", f"Refuting a {claim} message (from: {accuser})")

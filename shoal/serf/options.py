@@ -42,8 +42,8 @@ LEFT_OUT = {
     "mdns": _MDNS,
     "iface": "pass the interface's address with `-bind`",
     "interface": "pass the interface's address with `bind`",
-    "statsd_addr": "ask `serf info`",
-    "statsite_addr": "ask `serf info`",
+    "statsd_addr": "use `serf info`",
+    "statsite_addr": "use `serf info`",
     "syslog": _OUTPUT,
     "enable_syslog": _OUTPUT,
     "syslog_facility": _OUTPUT,
@@ -235,7 +235,7 @@ def _flags(arguments: Sequence[str]) -> list[tuple[str, str]]:
         elif not equals:
             value = rest.pop(0)
         if not value.strip() and flag not in MAY_BE_EMPTY:
-            raise OptionError(f"-{flag} has an empty value: is it a variable that is not set?")
+            raise OptionError(f"-{flag} has an empty value: is an environment variable unset?")
         found.append((flag, value))
     return found
 
@@ -274,7 +274,7 @@ def read_file(file: Path) -> dict[str, Any]:
         _refuse_left_out(where, key)
         if key not in _BY_KEY:
             similar = get_close_matches(key.replace("-", "_"), _BY_KEY, 1)
-            advice = f": is {similar[0]} meant?" if similar else ""
+            advice = f": did you mean {similar[0]}?" if similar else ""
             raise OptionError(f"{where} is not a setting{advice}")
         if value is not None:
             found[key] = _read(where, _BY_KEY[key].read, value)
@@ -310,7 +310,7 @@ def _check(options: Options) -> None:
             "at most 128 letters, digits, dashes and dots"
         )
     if options.profile not in ("lan", "wan", "local"):
-        raise OptionError(f"Unknown profile: {options.profile}: there are lan, wan and local")
+        raise OptionError(f"Unknown profile: {options.profile}: choose lan, wan or local")
     if options.protocol not in PROTOCOLS:
         raise OptionError(f"-protocol: {options.protocol} is not one of the versions 2 to 5")
     if options.tags and options.tags_file:
@@ -326,7 +326,7 @@ def doubts(options: Options) -> list[str]:
         value, read = getattr(options, setting.key), setting.read
         if read is values.read_addresses and "" in value:
             text = f"an empty address of {setting.key} (-{setting.flag}) is ignored"
-            found.append(f"{text}: is it a variable that is not set?")
+            found.append(f"{text}: is an environment variable unset?")
         elif read is values.read_count and isinstance(value, bool):
             found.append(f"{setting.key} is {str(value).lower()}, which counts as {value:d}")
     return found

@@ -66,7 +66,7 @@ class SnapshotFile:
         except OSError as error:
             raise FileError(f"can't open the snapshot {path}: {error.strerror}") from None
         for damage in restored.damages:
-            text = f"line {damage.line} of the snapshot is dropped: {damage.reason}"
+            text = f"line {damage.line} of the snapshot was skipped: {damage.reason}"
             journal.warn("serf", f"{text} {damage.excerpt!r}")
         self.recovered: Recovered = restored.recovered
         self._snapshot = Snapshot(restored, rejoin_after_leave=rejoin_after_leave)

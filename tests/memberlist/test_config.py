@@ -170,8 +170,8 @@ def test_one_network_is_a_tuple_too() -> None:
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"probe_timeout": 0.51}, "helpers' answers would come after the probe is over"),
-        ({"probe_interval": 0.9}, "lower it, or accept that with slow_helpers=True"),
+        ({"probe_timeout": 0.51}, "indirect acks would arrive after the probe has ended"),
+        ({"probe_interval": 0.9}, "lower probe_timeout, or accept that with slow_helpers=True"),
         ({"probe_timeout": 1.0, "slow_helpers": True}, "no time is left for indirect pings"),
         (
             {"gossip_to_the_dead_time": 0.1, "gossip_interval": 0.2},

@@ -299,7 +299,7 @@ def test_members_that_no_common_protocol_unites_are_refused_as_a_whole() -> None
         CloseStream(1),
         MergeRefused(
             address("b"),
-            "protocol version 2 of a member is not within 3 to 5, which all alive ones speak",
+            "protocol version 2 of a member is not within 3 to 5, the range of all alive members",
         ),
     ]
     assert a.member("b") is None

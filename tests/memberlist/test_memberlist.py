@@ -322,7 +322,9 @@ def test_the_complete_parts_of_a_packet_that_was_cut_off_count() -> None:
     a.receive_datagram(data[:-1], address("b"), 1.0)
 
     assert drain(a) == [
-        PacketRejected(address("b"), "truncated", "1 parts of a compound are cut off"),
+        PacketRejected(
+            address("b"), "truncated", "1 parts of a compound message are empty or truncated"
+        ),
         sent("b", ack(1)),
         sent("b", ack(2)),
     ]

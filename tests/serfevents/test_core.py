@@ -71,7 +71,9 @@ def test_a_time_far_ahead_is_rejected() -> None:
     assert a.witness(a.clock, 5, "b") is True
 
     assert a.clock.time == 12
-    assert list(a.outputs) == [PayloadRejected("b", "ltime-too-far", "12 while our clock is at 1")]
+    assert list(a.outputs) == [
+        PayloadRejected("b", "ltime-too-far", "Lamport time 12, local clock 1")
+    ]
 
 
 def test_moved_clocks_are_remembered_together_after_a_while() -> None:

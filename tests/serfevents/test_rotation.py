@@ -283,7 +283,7 @@ def test_it_stops_when_the_member_ends() -> None:
     a.shutdown(0.0)
 
     (stopped,) = only(drain(a), RotationStopped)
-    assert stopped == RotationStopped(Rotation(NEW), "this member ends", None)
+    assert stopped == RotationStopped(Rotation(NEW), "this member is stopping", None)
 
 
 def test_a_rotation_that_finds_no_room_at_first_is_refused() -> None:

@@ -174,7 +174,7 @@ def test_a_time_far_ahead_is_not_accepted() -> None:
     hears(a, event("x", 1002), event("x", 1001))
 
     assert drain(a) == [
-        rejected("ltime-too-far", "1002 while our clock is at 1"),
+        rejected("ltime-too-far", "Lamport time 1002, local clock 1"),
         Told(event("x", 1001)),
         received("x", 1001),
     ]
@@ -321,7 +321,7 @@ def test_a_hostile_replay_stops_at_the_first_rejected_event() -> None:
 
     assert drain(a) == [
         received("x", 1),
-        rejected("ltime-too-far", "5000 while our clock is at 2"),
+        rejected("ltime-too-far", "Lamport time 5000, local clock 2"),
     ]
 
 

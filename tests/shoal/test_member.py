@@ -345,7 +345,7 @@ def test_firing_waits_for_room_instead_of_failing(caplog: pytest.LogCaptureFixtu
     with caplog.at_level("INFO", logger="shoal"):
         play(story)
     waits = [line for line in caplog.messages if "waits to fire" in line]
-    assert waits == ["a: waits to fire e3: too many events are still to be sent"]
+    assert waits == ["a: waits to fire e3: too many events are queued for gossip"]
 
 
 def test_a_member_that_is_alone_fires_as_much_as_it_likes() -> None:
@@ -403,7 +403,7 @@ def test_a_taken_port_is_an_error_that_names_it_and_its_cause() -> None:
         ({"tags": {"port": 80}}, "tags must be a mapping of str to str, not 'port': 80"),
         ({"limits": QUICK}, "limits must be a serfevents.Config, not Config"),
         ({"directory": 7}, "directory must be a path, not int"),
-        ({"directory": ""}, "directory is empty: is it a variable"),
+        ({"directory": ""}, "directory is empty: is an environment variable"),
         ({"advertise": "db.internal"}, "advertise='db.internal': must be an IP address"),
         ({"bind": 7946}, "bind must be a string such as '10.0.0.5:7946', not 7946"),
         ({"key": 7}, "key must be bytes, or a base64 string, not int"),
@@ -442,7 +442,7 @@ def test_a_wrong_argument_of_a_call_is_named() -> None:
                 await a.respond(wrong, b"")
             with pytest.raises(ValueError, match="at least one member"):
                 await a.join([])
-            with pytest.raises(shoal.CannotJoin, match="that is ourselves"):
+            with pytest.raises(shoal.CannotJoin, match="this member's own address"):
                 await a.join([where(a)])
 
     play(story)
@@ -546,7 +546,9 @@ def test_a_restarted_member_gets_no_address_warning(caplog: pytest.LogCaptureFix
         for _ in range(3):
             narrator.narrate(memberlist.AddressUnreachable(("10.0.0.5", 7946), "a"))
     (warning,) = caplog.messages
-    assert warning.startswith("b: no member can reach us at our advertised address 10.0.0.5:7946")
+    assert warning.startswith(
+        "b: no member can reach this member at its advertised address 10.0.0.5:7946"
+    )
 
 
 async def cancelled(work: Awaitable[object]) -> None:

@@ -145,7 +145,7 @@ def test_a_query_of_another_member_cannot_be_answered():
             await b.respond(await next_of(at_b, shoal.QueryReceived), b"0.3")
 
             assert [each.payload for each in await collect(responses)] == [b"0.3"]
-            with pytest.raises(RuntimeError, match="read already"):
+            with pytest.raises(RuntimeError, match="already read"):
                 await collect(responses)
 
     play(story)
@@ -160,7 +160,7 @@ def test_blocking_responses_have_an_outcome_and_are_read_once():
 
         assert len(list(responses)) == 1
         assert responses.outcome.complete
-        with pytest.raises(RuntimeError, match="read already"):
+        with pytest.raises(RuntimeError, match="already read"):
             list(responses)
 
 

@@ -116,7 +116,7 @@ def test_files_add_up_and_flags_win(tmp_path: Path) -> None:
         (["-iface=eth0"], "-iface is not supported: pass the interface's address with `-bind`"),
         (["-mdns-iface=eth0"], "-mdns-iface is not supported: multicast DNS"),
         (["-mdns-disable-ipv4"], "-mdns-disable-ipv4 is not supported: multicast DNS"),
-        (["-node="], "-node has an empty value: is it a variable that is not set?"),
+        (["-node="], "-node has an empty value: is an environment variable unset?"),
         (["-encrypt", " "], "-encrypt has an empty value"),
         (["-rejoin", "false"], "'false' is not a flag: write -rejoin=false"),
         (
@@ -140,7 +140,7 @@ def test_files_add_up_and_flags_win(tmp_path: Path) -> None:
         (["-bind=1.2.3.4:x"], "-bind: "),
         (
             ["-event-handler=user-x=y"],
-            "-event-handler: 'user-x' is not a kind of event: there are",
+            "-event-handler: 'user-x' is not a kind of event: valid kinds are",
         ),
         (["-tag=a=b", "-tags-file=x"], "Tags config not allowed while using tag files"),
         (
@@ -168,7 +168,10 @@ def test_invalid_options_are_rejected_in_one_line(words: list[str], complaint: s
         ("[]", "is not an object, such as"),
         ('{"bogus": 1}', "line 1: bogus is not a setting$"),
         ('{"mdns": {}}', "mdns is not supported"),
-        ('{\n"node_name": "n",\n"nodename": 1}', "line 3: nodename is not a setting: is node_name"),
+        (
+            '{\n"node_name": "n",\n"nodename": 1}',
+            "line 3: nodename is not a setting: did you mean node_name",
+        ),
         ('{"protocol": true}', "-protocol: True is not one of the versions 2 to 5"),
         ('{"retry_interval": 30}', 'retry_interval: 30 has no unit: write "30s"'),
         ("", "is empty: write"),
@@ -226,7 +229,7 @@ def test_an_empty_address_and_true_for_1_are_accepted_with_a_warning(tmp_path: P
     assert (found.start_join, found.retry_join) == (("", "10.0.0.1"), ("",))
     assert found.retry_max_attempts == 1
     assert membership_config(found).gossip_nodes == 1
-    advice = "is ignored: is it a variable that is not set?"
+    advice = "is ignored: is an environment variable unset?"
     assert doubts(found) == [
         f"an empty address of start_join (-join) {advice}",
         f"an empty address of retry_join (-retry-join) {advice}",

@@ -115,7 +115,7 @@ def test_a_torn_line_is_cut_off(disk: Disk) -> None:
 
     disk.run(work)
     assert disk.path.read_bytes() == b"clock: 5\nclock: 6\n"
-    assert disk.said("line 2 of the snapshot is dropped: torn b'alive: a 10.0'")
+    assert disk.said("line 2 of the snapshot was skipped: torn b'alive: a 10.0'")
 
 
 @pytest.mark.slow

@@ -216,7 +216,7 @@ def test_a_watch_ends_with_its_reader_though_nothing_changes(at: list[str]) -> N
             ["put", "a", "v", "--if-revision", "9" * 19],
             "argument --if-revision: 9999999999999999999 ",
         ),
-        (["get", "a", "--at", "7946"], "7946 is a port and no host: write HOST:PORT"),
+        (["get", "a", "--at", "7946"], "7946 is a port without a host: write HOST:PORT"),
         (["lock", "job", "--ttl", "0.5"], "argument --ttl: must be at least 1 second, not 0.5"),
     ],
 )

@@ -277,8 +277,8 @@ def test_a_matrix_is_read_as_people_write_it(text: str | bytes, expected: object
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("", "the text holds no numbers"),
-        ("# nothing\n", "the text holds no numbers"),
+        ("", "the text contains no numbers"),
+        ("# nothing\n", "the text contains no numbers"),
         ("5", "the matrix has 1 row: round trips need at least two nodes"),
         ("0 1\n1 0 2", "line 2: the matrix has 2 rows, but not as many columns here"),
         ("0 x\nx 0", "line 1: could not convert 'x' to a number"),
