@@ -1,6 +1,6 @@
-"""SWIM membership with Lifeguard, as a pure state machine that speaks memberlist's wire format.
+"""SWIM membership with Lifeguard: a sans-I/O state machine in memberlist's wire format.
 
-Every Shoal state machine follows this contract, numbered as in the README:
+Every Shoal state machine follows this contract:
 
 1. *Inputs* change state, take `now` as their last positional argument and return None or a
    handle. *Queries* are pure. `poll` pops one output.
@@ -156,13 +156,13 @@ __all__ = [
     "parse_address",
 ]
 
-# Programs of earlier releases import the wire format's modules as `memberlist.codec` and so on.
+# Aliases for the import paths of version 0.1, such as `memberlist.codec`.
 _modules.update(
     (f"memberlist.{module.__name__.rpartition('.')[2]}", module)
     for module in (codec, dialect, lzw, messages, packet, security, streams)
 )
 
-# Names are loaded when they are first used: who needs one module doesn't wait for all.
+# Names are imported on first use, so that importing one module does not load all modules.
 _HOMES = {
     "config": ("Config",),
     "errors": (
@@ -247,5 +247,5 @@ def __dir__() -> list[str]:
     return sorted({*globals(), *__all__})
 
 
-if not TYPE_CHECKING:  # a type checker would accept any name then
+if not TYPE_CHECKING:  # a type checker would otherwise accept any name
     __getattr__ = _load

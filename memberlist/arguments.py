@@ -1,6 +1,6 @@
 """Argument checks, which reject an invalid call before any state changes.
 
-A check that returns a value returns it in the form that is stored.
+A check that returns a value returns the normalised form to store.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from memberlist.node import (
     unpack_ip,
 )
 
-#: Greatest time in seconds, before 0 as well: greater floats are too coarse for deadlines.
+#: Maximum absolute value of a time in seconds; larger floats are too coarse for deadlines.
 TIME_MAX: Final = 1e12
 
 
@@ -110,9 +110,9 @@ def check_random(rng: Random) -> None:
 
 
 def check_address(address: Address) -> Address:
-    """Return the address that others should use, in the form in which peers send it.
+    """Return the advertised address, in the canonical form that peers send.
 
-    The form matters: the same IP in another notation would look like another member with our name.
+    The same IP in another notation would look like a second member with this member's name.
 
     >>> check_address(("2001:DB8::0001", 7946)), check_address(("::ffff:10.0.0.1", 7946))
     (('2001:db8::1', 7946), ('10.0.0.1', 7946))
@@ -142,8 +142,8 @@ def check_address(address: Address) -> Address:
 def check_known(node: Node) -> Node:
     """Validate and return a member from an earlier run, by the rules for records from peers.
 
-    Its IP is returned in the form in which peers send it, as by `check_address`. A record is
-    checked once, however many members share it.
+    The IP is returned in canonical form, as in `check_address`. A record is checked only once, even
+    if many members share it.
     """
     if not isinstance(node, Node):
         raise TypeError(f"a known member must be a Node, not {type(node).__name__}")

@@ -1,8 +1,9 @@
 """The queues of messages that still have to be sent: SWIM's infection-style dissemination buffer.
 
-Owns the order in which broadcasts are sent, supersession by key and the transmit limit. Independent
-of packets, members or time. `take` costs O(messages returned), whatever the length of the queue:
-broadcasts are kept in tiers by transmit count, and in buckets by size within a tier.
+This module owns the order in which broadcasts are sent, supersession by key and the transmit limit.
+It is independent of packets, members and time. `take` costs O(messages returned), whatever the
+length of the queue: broadcasts are kept in tiers by transmit count, and in buckets by size within a
+tier.
 
 Source: SWIM section 4.1 (prefer the least-sent); memberlist `queue.go`.
 """
@@ -13,7 +14,7 @@ import math
 from bisect import bisect_right, insort
 from collections import OrderedDict
 
-#: Broadcasts that do not fit a packet and that `OrderedQueue.take` skips before it stops searching.
+#: Number of oversized broadcasts that `OrderedQueue.take` skips before it stops searching.
 SKIPPED_MAX = 8
 
 
@@ -75,8 +76,9 @@ class _Tier:
 class BroadcastQueue:
     """Broadcasts, least-sent first; among these the largest that fits, then the newest.
 
-    Deviation: the newest of a tier is the one that entered it last, an order that a stack keeps
-    at no cost; memberlist compares running numbers, and loses a message when they restart.
+    Deviation: the newest broadcast of a tier is the one that entered the tier last, so a stack
+    keeps the order at no cost. memberlist compares sequence numbers, and loses a message when they
+    restart.
 
     >>> queue = BroadcastQueue()
     >>> _ = queue.add(b"old", key="a"), queue.add(b"news", key="a"), queue.add(b"b")
@@ -103,7 +105,7 @@ class BroadcastQueue:
         return superseded
 
     def add_all(self, broadcasts: list[Broadcast]) -> None:
-        """Queue broadcasts that supersede none."""
+        """Queue broadcasts whose keys are not in the queue yet."""
         keyed, tier = self._keyed, self._tiers[0]
         for broadcast in broadcasts:
             if broadcast.key is not None:
@@ -137,10 +139,10 @@ class BroadcastQueue:
         """Return as many messages as fit, for one packet that is sent to `times` members.
 
         Args:
-            room: Bytes; each message costs its size + 2 (its entry in a compound's table).
+            room: The available bytes. Each message costs its size plus 2 for its length entry.
             parts: The maximum number of messages to return.
             limit: How often a message is sent before it is finished.
-            times: How often each message counts as sent now.
+            times: The number of transmissions to count for each returned message.
 
         Returns:
             The messages, and the broadcasts that have now reached the transmit limit.
@@ -165,7 +167,7 @@ class BroadcastQueue:
         for broadcast in finished:
             self._finish(broadcast)
         if finished and not self.count:
-            self._keyed = {}  # An emptied dict keeps its size, which is that of the last join.
+            self._keyed = {}  # An emptied dict would keep the memory that a large join needed.
         return messages, finished
 
     def _take_from(

@@ -2,8 +2,8 @@
 
 Validation happens on construction, so every `Config` is valid.
 
-Source: memberlist `config.go`; the presets are its LAN, WAN and local profiles; the paper's names
-where they differ are given beside the field.
+Source: memberlist `config.go`; the presets are its LAN, WAN and local profiles. Where a paper uses
+a different name, the field's description gives that name.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from typing import Any
 
 from attrs import Attribute, evolve, field, frozen
 
-#: Highest version of memberlist's protocol that is spoken here, and the lowest.
+#: The range of memberlist protocol versions that this package supports.
 PROTOCOL_VERSION_MAX = 5
 PROTOCOL_VERSION_MIN = 1
 
-#: Most metadata that any member may have, in bytes: memberlist's MetaMaxSize.
+#: Maximum size of any member's metadata in bytes: memberlist's MetaMaxSize.
 META_SIZE_MAX = 512
 
 _Check = Callable[[Any, "Attribute[Any]", Any], None]
@@ -40,7 +40,7 @@ def _number(low: float, high: float, *, kind: type = float) -> _Check:
 
 
 def _flag(_: object, attribute: Attribute[Any], value: object) -> None:
-    """Refuse what is not a bool: the text "false" of a file would count as True."""
+    """Reject a value that is not a bool: the string "false" from a file would be truthy."""
     if value not in (False, True):
         raise TypeError(f"{attribute.name} must be a bool, not {value!r}")
 
@@ -66,7 +66,7 @@ def _count(low: int, high: int) -> _Check:
 
 @frozen(kw_only=True)
 class Config:
-    """How one member behaves. Durations are seconds, sizes are bytes.
+    """The settings of one member. Durations are in seconds, and sizes are in bytes.
 
     Use a preset and override single fields: `Config.lan(probe_interval=2.0, probe_timeout=0.8)`.
 
@@ -81,44 +81,46 @@ class Config:
         stream_pings: Whether a stream ping is sent in addition to the indirect ones.
         awareness_max: Health scores run from 0 to this minus 1 (S of Lifeguard, 8).
         suspicion_mult: Minimum suspicion timeout in probe intervals x log10(n) (alpha).
-        suspicion_timeout_max_mult: Maximum over minimum of the suspicion timeout (beta).
-        buddy_system: Whether a suspected member is notified with the ping that probes it.
-        scale_probe_timeout: Paper-exact Lifeguard: the probe timeout and the period grow with
-            the health score too. memberlist scales the deadline of a probe only.
+        suspicion_timeout_max_mult: Ratio of the maximum to the minimum suspicion timeout (beta).
+        buddy_system: Whether a probe of a suspected member also carries the suspect message.
+        scale_probe_timeout: Whether the probe timeout and the protocol period also grow with the
+            health score, as in the Lifeguard paper. memberlist scales only the deadline of a probe.
         blame_lateness: How a late `handle_timeout` call (a paused process) is treated. True: the
             failed probe counts against the peer, as in memberlist, and suspicions expire during the
             pause. False: a late probe counts against the local health score, and suspected members
             get the minimum timeout again.
         gossip_interval: Period of gossip while there is something to send; 0 turns it off.
-        gossip_nodes: Members that each round goes to; 0 turns it off.
+        gossip_nodes: Number of members that receive each gossip round; 0 turns gossip off.
         gossip_to_the_dead_time: How long a dead member still gets gossip, and stays in the table.
         retransmit_mult: Each broadcast is sent `retransmit_mult` x ceil(log10(n + 1)) times (lambda
-            of SWIM), and to all members of the last round.
+            of SWIM). The last round goes to all of its receivers even if that exceeds the limit.
         push_pull_interval: Period of full state exchanges, before scaling; 0 turns it off.
         dead_reclaim_time: After a member has been dead this long, it may rejoin at another address
             immediately. Before that, and always if this is 0, its old address is pinged first.
         heal_interval: Period in which one remembered dead member or configured seed is contacted,
             to heal a partition longer than `gossip_to_the_dead_time`; 0 turns it off.
         remembered_max: How many dead members that left the table are remembered for healing.
-        remembered_time: How long each of them is remembered.
+        remembered_time: How long each of those dead members is remembered.
         stream_timeout: Timeout of every stream, from its opening to its end; only a stream ping
             ends earlier, with its probe.
-        datagram_size: The largest packet that we send, all headers counted.
+        datagram_size: Maximum size of an outgoing packet, including all headers.
         message_size: For a member without an address: the maximum size of a `SendMessage`. It must
             hold `datagram_size`, the member's name and 3 bytes; larger data is split.
-        protocol_version: The version spoken, 1 to 5. 1 encrypts with padding (v0).
+        protocol_version: The protocol version in use, 1 to 5. Version 1 uses padded encryption
+            (encryption version 0).
         app_versions: The application's protocol: minimum, maximum, current; 0 to 255 each.
         label: Cluster label, 0 to 255 bytes; packets and streams with another one are rejected.
-        label_check_skipped: Whether a proxy in front of us removes labels from what we receive.
-            With encryption `label` is needed anyway, as it is authenticated with the data.
+        label_check_skipped: Whether a proxy removes the label from incoming packets and streams.
+            With encryption, `label` is still required, because the label is authenticated with the
+            data.
         verify_incoming: With a keyring: whether plaintext is rejected.
-        verify_outgoing: With a keyring: whether what we send is encrypted.
-        compression: Whether to compress (LZW): packets where it makes them smaller, streams
-            always, as memberlist does.
+        verify_outgoing: With a keyring: whether outgoing data is encrypted.
+        compression: Whether to compress with LZW. As in memberlist, streams are always compressed,
+            and packets only if that makes them smaller.
         compression_size_min: Smaller packets are not compressed; streams of any size are.
         allowed_networks: CIDR networks that members' addresses must lie in; None allows all.
-        meta_size_max: Limit of our own metadata; at most memberlist's 512, which always is the
-            limit of others.
+        meta_size_max: Maximum size of this member's metadata, at most 512. The limit for other
+            members' metadata is always 512, as in memberlist.
         members_max: Maximum number of members in the table, dead ones included.
         user_broadcasts_max: Maximum number of queued user broadcasts.
         user_broadcast_share: Share of the packets, 0 to 1, in which user broadcasts go first when
@@ -134,8 +136,8 @@ class Config:
             indirect pings for other members, and pings that check a member's old address.
         parts_max: Maximum number of parts in one received packet, nested ones counted.
         nesting_max: Maximum depth of compounds and compressions in a packet.
-        packet_decompressed_max: Maximum size to which one packet may expand; by default the maximum
-            packet size, as senders compress to save bytes, not to send more.
+        packet_decompressed_max: Maximum decompressed size of one packet. The default is the maximum
+            packet size, because senders compress to save bytes and not to fit more data.
         streams_buffered_max: Maximum bytes of incomplete messages buffered across all streams.
         frame_size_max: Maximum size of an encrypted or compressed stream frame.
         stream_decompressed_max: Maximum size to which one stream frame may expand.
@@ -240,7 +242,7 @@ class Config:
             raise TypeError("allowed_networks must be a tuple of networks, not an iterator")
         for network in networks:
             ipaddress.ip_network(network)
-        # Refuse only what can never work: the machine, which knows its name, checks the rest.
+        # Reject only sizes that can never work. `Memberlist` knows the name and checks the rest.
         room = self.datagram_size - 64 - len(self.label)
         if room < self.meta_size_max // 2:
             raise ValueError(
@@ -263,7 +265,7 @@ class Config:
 
     @classmethod
     def lan(cls, **changes: Any) -> Config:
-        """Return memberlist's LAN profile: hosts within a millisecond or so.
+        """Return memberlist's LAN profile: hosts with a latency of about a millisecond.
 
         >>> Config.lan().probe_interval, Config.lan(gossip_nodes=5).gossip_nodes
         (1.0, 5)

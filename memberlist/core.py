@@ -1,6 +1,7 @@
 """State shared by all parts of a `Memberlist`: clock, randomness, timers, outputs and counters.
 
-Owns the queue of outputs and the health score's events. Independent of the protocol.
+This module owns the queue of outputs and the health score's events. It is independent of the
+protocol.
 """
 
 from __future__ import annotations
@@ -21,15 +22,15 @@ class Core:
     """The state shared by all parts of a `Memberlist`.
 
     Attributes:
-        name: Our own name in the protocol.
+        name: This member's name.
         config: The member's configuration.
         rng: The only source of randomness.
         now: The latest time passed to any input, in seconds; it never decreases.
         outputs: Not yet fetched outputs, oldest first.
         timers: The state machine's deadlines, of all parts.
         stats: The state machine's counters.
-        awareness: Our own health score; change it by `adjust_health`, which reports it.
-        leaving: Whether `leave` was called: claims that we are dead are then not refuted.
+        awareness: The local health score. Change it with `adjust_health`, which emits the event.
+        leaving: Whether `leave` was called. A leaving member does not refute dead messages.
     """
 
     __slots__ = (

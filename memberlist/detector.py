@@ -1,8 +1,8 @@
 """The failure detector: sends probes, relays indirect pings, and responds to pings.
 
-Owns the probe in progress and the pings that await an ack, and decides whether a missing response
-affects the local health score or starts a suspicion. It only requests streams, and leaves the
-handling of suspicions to membership.py.
+This module owns the probe in progress and the pings that await an ack, and decides whether a
+missing response affects the local health score or starts a suspicion. It only requests streams, and
+leaves the handling of suspicions to membership.py.
 
 Source: SWIM section 3; Lifeguard (2018), LHA-Probe and Buddy System; memberlist `state.go`.
 """
@@ -53,9 +53,10 @@ _SEQUENCE_MASK = 2**32 - 1
 def nack_delay(probe_interval: float, probe_timeout: float) -> float:
     """Return how long a helper waits for a response to its own ping before it sends a nack.
 
-    The nack must be back before the prober's period ends: the prober has waited `probe_timeout`
-    already. The paper says 80 % of the timeout (footnote 5), which is too late in the WAN preset;
-    memberlist waits for the whole timeout, which is too late in both presets.
+    The nack must arrive before the prober's period ends, and the prober has already waited for
+    `probe_timeout`. The Lifeguard paper uses 80 % of the timeout (footnote 5), which is too late in
+    the WAN preset. memberlist waits for the whole timeout, which is too late in both the LAN and
+    WAN presets.
 
     >>> nack_delay(1.0, 0.5), round(nack_delay(5.0, 3.0), 3)
     (0.4, 1.6)
@@ -72,13 +73,13 @@ class Probe:
         sent_at: When the direct ping went out.
         health: The local health score when the probe began.
         timer: Ends the current stage.
-        deadline: When the probe is given up, once indirect pings are sent.
+        deadline: When the probe fails; set when the indirect pings are sent.
         helpers: The members that were sent an indirect ping.
         nackers: Addresses of helpers that have sent a nack.
         nacks_expected: The number of helpers that can send a nack.
         nacks_due: When the nack of the slowest healthy helper would have arrived.
         stream: State of the stream ping: off, pending, failed, answered.
-        failed: Whether the probe was given up: only nacks count from then on.
+        failed: Whether the probe has failed. Only nacks are counted after that.
     """
 
     # Most probes are answered immediately, and need only these class-level defaults.
@@ -133,13 +134,13 @@ class _Manual:
 
 @define(eq=False)
 class _Question:
-    """A ping that asks an address whether it answers to a name.
+    """A ping that checks whether a named member is at an address.
 
     Attributes:
         sequence: Number of the ping.
         name: The name.
-        address: The address that is asked.
-        tries: How often the ping is still to be sent.
+        address: The address that is pinged.
+        tries: The number of remaining attempts.
         ended: Called with whether it was answered.
         timer: Ends the current try.
     """
@@ -171,10 +172,10 @@ class FailureDetector:
         self._open_stream_ping = open_stream_ping
         self._may_stream_ping = may_stream_ping
         self._waiting: dict[int, _Waiting] = {}
-        # Probes whose helpers may still send a nack: from asking them until the nacks are counted,
-        # which is after the probe ended (`_blame_ourselves`).
+        # Probes whose helpers may still send a nack. A probe stays here from the indirect pings
+        # until `_blame_ourselves` has counted the nacks, which is after the probe has ended.
         self._nacks: dict[int, Probe] = {}
-        # A random start, so that only those who see our packets can answer them.
+        # A random start prevents forged acks from hosts that cannot see the pings.
         self._sequence = self._before_first = int(core.rng.random() * _SEQUENCE_MASK)
         self._payload = b""
         self.set_address(table.own.address)
@@ -221,7 +222,7 @@ class FailureDetector:
 
     @property
     def pending(self) -> int:
-        """Pings that wait for an ack, our probe included."""
+        """The number of pings that await an ack, including the current probe."""
         return len(self._waiting)
 
     def _next_sequence(self) -> int:
@@ -238,8 +239,7 @@ class FailureDetector:
         """Acknowledge a ping that is addressed to this member, or has no target name.
 
         Raises:
-            DecodeError: The ping is malformed; or `wrong-node`: it names a member that had our
-                address before.
+            DecodeError: The ping is malformed, or is addressed to another member (`wrong-node`).
         """
         sequence, node, reply_to, _ = read_ping(ping)
         if node and node != self._core.name:
@@ -247,10 +247,10 @@ class FailureDetector:
         self._news.send(reply_to or source, encode_ack(sequence, self._payload))
 
     def acked(self, ack: bytes, source: Address) -> bool:
-        """End the ping that an ack answers; a late ack, which is normal, ends nothing.
+        """Complete the ping that an ack belongs to; a late ack is normal and is ignored.
 
         Returns:
-            Whether the ping was sent by a member that had our address before, and not by us.
+            Whether the ack is for a ping that the previous member at this address sent.
 
         Raises:
             DecodeError: The ack is malformed.
@@ -290,7 +290,7 @@ class FailureDetector:
         """Ping with the suspect message attached, so that the member can refute (buddy system)."""
         accusation = encode_suspect(node.incarnation, node.name, self._core.name)
         both = encode_compound([message, accusation])
-        if len(both) > self._news.room:  # Long names: the ping matters more.
+        if len(both) > self._news.room:  # With long names, only the ping fits.
             both = message
         self._news.send_plain(node.address, both, node)
 
@@ -326,7 +326,7 @@ class FailureDetector:
         config = core.config
         probe.deadline = probe.sent_at + config.probe_interval * (probe.health + 1)
         if not config.blame_lateness:
-            # If we woke late, the others still get their full time to answer.
+            # If this timer fired late, the helpers still get their full time to respond.
             least = core.now + config.probe_interval - config.probe_timeout
             probe.deadline = max(probe.deadline, least)
         helpers = self._table.sample(config.indirect_checks, exclude=probe.node.name)
@@ -380,7 +380,7 @@ class FailureDetector:
             return
         late = core.now - probe.deadline > config.probe_timeout
         if late and not config.blame_lateness:
-            # We slept, and the answer may wait in our own buffers: that proves only our bad health.
+            # This process was paused and the ack may be buffered, so only local health is affected.
             core.stats.probes_late += 1
             core.adjust_health(+1, "late")
             self._end(probe)
@@ -394,11 +394,11 @@ class FailureDetector:
         self._membership.suspect(claim, None, record)
 
     def _blame_ourselves(self, probe: Probe) -> None:
-        """Count a failed probe against our own health, as far as helpers kept silent.
+        """Raise the local health score after a failed probe, by the number of missing nacks.
 
-        memberlist's helpers send a nack only after their whole probe timeout, which is after our
-        period in its LAN and WAN presets. So missing nacks are counted once the slowest honest
-        helper could have answered: after one timeout, and half of one for the way.
+        Go memberlist helpers send a nack only after their whole probe timeout, which in the LAN and
+        WAN presets is after the end of the period. Missing nacks are therefore counted after 1.5
+        timeouts: one for the helper's ping, and a half for the network.
         """
         core = self._core
         if not probe.nacks_expected:
@@ -537,6 +537,6 @@ class FailureDetector:
 
     def check_invariants(self) -> None:
         """Assert the invariants; for tests."""
-        # Our own probe comes on top of the limit.
+        # The current probe does not count towards the limit.
         assert len(self._waiting) <= self._core.config.pending_pings_max + 1
         assert all(probe.nacks_expected >= len(probe.nackers) for probe in self._nacks.values())

@@ -1,7 +1,7 @@
 """Dissemination: gossip rounds, piggybacking, and fair sharing of each packet's space.
 
-Owns both broadcast queues (membership updates and the application's) and every datagram that is
-sent. Independent of what a message means.
+This module owns both broadcast queues (membership updates and the application's) and every datagram
+that is sent. It is independent of what a message means.
 
 Source: SWIM section 4.1; memberlist `state.go` (gossip), `broadcast.go`, `net.go` (rawSendMsg).
 """
@@ -52,7 +52,7 @@ class Dissemination:
         self._packets = packets
         self._unsealed_below = packets.unsealed_below
         self._transport = transport
-        # Bytes of a packet that are free for messages, all headers counted.
+        # Bytes of a packet that remain for messages after all headers.
         self.room = core.config.datagram_size - packets.overhead
         # Largest message that fits a compound.
         self.message_size_max = self.room - COMPOUND_OVERHEAD - COMPOUND_PART_OVERHEAD
@@ -72,7 +72,7 @@ class Dissemination:
         self.farewell_told = False
 
     def fits_probe(self, name: str) -> bool:
-        """Whether pings that name this member, and ours, fit a packet."""
+        """Return whether a ping with `name` and the local name fits in a packet."""
         limit = self._name_size_max  # A character takes four bytes at most.
         return 4 * len(name) <= limit or len(name.encode("utf-8", "surrogateescape")) <= limit
 
@@ -92,7 +92,7 @@ class Dissemination:
         self._transport.datagram(to, message)
 
     def send_plain(self, to: Address, message: bytes, node: Node | None = None) -> None:
-        """Send one message as it is; with a CRC if it goes to a `node` that checks one."""
+        """Send one message without broadcasts; add a CRC if `node` supports it."""
         data = self._packets.seal(message, node is not None and supports_crc(node.versions))
         stats = self._core.stats
         stats.packets_sent += 1
@@ -220,8 +220,8 @@ class Dissemination:
     def _accuse(self, node: Node) -> None:
         """Send a member the suspect or dead message about it, so that it can refute if alive.
 
-        It gets nothing else: a member of another cluster may have its address by now, and would
-        accept our gossip.
+        The packet contains nothing else: a member of another cluster may have its address by now,
+        and would accept our gossip.
         """
         accuse = encode_suspect if node.state is SUSPECT else encode_dead
         accusation = accuse(node.incarnation, node.name, self._core.name)
@@ -230,7 +230,8 @@ class Dissemination:
     def _wants_gossip(self, node: Node) -> bool:
         """Return whether a member that is not alive gets gossip, so that it can refute.
 
-        Suspects do, dead members for a while, and those that left never.
+        Suspects always get gossip, dead members for `gossip_to_the_dead_time`, and members that
+        have left never.
         """
         if node.state is SUSPECT:
             return True
@@ -243,7 +244,7 @@ class Dissemination:
     def _collect(self, room: int, parts: int, times: int = 1) -> list[bytes]:
         """Return what fits from both queues, for a packet that is sent `times` times.
 
-        While both have messages, they take turns in going first.
+        While both queues have messages, `user_broadcast_share` decides which goes first.
 
         Deviation: memberlist gives the application only the space that membership updates leave, so
         that user messages starve under churn (memberlist #299).
@@ -265,7 +266,7 @@ class Dissemination:
         return messages + second(room, parts - len(messages), limit, times)
 
     def _retransmit_limit(self) -> int:
-        """Return the limit for the current size of the cluster, computed once a size."""
+        """Return the retransmit limit for the current cluster size; the result is cached."""
         n = len(self._table)
         if n != self._limit_for[0]:
             self._limit_for = (n, retransmit_limit(self._core.config.retransmit_mult, n))

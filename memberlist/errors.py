@@ -19,7 +19,7 @@ class DecodeError(MemberlistError):
     """Input from a peer violates the protocol or exceeds a configured limit.
 
     Attributes:
-        reason: A short stable word for counters and events, such as `truncated` or `too-large`.
+        reason: A stable identifier for counters and events, such as `truncated` or `too-large`.
     """
 
     def __init__(self, reason: str, detail: str = "") -> None:
@@ -39,8 +39,8 @@ class PayloadTooLarge(MemberlistError):
     """A payload or metadata that can't be sent within its limit.
 
     Attributes:
-        size: Bytes that were offered.
-        limit: Bytes that are allowed.
+        size: The actual size in bytes.
+        limit: The maximum size in bytes.
     """
 
     def __init__(self, size: int, limit: int) -> None:
@@ -53,7 +53,7 @@ class QueueFull(MemberlistError):
     """A bounded queue is full; retry after some of its entries have been sent.
 
     Attributes:
-        limit: Entries that the queue holds.
+        limit: The capacity of the queue.
     """
 
     def __init__(self, queue: str, limit: int) -> None:
@@ -63,7 +63,7 @@ class QueueFull(MemberlistError):
 
 
 class KeyringError(MemberlistError):
-    """A keyring operation that would leave the ring unusable."""
+    """A keyring operation was rejected because it would leave the keyring unusable."""
 
 
 class NotRunning(MemberlistError):

@@ -1,10 +1,10 @@
 """Streams: joins, push/pulls, reliable messages and fallback pings, one exchange each.
 
-Owns every stream that is open and its deadline, joins in progress, and the periodic push/pull.
-Independent of sockets (the driver's) or bytes (streams.py), and leaves the merging of a peer's
-state to membership.py.
+This module owns every stream that is open and its deadline, joins in progress, and the periodic
+push/pull. It is independent of sockets (the driver's) and bytes (streams.py), and leaves the
+merging of a peer's state to membership.py.
 
-Source: SWIM does not have this; memberlist `net.go` (streams), `state.go` (push/pull).
+Source: memberlist `net.go` (streams) and `state.go` (push/pull). SWIM has no streams.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ from memberlist.wire.streams import (
 JOIN_CONCURRENCY = 8
 #: Seconds without a byte after which an accepted stream is evicted if there are too many.
 SILENCE_MAX = 1.0
-#: From so many members on, push/pulls become rarer.
+#: Above this number of members, the push/pull interval grows.
 PUSH_PULL_SCALE_THRESHOLD = 32
 
 
@@ -78,7 +78,8 @@ SERVE, PUSH_PULL, USER, PING = _Purpose
 class _Join:
     """A join in progress; `outcomes` is filled in any order.
 
-    With `names` each seed is asked for its member first, and contacted only if that responds.
+    With `names`, each expected member is pinged first, and its seed is contacted only if the member
+    responds.
     """
 
     number: int
@@ -89,7 +90,7 @@ class _Join:
     finished: int = 0
 
     def give_up(self, reason: str) -> None:
-        """Try no further seeds; those that are being tried still report."""
+        """Try no further seeds; attempts in progress still report their outcomes."""
         for place in range(self.started, len(self.seeds)):
             self.outcomes[place] = SeedOutcome(self.seeds[place], False, reason)
         self.finished += len(self.seeds) - self.started
@@ -101,14 +102,14 @@ class _Stream:
     """One open stream.
 
     Attributes:
-        number: Even if we opened it.
+        number: Even for an outbound stream, odd for an inbound stream.
         peer: The other side.
         purpose: The kind of its exchange.
         decoder: Reads what the other side sends.
         timer: Closes the stream when it times out.
         opened: Whether it is connected.
-        heard_at: When it was made, or a part of a message came.
-        join: The join it belongs to; `seed` is the place of its seed there.
+        heard_at: When the stream was created or last received data.
+        join: The join that the stream belongs to; `seed` is the index of its seed in the join.
         name: The member that a user message is for.
         payload: The user message.
         probe: The probe that a stream ping belongs to.
@@ -162,7 +163,7 @@ class Exchanges:
             stream_ping_ended: Called with how a fallback ping ended.
             next_answer: Calls back with the next member that answers a probe.
             contacted: Called with each seed, and whether states were exchanged with it.
-            announce: Sends our own record to an address, after a merge in which we had to refute.
+            announce: Sends the local record to an address, after a merge that caused a refutation.
         """
         self._core = core
         self._table = table
@@ -185,9 +186,9 @@ class Exchanges:
             user_state_size=config.user_state_size_max,
             user_message_size=config.user_message_size_max,
         )
-        # Those that have been silent for longest come first.
+        # Ordered by idle time, longest first.
         self._streams: dict[int, _Stream] = {}
-        # Seeds that are being asked for their members: the join, and the seed's place in it.
+        # Seeds whose expected member is being pinged, keyed by join number and seed index.
         self._asked: dict[tuple[int, int], _Join] = {}
         # Invariant: bytes that all decoders together hold; at most `streams_buffered_max`.
         self._buffered = 0
@@ -224,8 +225,8 @@ class Exchanges:
     def _push_pull_soon(self) -> None:
         """Exchange states with another member, some rounds of gossip after a join.
 
-        Members that join at the same moment learn of each other by gossip only, which misses some
-        now and then; without this they would be missing until the next periodic push/pull.
+        Members that join concurrently learn of each other only by gossip, which occasionally misses
+        one. Without this exchange, that member would be missing until the next periodic push/pull.
         """
         config = self._core.config
         if not config.push_pull_interval:
@@ -347,7 +348,7 @@ class Exchanges:
         self._transport.send(stream.number, data, eof=eof)
 
     def _close(self, stream: _Stream) -> None:
-        """Close a stream; what the driver still reports of it is ignored."""
+        """Close a stream; later reports from the driver about it are ignored."""
         self._forget(stream)
         self._transport.close(stream.number)
 
@@ -361,7 +362,7 @@ class Exchanges:
         self._fail(stream, "timeout")
 
     def _fail(self, stream: _Stream, reason: str, detail: str = "") -> None:
-        """End a stream without its exchange, and report that to the part that opened it."""
+        """Abort a stream, and report the failure to the component that opened it."""
         self._close(stream)
         if stream.purpose is PING:
             assert stream.probe is not None
@@ -395,7 +396,7 @@ class Exchanges:
         return number
 
     def opened(self, number: int) -> None:
-        """Send our message on a connected stream; it is built now, so that it is fresh."""
+        """Send the request on a connected stream; building it now keeps it up to date."""
         stream = self._streams.get(number)
         if stream is None or stream.opened or stream.purpose is SERVE:
             return
@@ -437,7 +438,7 @@ class Exchanges:
             self._actions[stream.purpose](stream, message)
 
     def _feed(self, stream: _Stream, data: bytes) -> StreamMessage | None:
-        """Pass bytes to a stream's decoder; refuse them if all decoders hold too many."""
+        """Pass bytes to a stream's decoder; raise if all decoders together buffer too much."""
         self._buffered -= stream.decoder.pending
         message = stream.decoder.feed(data)
         self._buffered += stream.decoder.pending
@@ -540,7 +541,7 @@ class Exchanges:
         self._connect(stream)
 
     def _joined(self, stream: _Stream, reason: str) -> None:
-        """Note a seed's outcome, if the stream belongs to a join."""
+        """Record a seed's outcome, if the stream belongs to a join."""
         if stream.join is not None:
             self._seed_ended(stream.join, stream.seed, reason)
 
@@ -561,7 +562,7 @@ class Exchanges:
     # --- periodic push/pull ------------------------------------------------------------------
 
     def _push_pull_tick(self, _: object) -> None:
-        self._table.settle()  # A join has to be quick; what it left behind can wait until now.
+        self._table.settle()  # Deferred from the join, which must be fast.
         self._arm_push_pull(push_pull_scale(self._core.config.push_pull_interval, len(self._table)))
         self.push_pull_next()
 

@@ -1,10 +1,10 @@
 """Heal a partition that lasted so long that both sides have forgotten each other.
 
-Owns the list of lost members and the seeds of joins. An address does not identify a member: another
-member, even of another cluster, may have taken it. A lost member is therefore pinged by name, with
-one small packet, and states are exchanged only if it responds. Two kinds of seeds are contacted
-without that ping: seeds at which no member was ever reached, and host names, which may resolve to a
-different address each time.
+This module owns the list of lost members and the seeds of joins. An address does not identify a
+member: another member, even of another cluster, may have taken it. A lost member is therefore
+pinged by name, with one small packet, and states are exchanged only if it responds. Two kinds of
+seeds are contacted without that ping: seeds at which no member was ever reached, and host names,
+which may resolve to a different address each time.
 
 The rates apply to the whole cluster: each of n members does an n-th of the work, so that neither a
 seed nor the address of a dead member gets more packets from a thousand members than from three.
@@ -26,7 +26,7 @@ from memberlist.members import MemberTable
 from memberlist.node import DEAD, SUSPECT, Address, canonical, is_resolved
 from memberlist.timers import Timer
 
-#: Seeds that are kept for this; more are forgotten, oldest first.
+#: Maximum number of remembered seeds; the oldest seeds are forgotten first.
 SEEDS_MAX: Final = 64
 #: How often each lost member is pinged and each seed tried in a round, by all members together.
 TRIES: Final = 2
@@ -36,11 +36,11 @@ ASKED_MAX: Final = 128
 
 @define
 class _Seed:
-    """What is known of an address that the application gave to a join.
+    """The state of one seed address that the application passed to `join`.
 
     Attributes:
         address: As it was given.
-        reached: Whether a member was ever found there. It is in the table since, under its name.
+        reached: Whether a member was ever reached there. That member is then tracked by name.
         failing_since: When the address stopped responding; None if the last attempt succeeded.
     """
 
@@ -60,7 +60,7 @@ class Healer:
         ask: Callable[[str, Address, Callable[[], None]], object],
         contact: Callable[[Sequence[Address]], None],
     ) -> None:
-        """Begin without lost members and seeds.
+        """Initialise with no lost members and no seeds.
 
         Args:
             core: Clock, timers and randomness.
@@ -72,9 +72,9 @@ class Healer:
         self._table = table
         self._ask = ask
         self._contact = contact
-        # By canonical address, as an IP that is written in two ways would else be two seeds.
+        # Keyed by canonical address, so that two notations of one IP are one seed.
         self._seeds: dict[Address, _Seed] = {}
-        # Lost members out of the table: since when, and their address; at most `remembered_max`.
+        # Lost members that left the table, with the time and address; at most `remembered_max`.
         self._remembered: dict[str, tuple[float, Address]] = {}
         self._timer: Timer | None = None
 
@@ -124,7 +124,7 @@ class Healer:
         self.wake()
 
     def forget(self, name: str, address: Address | None) -> bool:
-        """Stop contacting a member and any seed at its address; return whether there was either."""
+        """Stop contacting a member and any seed at its address; return whether either existed."""
         remembered = self._remembered.pop(name, None)
         if remembered is not None:
             address = remembered[1]
@@ -176,7 +176,7 @@ class Healer:
         self._ask(name, address, partial(self._contact, [address]))
 
     def _lost(self) -> list[tuple[str, Address]]:
-        """Return names and addresses of lost members; forget those back, or lost for too long."""
+        """Return the lost members' names and addresses; drop rejoined and expired members."""
         oldest = self._core.now - self._core.config.remembered_time
         for name, (since, _) in list(self._remembered.items()):
             if since < oldest or name in self._table:
@@ -190,7 +190,7 @@ class Healer:
         return {node.address for node in self._table if node.state <= SUSPECT}
 
     def _try_seeds(self, share: float) -> None:
-        """Exchange states with the seeds whose turn it is, unless a known member is there."""
+        """Exchange states with the seeds that are due, unless a known member has the address."""
         alone = not self._table.has_company
         due = [key for key in list(self._seeds) if self._is_due(key, share, alone=alone)]
         inhabited = self._inhabited() if due else set()

@@ -1,7 +1,7 @@
 """Dispatch each message of a packet to the component that handles its type.
 
-Owns the table of message types, and the limits on what one packet may request. Independent of
-layers (packet.py) or rules (membership.py, detector.py).
+This module owns the table of message types, and the limits on what one packet may request. It is
+independent of layers (packet.py) and rules (membership.py, detector.py).
 
 Source: memberlist `net.go` (handleCommand).
 """
@@ -35,7 +35,7 @@ Handler: TypeAlias = Callable[[bytes, Address], bool | None]
 
 
 class Inbox:
-    """Hands each message of a packet to the part that it concerns.
+    """Dispatches each message of a packet to the component that handles it.
 
     Attributes:
         handlers: The function that handles a message, by its type byte.
@@ -66,10 +66,10 @@ class Inbox:
         self._asked = 0
 
     def _on_parts(self, message: bytes, source: Address) -> None:
-        """Handle the parts of a compound or compressed message; a malformed one is left out.
+        """Handle the parts of a compound or compressed message, and skip malformed parts.
 
-        After a ping or an ack for another member the rest is dropped too: it was meant for the
-        member that had our address before, perhaps one of another cluster.
+        After a ping or an ack for another member, the remaining parts are dropped. They were meant
+        for the previous member at this address, which may belong to another cluster.
         """
         parts, lost = self._split(message)
         core = self._core
@@ -99,7 +99,7 @@ class Inbox:
         self._detector.relay(decode_indirect_ping(message), source)
 
     def _on_ping_among_others(self, message: bytes, source: Address) -> None:
-        """Serve a ping of either kind in a compound, where honest peers put one at most."""
+        """Serve a direct or indirect ping in a compound; correct peers include at most one."""
         self._asked += 1
         if self._asked > ASKED_MAX:
             self._core.reject(

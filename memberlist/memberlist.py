@@ -1,8 +1,8 @@
 """The `Memberlist` state machine: one member of a cluster, without sockets, clock or threads.
 
-Contains the inputs, their validation, and the setup of the components. The protocol rules are in
-membership.py (member states), detector.py (probes), dissemination.py (gossip), exchange.py
-(streams) and healing.py (lost members).
+This module contains the inputs, their validation, and the setup of the components. The protocol
+rules are in membership.py (member states), detector.py (probes), dissemination.py (gossip),
+exchange.py (streams) and healing.py (lost members).
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ from memberlist.wire.codec import encode_alive, encode_user
 from memberlist.wire.packet import PacketCodec, PacketLimits
 from memberlist.wire.security import Keyring
 
-_ACK_SIZE = 32  # bytes of an ack beside its payload, at most
+_ACK_SIZE = 32  # maximum size of an ack, excluding its payload
 _NO_ADDRESS = "this member has no address: pass incoming data to `receive_message`"
 
 
@@ -109,9 +109,11 @@ class Memberlist:
         user_state: Returns the application's part of a push/pull; True is passed for a join.
         accept: Called for a new or changed member; False rejects the member.
         accept_merge: Called with the other side's nodes during a join; False rejects the join.
-        stream_ping: Whether a member may be pinged on a stream, if `config.stream_pings`.
-        known: Members to treat as alive at the start, as from a snapshot; the failure detector
-            finds those that are gone. State machines that are given one `Roster` share its memory.
+        stream_ping: Returns whether a member may be pinged over TCP; used only if
+            `config.stream_pings` is set.
+        known: Members to treat as alive at the start, for example from a snapshot. The failure
+            detector finds the members that are gone. State machines that are given the same
+            `Roster` share its memory.
 
     Raises:
         ValueError, TypeError: An argument is out of its range.
@@ -149,7 +151,7 @@ class Memberlist:
         own_address = (name, 0) if address is None or by_name else check_address(address)
         own = Node(name, own_address, meta, config.versions, newest)
         check_random(rng)
-        stream = Random(0)  # Seeded below, once nothing can be refused any more.
+        stream = Random(0)  # Seeded below, after all arguments have been validated.
         self._core = Core(name, config, stream, check_time(now))
         self._advance = self._core.advance
         roster = known if isinstance(known, Roster) else Roster(known)
@@ -178,7 +180,7 @@ class Memberlist:
         accept_merge: Callable[[list[Node]], bool],
         stream_ping: Callable[[Node], bool],
     ) -> None:
-        """Make the parts and give each the methods of others that it calls."""
+        """Create the components and connect their callbacks."""
         core, table, news = self._core, self._table, self._news
         self._membership = Membership(
             core,
@@ -213,22 +215,22 @@ class Memberlist:
 
     @property
     def name(self) -> str:
-        """Our own name."""
+        """This member's name."""
         return self._core.name
 
     @property
     def config(self) -> Config:
-        """Our configuration."""
+        """This member's configuration."""
         return self._core.config
 
     @property
     def node(self) -> Node:
-        """Our own record."""
+        """This member's record."""
         return self._table.own
 
     @property
     def incarnation(self) -> int:
-        """Our own incarnation; save it and pass it to the constructor after a restart."""
+        """This member's incarnation; save it and pass it to the constructor after a restart."""
         return self._table.own.incarnation
 
     @property
@@ -238,7 +240,7 @@ class Memberlist:
 
     @property
     def nodes(self) -> tuple[Node, ...]:
-        """All members in the table, the dead and left included. O(n)."""
+        """All members in the table, including members that are dead or have left. O(n)."""
         return tuple(self._table)
 
     def member(self, name: str) -> Node | None:
@@ -247,7 +249,7 @@ class Memberlist:
 
     @property
     def health(self) -> int:
-        """Our own health score: 0 is healthy, `config.awareness_max` - 1 the worst."""
+        """The local health score: 0 is healthy, and `config.awareness_max` - 1 is the worst."""
         return self._core.awareness.score
 
     @property
@@ -257,7 +259,7 @@ class Memberlist:
 
     @property
     def is_disputed(self) -> bool:
-        """Whether our name is also known at another address, which is being checked."""
+        """Whether another address also claims this member's name and is being checked."""
         return self._membership.is_disputed
 
     @property
@@ -315,7 +317,7 @@ class Memberlist:
         return self._core.timers.next()
 
     def handle_timeout(self, now: float) -> None:
-        """Fire the timers due at `now`, each once however late; an early call does nothing."""
+        """Fire each timer that is due at `now` once; an early call does nothing."""
         core = self._core
         core.advance(now)
         if self._over:
@@ -382,7 +384,8 @@ class Memberlist:
         """Accept a TCP stream that another member opened to this member.
 
         Returns:
-            The stream's number, which is odd; -1 if we have left: close the connection.
+            The stream's number, which is odd. After this member has left, the result is -1, and the
+            driver must close the connection.
         """
         if self._messages is not None:
             raise ValueError(_NO_ADDRESS)
@@ -431,9 +434,9 @@ class Memberlist:
             seeds: Addresses; a host may be a name that the driver resolves. For a member without
                 an address: the names of members.
             now: The current time.
-            names: The members at the seeds, one for each, if they are known, as from a snapshot.
-                Each is first pinged by name, and nothing more is sent if it doesn't respond,
-                because another cluster may have its address by now.
+            names: The expected member name at each seed, for example from a snapshot. Each member
+                is first pinged by name. If it does not respond, nothing more is sent, because
+                another cluster may now use its address.
             remember: Whether seeds, or the members of these names, are retried periodically while
                 they are missing.
 
@@ -478,8 +481,8 @@ class Memberlist:
     def rejoin(self, now: float) -> None:
         """Rejoin after a `leave`, or cancel a leave in progress, using the same object.
 
-        We announce ourselves with a higher incarnation to the members that we knew, and exchange
-        states with one of them. Also call `join` if they may be gone.
+        This member announces a higher incarnation to the members that it knew, and exchanges states
+        with one of them. Also call `join` if those members may be gone.
 
         Raises:
             ValueError: `leave` was not called before.
@@ -500,8 +503,8 @@ class Memberlist:
     def forget(self, name: str, now: float) -> bool:
         """Forget a member that is dead or has left, and stop trying to contact it.
 
-        A seed of `join` at its address is forgotten too. Others still know it: call this at each
-        member that should forget it.
+        A `join` seed at the member's address is forgotten too. The call affects only the local
+        table, so repeat it on every member that should forget the name.
 
         Outputs: `MemberForgotten`, if it was in the table.
 
@@ -520,9 +523,9 @@ class Memberlist:
     def look_for(self, name: str, address: Address, now: float) -> None:
         """Ping a member by name at an address, and exchange states with it if it responds.
 
-        Lost members are contacted automatically for `config.remembered_time`, without this call.
-        Another member at the address gets one ping only, so that no other cluster is joined by
-        mistake.
+        Lost members are contacted automatically for `config.remembered_time`, without this call. A
+        different member at the address receives only one ping, so that no other cluster is joined
+        by mistake.
 
         Raises:
             ValueError: `address` is not an IP and a port.
@@ -540,7 +543,7 @@ class Memberlist:
         """Announce new metadata, under a new incarnation.
 
         Raises:
-            PayloadTooLarge: More than `config.meta_size_max` bytes, or than a packet holds.
+            PayloadTooLarge: `meta` exceeds `config.meta_size_max`, or does not fit in a packet.
             NotRunning: After `leave`.
         """
         self._require_running()
@@ -559,8 +562,8 @@ class Memberlist:
         wait for `MemberlistLeft`, then call this method and `rejoin`.
 
         Raises:
-            ValueError, TypeError: Others can't reach us at `address`, or it is not an address.
-            PayloadTooLarge: Our metadata would not fit a packet together with the longer address.
+            ValueError, TypeError: `address` is not an address at which peers can reach this member.
+            PayloadTooLarge: The metadata would not fit a packet together with the longer address.
         """
         if self._messages is not None:
             raise ValueError("this member is addressed by name, and cannot announce an address")
@@ -572,7 +575,7 @@ class Memberlist:
         self._exchanges.push_pull_next()
 
     def update_ping_payload(self, payload: bytes, now: float) -> None:
-        """Attach these bytes to every ack from now on: coordinates, for instance.
+        """Attach `payload`, such as a network coordinate, to every future ack.
 
         Raises:
             PayloadTooLarge: An ack with `payload` would not fit a packet.
@@ -627,12 +630,12 @@ class Memberlist:
     ) -> int:
         """Send a payload to one member.
 
-        Outputs: for a reliable one `MessageDelivered` or `MessageFailed`, once.
+        Outputs: one `MessageDelivered` or `MessageFailed` if the message is reliable.
 
         Args:
             to: A member's name, or (best effort only) any address.
-            payload: Bytes; a best-effort one must fit a packet, a reliable one
-                `config.user_message_size_max`.
+            payload: The data. A best-effort payload must fit in a packet, and a reliable payload
+                must not exceed `config.user_message_size_max`.
             now: The current time.
             reliable: Whether to use a stream.
 
@@ -670,7 +673,8 @@ class Memberlist:
     def ping(self, name: str, now: float) -> int:
         """Ping a member once and return the ping's number.
 
-        Outputs: `PingCompleted` or `PingFailed`, once. No member's health or state depends on it.
+        Outputs: one `PingCompleted` or `PingFailed`. The result affects neither the health score
+        nor any member's state.
 
         Raises:
             UnknownMember: No alive or suspect member has this name.
@@ -692,7 +696,7 @@ class Memberlist:
         self._healer.wake()
         self._news.wake()
 
-    # Callbacks for parts that are made before the part that does the work.
+    # Callbacks for components that are created before the component that they call.
 
     def _ask_twice(self, name: str, address: Address, ended: Callable[[bool], None]) -> bool:
         return self._detector.ask(name, address, ended, tries=2)
@@ -718,7 +722,7 @@ class Memberlist:
         self._finish(told=self._news.farewell_told)
 
     def _finish(self, *, told: bool) -> None:
-        """Stop all parts; outputs that wait can still be polled."""
+        """Stop all components; queued outputs can still be polled."""
         self._over = True
         self._exchanges.stop()
         self._detector.stop()
@@ -739,7 +743,7 @@ class Memberlist:
         return node
 
     def _check_meta(self, meta: bytes, address: Address | None = None) -> None:
-        """Refuse metadata with which our own alive message would not fit a packet."""
+        """Reject metadata that would make this member's alive message exceed a packet."""
         limit = self._core.config.meta_size_max
         if len(check_bytes(meta, "meta")) > limit:
             raise PayloadTooLarge(len(meta), limit)

@@ -1,8 +1,8 @@
 """The table of members and the order in which they are probed and picked at random.
 
-Owns the records, the probe rotation, and the time at which a member stopped being alive.
-Independent of rules or messages: it stores what it is given. No method on the packet-handling path
-scans the table.
+This module owns the records, the probe rotation, and the time at which a member stopped being
+alive. It is independent of rules and messages: it stores what it is given. No method on the
+packet-handling path scans the table.
 
 Source: SWIM section 4.3 (round robin over a shuffled list); memberlist `state.go`, `util.go`.
 """
@@ -19,7 +19,7 @@ from typing import Final
 from memberlist.node import ALIVE, DEAD, LEFT, SUSPECT, Node
 from memberlist.rosters import OwnNames, Records, Roster, SharedNames, common_directory
 
-#: Members from which on tables share what is the same in them.
+#: Minimum number of members at which tables share their identical records.
 _SHARED_FROM: Final = 1024
 #: The name of a record.
 _name: Final = attrgetter("name")
@@ -57,7 +57,7 @@ class MemberTable:
         #: Look a member up by name; None if unknown. O(1).
         self.get: Callable[[str], Node | None] = self._records.__getitem__
         self._rng = rng
-        # Invariant: holds each name of the table once, and names in `_gone` besides.
+        # Invariant: contains each name in the table once, plus the names in `_gone`.
         self._rotation: OwnNames | SharedNames = (
             SharedNames(directory)
             if len(directory.names) >= _SHARED_FROM
@@ -76,7 +76,7 @@ class MemberTable:
         return self._size
 
     def __iter__(self) -> Iterator[Node]:
-        # A merged copy is made faster than its members are looked up one by one.
+        # Merging the dicts is faster than looking up each member.
         shared = self._directory.by_name
         members = {**shared, **self._records}
         nodes = filter(None, members.values())
@@ -94,7 +94,7 @@ class MemberTable:
             return
         self._directory, differing = common_directory({node.name: node for node in self})
         self._settled = True
-        # The same object, as `get` belongs to it.
+        # Keep the same dict object, because `get` is bound to it.
         records.clear()
         records.__class__ = self._directory.records
         records.update(differing)
@@ -105,7 +105,7 @@ class MemberTable:
 
     @property
     def own(self) -> Node:
-        """Our own record."""
+        """This member's record."""
         own = self.get(self.own_name)
         assert own is not None
         return own
@@ -153,7 +153,7 @@ class MemberTable:
 
     @property
     def versions(self) -> dict[bytes, bool]:
-        """The distinct versions of all members, each with whether a live member has them."""
+        """The distinct versions of all members, mapped to whether an alive member has them."""
         found: dict[bytes, bool] = {}
         for versions, is_alive in self._kinds:
             found[versions] = is_alive or found.get(versions, False)
@@ -177,7 +177,7 @@ class MemberTable:
             self._gone.clear()
 
     def next_probe(self) -> Node | None:
-        """Return the next member to probe: alive or suspect, not ourselves; or None.
+        """Return the next other member to probe, alive or suspect; None if there is none.
 
         Each candidate comes once per round. Amortised O(1) except for dead members, which are
         skipped.
@@ -199,7 +199,7 @@ class MemberTable:
                 rotation.drop(index)
                 if rotation.is_worn:
                     self._rotation = OwnNames(rotation)
-            # The rest of this round and one whole round: any member that can be probed is met.
+            # The rest of this round plus one whole round visits every member.
             limit = limit or 2 * size
             skipped += 1
             if skipped == limit:
@@ -212,7 +212,7 @@ class MemberTable:
         exclude: str = "",
         also: Callable[[Node], bool] | None = None,
     ) -> list[Node]:
-        """Return up to `k` distinct random members that are alive, without ourselves.
+        """Return up to `k` distinct random alive members, excluding this member.
 
         In a large table, at most 3 x `k` names are sampled. If that yields too few, or the table is
         small, all members are scanned, so that eligible members are always found.

@@ -1,8 +1,9 @@
 """The rules for accepting claims about members: alive, suspect, dead, left.
 
-While the member runs, every change of another member's state goes through `_store`, and every
-record of its own is made by `renew` or `leave`. Owns running suspicions, refutation, and the checks
-that decide whether a name may move to another address. Independent of probes, packets and streams.
+While the member runs, every change of another member's state goes through `_store`, and `renew` or
+`leave` creates every local record. This module owns running suspicions, refutation, and the checks
+that decide whether a name may move to another address. It is independent of probes, packets and
+streams.
 
 A claim is any statement about a member in a message. An `AddressClaim` is a claim that can't be
 decided until an address has been pinged.
@@ -54,7 +55,7 @@ CONFLICT_QUIET_TIME = 30.0
 
 @define
 class _Running:
-    """A suspicion, the timer that ends it, and whether it was prolonged because we slept."""
+    """A suspicion, its timer, and whether it was extended because this process was paused."""
 
     suspicion: Suspicion
     timer: Timer
@@ -63,7 +64,7 @@ class _Running:
 
 @define
 class AddressClaim:
-    """A name that is announced from another address than the one we know.
+    """A claim that a known member has a different address.
 
     Attributes:
         asked: The address that is pinged to check whether the member is still there.
@@ -116,8 +117,8 @@ class Membership:
         self._former: Node | None = None
         # Packets and streams that had reached our address at the last refutation.
         self._reached = 0
-        # Names whose address is being pinged, or was recently, and until when further claims are
-        # ignored. Bounded by the table: only names in it get here, and are removed with it.
+        # Names whose address is or was recently being pinged, mapped to the time until which
+        # further claims are ignored. Every name is also in the table, which bounds the size.
         self._disputed: dict[str, float] = {}
         # The claims whose address is being pinged now, by name.
         self._asking: dict[str, AddressClaim] = {}
@@ -132,7 +133,7 @@ class Membership:
     # --- alive -------------------------------------------------------------------------------
 
     def alive(self, node: Node, source: Address | None) -> None:
-        """Apply the claim that `node` is alive; `source` is the packet's, None for a stream."""
+        """Apply an alive claim; `source` is the packet's source address, or None for a stream."""
         known = self._get(node.name)
         if known is node:
             return
@@ -141,7 +142,7 @@ class Membership:
         elif known is None:
             self._welcome(node, None)
         elif not node.versions and known.versions:
-            # The member that passed it on lost the versions. Those that we know still hold.
+            # The forwarding member omitted the versions, so keep the known versions.
             complete = Node(node.name, node.address, node.meta, known.versions, node.incarnation)
             self.alive(complete, source)
         elif known.address != node.address:
@@ -150,7 +151,7 @@ class Membership:
             self._welcome(node, known)
         elif source == node.address and node != known:
             if node.incarnation == INCARNATION_MAX:
-                # No incarnation is higher, so the member itself is believed.
+                # The incarnation cannot be raised, so accept the member's own record.
                 self._welcome(node, known)
             else:
                 self._correct(known, source)
@@ -194,7 +195,7 @@ class Membership:
         self._core.emit(NodeRefused(node, reason))
 
     def _correct(self, known: Node, to: Address) -> None:
-        """Send a member that announces an outdated record the newer one, so that it refutes.
+        """Send the newer record to a member that announced a stale one, so that it refutes.
 
         Deviation: memberlist leaves a restarted member with a stale incarnation to the next
         push/pull (memberlist #311).
@@ -220,10 +221,10 @@ class Membership:
         A member that left may change its address immediately; a dead one after `dead_reclaim_time`.
         Otherwise the old address is pinged first.
 
-        Deviation: memberlist has the global timer only (memberlist #307), and accepts a lower
-        incarnation with the move; here it must be newer in every case, so that no stale record can
-        move a member. A member that restarted elsewhere with a lower one is sent the known
-        incarnation to exceed, once the old address has not responded.
+        Deviation: memberlist has only the global timer (memberlist #307), and accepts a move with a
+        lower incarnation. Here the incarnation must always be higher, so that a stale record cannot
+        move a member. If a member restarts elsewhere with a lower incarnation and its old address
+        does not respond, it is sent the incarnation that it must exceed.
         """
         if node.incarnation > known.incarnation and self._may_move(known):
             self._welcome(node, known)
@@ -231,7 +232,7 @@ class Membership:
             self._dispute(AddressClaim(known.address, node, source))
 
     def _may_move(self, known: Node) -> bool:
-        """Return whether a name may move to another address without asking the old one."""
+        """Return whether a name may move to another address without a ping to the old address."""
         if known.state is not DEAD:
             return known.state is LEFT
         since = self._table.since(known.name)
@@ -241,8 +242,9 @@ class Membership:
     def _dispute(self, claim: AddressClaim) -> None:
         """Ping the address of a claim, unless an address was pinged recently for this name.
 
-        Meanwhile the claimant may raise its incarnation to refute others. Its newest record counts
-        then, as it would ignore a suspect message for an older incarnation.
+        During the ping, the claimant may raise its incarnation to refute other members. The newest
+        record is kept, because the claimant would ignore a suspect message for an older
+        incarnation.
         """
         if bool(claim.other.ip) != bool(self._table.own.ip):  # The other kind of transport.
             self._refuse(claim.other, "bad-address")
@@ -285,7 +287,7 @@ class Membership:
 
     def _conflict(self, existing: Node, other: Node) -> None:
         self._disputed[existing.name] = self._core.now + CONFLICT_QUIET_TIME
-        if existing.name != self._core.name:  # It may not know of its double yet.
+        if existing.name != self._core.name:  # That member may not know of the conflict yet.
             self._news.send_plain(existing.address, encode_alive(other))
             # The other address may belong to another cluster by now, which would accept our record.
             self._ask(existing.name, other.address, partial(self._notify_double, existing, other))
@@ -301,7 +303,7 @@ class Membership:
     def suspect(
         self, claim: Suspect, source: Address | None, probe: ProbeRecord | None = None
     ) -> None:
-        """Apply the claim that a member is suspect; with `probe`, it is our own."""
+        """Apply a suspect claim; `probe` is given if a local probe caused the claim."""
         known = self._get(claim.node)
         if known is None or claim.incarnation < known.incarnation:
             self._remind(known, source)
@@ -369,10 +371,10 @@ class Membership:
         self._news.announce(claim.node, message)
 
     def _expire(self, name: str) -> None:
-        """Declare a member dead whose time to refute ran out.
+        """Declare a member dead when its suspicion timer expires.
 
-        If we slept meanwhile, its refutation may wait in our own buffers: it gets the least time
-        once more, counted from our waking.
+        If this process was paused, the refutation may still be buffered. The member then gets the
+        minimum timeout once more, counted from now.
         """
         running = self._running[name]
         suspicion, config = running.suspicion, self._core.config
@@ -396,7 +398,7 @@ class Membership:
     # --- dead and left ------------------------------------------------------------------------
 
     def dead(self, claim: Dead, source: Address | None, *, own: bool = False) -> None:
-        """Apply the claim that a member is dead, or (in its own name) that it leaves.
+        """Apply a dead claim; a dead claim sent by its own subject is a leave.
 
         Args:
             claim: The claim.
@@ -439,8 +441,8 @@ class Membership:
     def _could_refute(self, known: Node, verdict: Dead) -> bool:
         """Return whether a member that others declared dead had time to refute it.
 
-        If it had not, as we know of no suspicion or of a fresh one only, the verdict counts as a
-        suspicion that lasts the least time.
+        If there is no local suspicion, or only a recent one, the dead message is treated as a
+        suspicion with the minimum timeout.
 
         Deviation: memberlist accepts the claim. If a member reaches only some of the others, its
         suspect messages are lost, and its dead message is the first that their subjects receive.
@@ -502,7 +504,7 @@ class Membership:
     # --- ourselves ---------------------------------------------------------------------------
 
     def _alive_about_self(self, node: Node, source: Address | None, accuser: str = "") -> None:
-        """Apply a record of ourselves: correct it if it is wrong and others would accept it."""
+        """Apply an alive claim about this member; refute it if it is wrong and not stale."""
         own = self._table.own
         if self._core.leaving:
             return
@@ -525,9 +527,9 @@ class Membership:
             self._refute(node.incarnation, accuser, "alive", source)
 
     def _explain_move(self, former: Node, to: Address | None) -> None:
-        """Send a member that has our former address a leave from there, and our present record.
+        """Send a leave for the former address, then the current record, to an outdated peer.
 
-        It can't find out by asking our former address, where we may still answer too.
+        The peer cannot detect the move by a ping, because the former address may still respond.
         """
         if to is not None:
             self._news.send_plain(to, encode_dead(former.incarnation, former.name, former.name))
@@ -536,9 +538,9 @@ class Membership:
     def _refute(self, claimed: int, accuser: str, claim: str, source: Address | None) -> None:
         """Announce a higher incarnation than the claim's, directly to its source and by gossip.
 
-        Deviation: memberlist wraps around at the top of u32, which evicts a member forever
-        (memberlist #358); here the incarnation stays at the top, and suspect and dead messages at
-        the top are ignored, as their subject could not refute them.
+        Deviation: memberlist wraps around at the maximum u32, which evicts a member permanently
+        (memberlist #358). Here the incarnation stays at the maximum. Suspect and dead messages with
+        the maximum incarnation are ignored, because their subject could not refute them.
         """
         own = self._table.own
         incarnation = min(max(own.incarnation, claimed) + 1, INCARNATION_MAX)
@@ -556,11 +558,11 @@ class Membership:
             self._news.send_plain(source, self.own_message())
 
     def _remind(self, known: Node | None, source: Address | None) -> None:
-        """Send our record to a member that still spreads a claim that we refuted long ago.
+        """Send the local record to a peer that still gossips an already refuted claim.
 
-        Deviation: memberlist ignores it. A member that lost each copy of the refutation then
-        declares us dead while we answer all its probes (seen at a loss of 30 %). Within a period of
-        the refutation the two messages may just have crossed.
+        Deviation: memberlist ignores the stale claim. A peer that lost every copy of the refutation
+        then declares this member dead although its probes succeed (seen at 30 % loss). Nothing is
+        sent within one period of the refutation, because the two messages may have crossed.
         """
         if known is None or known.name != self._core.name or source is None:
             return
@@ -568,14 +570,14 @@ class Membership:
             self._news.send_plain(source, self.own_message())
 
     def leave(self) -> None:
-        """Announce that we leave, in our own name; from now on we refute no claims about us."""
+        """Announce this member's leave; claims about it are no longer refuted."""
         self._core.leaving = True
         own = self._table.own
         self._table.store(own.replaced(state=LEFT, incarnation=own.incarnation), self._core.now)
         self._news.announce(own.name, self.own_message())
 
     def stop(self) -> None:
-        """Forget dead and left members, and store suspects as alive, as `rejoin` begins with them.
+        """Forget dead and left members, and mark suspects as alive, ready for a `rejoin`.
 
         Their timers end here; after a `rejoin` the failure detector probes them again.
         """
@@ -595,14 +597,14 @@ class Membership:
                     self._forgotten(node)
 
     def own_message(self) -> bytes:
-        """Return our own announcement: that we are alive, or that we leave."""
+        """Return this member's alive message, or its leave message after `leave`."""
         own = self._table.own
         if own.state is LEFT:
             return encode_dead(own.incarnation, own.name, own.name)
         return encode_alive(own)
 
     def move(self, address: Address, incarnation: int) -> None:
-        """Announce ourselves at another address; after `leave` only store it."""
+        """Announce a new local address; after `leave`, only store the address."""
         self._former = own = self._table.own
         node = Node(own.name, address, own.meta, own.versions, own.incarnation, own.state)
         self._table.store(node, self._core.now)
@@ -610,7 +612,7 @@ class Membership:
             self.renew(own.meta, incarnation)
 
     def renew(self, meta: bytes, incarnation: int) -> None:
-        """Announce ourselves with this metadata and incarnation."""
+        """Announce this member with the given metadata and incarnation."""
         own = self._table.own
         node = Node(own.name, own.address, meta, own.versions, incarnation, ALIVE)
         self._table.store(node, self._core.now)
@@ -656,9 +658,9 @@ class Membership:
             self._refute(node.incarnation, accuser, claim, None)
 
     def _merge_not_alive(self, node: Node) -> None:
-        """Accept that a member left; turn dead or suspect into a suspicion of our own.
+        """Accept a left state; turn a dead or suspect state into a local suspicion.
 
-        So no member is declared dead by an exchange of states alone, and each can refute.
+        A state exchange alone therefore never declares a member dead, and the member can refute.
         """
         if node.state is LEFT:
             self.dead(Dead(node.incarnation, node.name, node.name), None)
@@ -666,9 +668,9 @@ class Membership:
             self.suspect(Suspect(node.incarnation, node.name, self._core.name), None)
 
     def _merge_refusal(self, state: PushPull, news: list[Node]) -> str | None:
-        """Return why to reject a whole state; `news` are its records that differ from ours."""
+        """Return why a whole state is rejected; `news` are its records that differ locally."""
         alive = {node.versions for node in news if node.state is ALIVE}
-        # In order, as the reason may name the first that does not fit.
+        # Keep the order, because the reason names the first incompatible version.
         everyone = dict.fromkeys(node.versions for node in news)
         for versions, is_alive in self._table.versions.items():
             everyone[versions] = None

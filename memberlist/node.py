@@ -1,7 +1,7 @@
 """The record of one member: name, address, metadata, incarnation and state.
 
-Owns the record that the table, the wire and the application share, and the two conversions between
-an IP's text and its bytes. Independent of rules, queues or time.
+This module owns the record that the table, the wire and the application share, and the two
+conversions between an IP's text and its bytes. It is independent of rules, queues and time.
 
 Source: SWIM section 4.2 (incarnations), memberlist `state.go`, `net.go`.
 """
@@ -42,7 +42,7 @@ ALIVE, SUSPECT, DEAD, LEFT = NodeState
 
 
 class Node:
-    """One member as one node sees it. Treat it as immutable: many tables may share it.
+    """The local view of one member. Treat it as immutable: many tables may share it.
 
     It is not a frozen class, as a record is made for each distinct gossip message; the simulator
     verifies that it does not change.
@@ -88,8 +88,8 @@ class Node:
         self.incarnation = incarnation
         self.state = state
         self.ip = pack_host(name, address) if ip is None else ip
-        # Encodings as an alive message and as a push/pull entry, made by the codec when first
-        # needed. They are functions of the fields above, so sharing them is not sharing state.
+        # Cached encodings as an alive message and as a push/pull entry, set by the codec on first
+        # use. They are pure functions of the fields above, so tables can share them safely.
         self.wire: bytes | None = None
         self.wire_state: bytes | None = None
         # Whether the fields were checked since the application made the record (`check_known`).
@@ -197,7 +197,7 @@ def unpack_ipv4(packed: bytes) -> str:
 
 
 def canonical(address: Address) -> Address:
-    """Return an address with its IP as peers send it; a host name in lower case.
+    """Return an address in canonical form: an IP as peers send it, a host name in lower case.
 
     >>> canonical(("::ffff:10.0.0.1", 7946)), canonical(("DB.example", 7946))
     (('10.0.0.1', 7946), ('db.example', 7946))
@@ -209,7 +209,7 @@ def canonical(address: Address) -> Address:
 
 
 def parse_address(text: str, port: int) -> Address:
-    """Read `host`, `host:port`, `[ipv6]`, `[ipv6]:port` or any of them after `name/`.
+    """Parse `host`, `host:port`, `[ipv6]` or `[ipv6]:port`, with an optional `name/` prefix.
 
     The host may be a DNS name: the driver resolves it when it opens the stream.
 
@@ -238,7 +238,7 @@ def parse_address(text: str, port: int) -> Address:
         raise ValueError(f"no host in {text!r}")
     if "," in host:
         raise ValueError(f"not one address: {text!r} contains a comma")
-    # The system takes 0 for 0.0.0.0, as people write it, but also 7946 for 0.0.31.10.
+    # The resolver reads 0 as 0.0.0.0, which is intended, but also 7946 as 0.0.31.10.
     if host.isdecimal() and 1023 < int(host) < 65536:
         raise ValueError(f"{host} is a port without a host: write HOST:PORT")
     if digits and not (digits.isascii() and digits.isdigit()):

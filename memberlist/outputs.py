@@ -18,7 +18,7 @@ from memberlist.node import Address, Node
 
 @define
 class SendDatagram:
-    """Send one UDP packet. Not frozen only because it is the hottest output; never change it.
+    """Send one UDP packet. Treat this output as immutable; it is unfrozen only for speed.
 
     Attributes:
         to: The receiver's address.
@@ -46,7 +46,7 @@ class OpenStream:
 
 @frozen
 class SendStream:
-    """Write `data` to the stream; with `eof`, close our direction after it."""
+    """Write `data` to the stream; with `eof`, then shut down the sending side."""
 
     stream: int
     data: bytes
@@ -55,7 +55,7 @@ class SendStream:
 
 @frozen
 class CloseStream:
-    """Close the stream after what was written has gone out; nothing more will be read."""
+    """Flush and close the stream; the state machine reads nothing more from it."""
 
     stream: int
 
@@ -84,17 +84,17 @@ class SendMessage(SendDatagram):
 
 @frozen
 class ProbeRecord:
-    """What one probe tried, as evidence.
+    """The steps and results of one probe.
 
     Attributes:
         node: The member that was probed.
         sent_at: When the direct ping went out, in seconds of the caller's clock.
-        ended_at: When the probe was given up or answered.
-        helpers: Names of the members that were asked to ping it indirectly.
-        nacks: How many of them reported that they got no response either.
-        nacks_expected: How many of them can report that.
+        ended_at: When the probe failed or was acknowledged.
+        helpers: Names of the members that were sent an indirect ping request.
+        nacks: The number of helpers that sent a nack.
+        nacks_expected: The number of helpers whose protocol version supports nacks.
         stream: The stream fallback ping: `off`, `pending`, `failed` or `answered`.
-        health: Our own health score while it ran; 0 is healthy.
+        health: The local health score when the probe began; 0 is healthy.
     """
 
     node: str
@@ -112,12 +112,12 @@ class Evidence:
     """Why a member is suspected or was declared dead.
 
     Attributes:
-        suspected_by: The member that suspected it first; our own name if our probe failed.
+        suspected_by: The first member to suspect it; the local name if the local probe failed.
         confirmed_by: The members that confirmed it independently, in order.
-        since: When the suspicion began here, seconds of the caller's clock.
+        since: When the suspicion began locally, in seconds of the caller's clock.
         timeout: Seconds that were allowed for a refutation, at the time of this event.
-        probe: Our own failed probe, if it started the suspicion.
-        health: Our own health score at this moment.
+        probe: The failed local probe, if that probe started the suspicion.
+        health: The local health score at the time of this event.
     """
 
     suspected_by: str
@@ -212,12 +212,13 @@ class MemberRefuted:
 
 @frozen
 class MemberFailed:
-    """A member was declared dead: by our timer, or by `declared_by`.
+    """A member was declared dead, by the local suspicion timer or by another member.
 
     Attributes:
         node: The record, in state dead.
-        declared_by: The member that declared it; our own name if our suspicion timer ran out.
-        evidence: The suspicion that preceded it here, if there was one.
+        declared_by: The member that declared the failure; the local name if the local suspicion
+            timer expired.
+        evidence: The preceding local suspicion, if there was one.
     """
 
     node: Node
@@ -248,9 +249,9 @@ class NodeRefused:
 
     Attributes:
         node: The record that was announced.
-        reason: A short stable word, also the key in `Memberlist.stats.rejected`: `bad-versions`,
-            `meta-too-large`, `bad-address`, `address-not-allowed`, `table-full`,
-            `name-too-large` or `not-accepted` (by `accept`).
+        reason: A stable identifier, also the key in `Memberlist.stats.rejected`: `bad-versions`,
+            `meta-too-large`, `bad-address`, `address-not-allowed`, `table-full`, `name-too-large`
+            or `not-accepted` (by `accept`).
     """
 
     node: Node
@@ -262,7 +263,7 @@ class NameConflict:
     """A known name was also announced from another address; that claim was not accepted.
 
     Attributes:
-        existing: The member as we know it.
+        existing: The record in the local table.
         other: The record that was announced.
     """
 
@@ -275,9 +276,9 @@ class AccusationRefuted:
     """This member refuted a claim that it is suspect or dead, or a claim with wrong data.
 
     Attributes:
-        accuser: The member that announced it (its address if the message had no name).
-        claim: `suspect`, `dead` or `alive` (with data that is not ours).
-        incarnation: Our new incarnation.
+        accuser: The member that sent the claim; its address if the message had no name.
+        claim: `suspect`, `dead`, or `alive` for a record of this member with wrong data.
+        incarnation: This member's new incarnation.
     """
 
     accuser: str
@@ -290,7 +291,7 @@ class AccusationRefuted:
 
 @frozen
 class HealthChanged:
-    """The local health score (Lifeguard's LHM) moved.
+    """The local health score (Lifeguard's local health multiplier) changed.
 
     Attributes:
         score: New score; 0 is healthy.
@@ -312,7 +313,7 @@ class ProbeFailed:
 
 @frozen
 class DatagramsBlocked:
-    """A member answered a probe on a stream only: UDP is blocked between us, in either direction.
+    """A member acknowledged a probe only over TCP: UDP is blocked in one or both directions.
 
     The event is emitted for each such probe. Without the stream the member would have been
     suspected.
@@ -330,7 +331,7 @@ class AddressUnreachable:
     announces another address; a firewall or a missing port mapping has the same symptoms.
 
     Attributes:
-        address: The address that we announce.
+        address: This member's advertised address.
         accuser: The member that reported the claim.
     """
 
@@ -345,7 +346,7 @@ class JoinFinished:
     Attributes:
         join: The number that `join` returned.
         contacted: The number of seeds with which states were exchanged.
-        seeds: One outcome for each, in the order given.
+        seeds: One outcome for each seed, in the order given.
     """
 
     join: int
@@ -369,11 +370,11 @@ class MemberlistLeft:
 
 @frozen
 class MessageReceived:
-    """A payload of another member's application: from a broadcast or a direct message.
+    """Application data arrived from another member, in a broadcast or a direct message.
 
     Attributes:
-        source: Where the packet or stream came from: for a broadcast the member that passed it on,
-            for a stream an ephemeral port.
+        source: The source address. For a broadcast, this is the member that forwarded it. For a
+            stream, the port is ephemeral.
         payload: The bytes.
         reliable: Whether it came on a stream.
     """
@@ -385,7 +386,7 @@ class MessageReceived:
 
 @frozen
 class MessageDelivered:
-    """A reliable message was written to its member's stream, and no error came back.
+    """A reliable message was written to the receiver's stream, and no error was returned.
 
     The protocol has no acknowledgement: the member closes the stream once it has read the message,
     and a connection that breaks at that moment looks the same.
@@ -428,11 +429,11 @@ class BroadcastFinished:
 
 @frozen
 class UserStateReceived:
-    """The application's state of another member, from a push/pull.
+    """Another member's application state arrived in a push/pull.
 
     Attributes:
         source: The other side of the stream.
-        state: What its `user_state` returned; never empty.
+        state: The result of the peer's `user_state` function; never empty.
         join: Whether the exchange was part of a join, by either side.
     """
 
@@ -443,10 +444,10 @@ class UserStateReceived:
 
 @define
 class PingCompleted:
-    """A direct ping was answered. Not frozen only because every probe ends in one.
+    """A direct ping was acknowledged. Treat this event as immutable; it is unfrozen for speed.
 
     Attributes:
-        ping: The number that `ping` returned, or None for the failure detector's own.
+        ping: The number that `ping` returned, or None for a probe of the failure detector.
         node: The member's name.
         rtt: Seconds from sending to the response.
         payload: The bytes that the member attached to its ack.
@@ -475,7 +476,7 @@ class PacketRejected:
 
     Attributes:
         source: Where it came from.
-        reason: A short stable word, also the key in `Memberlist.stats.rejected`.
+        reason: A stable identifier, also the key in `Memberlist.stats.rejected`.
         detail: A human-readable explanation.
     """
 
@@ -488,12 +489,13 @@ class PacketRejected:
 class StreamRejected:
     """An outbound push/pull or an inbound stream ended before its exchange was complete.
 
-    How our reliable messages and fallback pings end is reported by `MessageFailed` and the probe.
+    Outbound reliable messages and stream pings do not emit this event. Their failures are reported
+    by `MessageFailed` and in the `ProbeRecord`.
 
     Attributes:
         stream: Its number.
         source: The other side.
-        reason: A short stable word, also the key in `Memberlist.stats.rejected`.
+        reason: A stable identifier, also the key in `Memberlist.stats.rejected`.
         detail: A human-readable explanation.
     """
 
@@ -509,8 +511,8 @@ class MergeRefused:
 
     Attributes:
         source: The other side of the stream.
-        reason: What is wrong with the version ranges, or `not-accepted`: by `accept_merge`, which
-            is called for joins only.
+        reason: A description of the incompatible version ranges, or `not-accepted` if
+            `accept_merge` rejected a join.
     """
 
     source: Address

@@ -1,7 +1,7 @@
 """Member records and names that many tables in one process share, to save memory.
 
-Owns which records are shared, and how a table keeps an order of names in two bytes each.
-Independent of states, probes or time. A table behaves identically whatever it shares.
+This module decides which records are shared, and stores a table's order of names in two bytes per
+name. It is independent of states, probes and time. Sharing never changes a table's behaviour.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from weakref import WeakValueDictionary
 from memberlist.arguments import check_known
 from memberlist.node import ALIVE, Node
 
-#: The records that differ from those of a directory; None for a member of it that was forgotten.
-#: `records[name]` finds the others in the directory too, and returns None for an unknown member.
+#: A table's records that differ from its directory; None marks a forgotten member. `records[name]`
+#: falls back to the directory, and returns None for an unknown member.
 Records: TypeAlias = dict[str, Node | None]
 
 
@@ -29,7 +29,7 @@ class Directory:
         names: The names in the same order.
         numbers: The index of each name in `names`.
         order: These indexes, in the form that `SharedNames` stores.
-        records: Makes the dict of what differs from this directory.
+        records: The dict class for the records that differ from this directory.
     """
 
     __slots__ = ("__weakref__", "by_name", "names", "numbers", "order", "records")
@@ -43,14 +43,14 @@ class Directory:
 
 
 def _array(limit: int, numbers: Iterable[int]) -> array[int]:
-    """Return numbers below a limit in two bytes each, or four."""
+    """Return an array of numbers below `limit`, with two or four bytes for each."""
     return array("H" if limit <= 1 << 16 else "I", numbers)
 
 
 def _records_over(directory: dict[str, Node]) -> type[Records]:
     """Return the class of the records that differ from one directory.
 
-    Each directory has its own, as a look-up then needs no code in Python: it takes half the time.
+    With one class per directory, a lookup runs no Python code and takes half the time.
     """
 
     class DifferingRecords(Records):
@@ -60,7 +60,7 @@ def _records_over(directory: dict[str, Node]) -> type[Records]:
     return DifferingRecords
 
 
-#: The newest directories that tables chose, as long as one has them; and how many there ever were.
+#: Weak references to the most recently created directories, and a counter for their slots.
 _newest: Final[WeakValueDictionary[int, Directory]] = WeakValueDictionary()
 _count: Final = count()
 _NEWEST_MAX: Final = 8
@@ -94,7 +94,7 @@ class Roster(tuple[Node, ...]):  # noqa: SLOT001 - a tuple can have none beside 
 
     Attributes:
         directory: The members by name.
-        kinds: The number of members for each set of versions; True means that these are alive.
+        kinds: The number of members for each pair of versions and is-alive flag.
     """
 
     directory: Directory
@@ -116,7 +116,7 @@ class Roster(tuple[Node, ...]):  # noqa: SLOT001 - a tuple can have none beside 
         return roster
 
 
-#: The roster of those that begin alone.
+#: The empty roster, for a member that starts alone.
 NOBODY: Final = Roster()
 
 
@@ -160,7 +160,7 @@ class SharedNames:
         """Initialise with the given names in order; by default with all names of the directory."""
         self._directory = directory
         self._others: list[str] = []
-        # The place of each name in the directory, or behind that in `_others`.
+        # Each name's index in the directory; higher indexes refer to `_others`.
         if names is None:
             self._numbers = directory.order[:]
             return

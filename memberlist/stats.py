@@ -10,27 +10,28 @@ from attrs import Factory, define
 
 @define
 class Stats:
-    """Counters since the state machine was made; sizes in bytes.
+    """Counters since the state machine was created. Sizes are in bytes.
 
     Attributes:
         packets_received: Datagrams in. `bytes_received` counts their size.
         packets_sent: Datagrams out. `bytes_sent` counts their size.
-        streams_opened: Streams that we opened. `streams_accepted`: opened by others.
+        streams_opened: Outbound streams. `streams_accepted` counts inbound streams.
         probes: Probes begun. `probes_failed`: probes that got no response at all.
         probes_late: Probes that ended while this process was paused, and are inconclusive.
         stream_pings_needed: Probes in which only the stream ping succeeded: UDP is broken on that
             path.
-        indirect_pings: Requests of others that we served as a helper.
-        nacks_missed: Nacks of helpers that did not come in time.
-        suspicions: Members that came under suspicion here.
-        suspicions_expired: Suspicion timers that expired; `suspicions_degraded` of them before all
-            expected confirmations had arrived.
+        indirect_pings: Indirect ping requests that this member served.
+        nacks_missed: Expected nacks that did not arrive in time.
+        suspicions: Suspicions that began in this member's view.
+        suspicions_expired: Suspicion timers that expired. `suspicions_degraded` counts the timers
+            that expired before all expected confirmations had arrived.
         refutations: The number of claims about this member that it refuted.
         push_pulls: Full state exchanges merged.
-        broadcasts_sent: User broadcasts sent often enough. `broadcasts_superseded`: replaced by a
-            newer one of their key. `broadcasts_dropped`: still waiting when we had left.
-        rejected: What was rejected or could not be sent, by reason: packets, parts and streams,
-            claims about members, broadcasts too large for a packet, a user state above its limit.
+        broadcasts_sent: User broadcasts that reached the retransmit limit. `broadcasts_superseded`
+            counts broadcasts replaced by a newer one with the same key, and `broadcasts_dropped`
+            counts broadcasts that were cancelled or were still queued when this member left.
+        rejected: Counts by reason of data that was rejected or could not be sent: packets, parts,
+            streams, claims about members, oversized broadcasts and oversized user state.
     """
 
     packets_received: int = 0

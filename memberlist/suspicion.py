@@ -1,6 +1,7 @@
 """Lifeguard's suspicion timeout: long at first, shorter with each independent confirmation.
 
-Owns the formulas and the state of one suspicion. Independent of timers or of the table.
+This module owns the formulas and the state of one suspicion. It is independent of timers and of the
+table.
 
 Source: Lifeguard (2018), LHA-Suspicion; memberlist `suspicion.go`, `util.go`.
 """
@@ -35,8 +36,8 @@ def suspicion_timeout(
 ) -> float:
     """Return how long to wait before declaring a suspected member dead.
 
-    Falls from `maximum` to `minimum` on a log scale as independent confirmations arrive, so that
-    the first ones matter most.
+    The timeout falls from `maximum` to `minimum` on a log scale as independent confirmations
+    arrive, so that the first ones matter most.
 
     Args:
         confirmations: Independent suspicions so far, without the first; >= 0.
@@ -85,9 +86,9 @@ class Suspicion:
         since: When it began, seconds.
         suspected_by: The member that suspected it first.
         confirmed_by: The members that confirmed it, in order; never more than `expected`.
-        expected: Confirmations after which it lasts `minimum` seconds only (K).
-        minimum: Seconds. `maximum`: how long it lasts without confirmations.
-        probe: Our own failed probe, if it started the suspicion.
+        expected: The number of confirmations that reduces the timeout to `minimum` (K).
+        minimum: The shortest timeout in seconds. `maximum` is the timeout without confirmations.
+        probe: The failed local probe, if that probe started the suspicion.
     """
 
     __slots__ = ("confirmed_by", "expected", "maximum", "minimum", "probe", "since", "suspected_by")
@@ -112,7 +113,7 @@ class Suspicion:
 
     @property
     def timeout(self) -> float:
-        """Seconds from `since` until the member is declared dead, as of now."""
+        """Seconds from `since` until the member is declared dead, given current confirmations."""
         return suspicion_timeout(
             len(self.confirmed_by),
             expected=self.expected,
@@ -122,7 +123,7 @@ class Suspicion:
 
     @property
     def deadline(self) -> float:
-        """When the member is declared dead, as of now."""
+        """The time at which the member is declared dead, given current confirmations."""
         return self.since + self.timeout
 
     def confirm(self, name: str) -> bool:

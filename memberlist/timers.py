@@ -1,7 +1,7 @@
 """One heap of deadlines, so that a state machine has a single aggregated timeout.
 
-Owns the order in which equal deadlines fire (that of arming, so that the same inputs give the same
-outputs) and cancellation. Independent of what a timer means.
+This module handles cancellation and the order of equal deadlines. Equal deadlines fire in the order
+in which they were armed, so that the same inputs give the same outputs.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Timers:
         return timer
 
     def cancel(self, timer: Timer | None) -> None:
-        """Cancel a timer; it may be None, or have fired or been cancelled before."""
+        """Cancel a timer; None, a fired timer and a cancelled timer are ignored."""
         if timer is None or timer[2] is None:
             return
         timer[2] = timer[3] = None

@@ -21,10 +21,11 @@ _SIZE: Final = 6
 
 
 def verify_protocol(alive: Iterable[bytes], everyone: Iterable[bytes]) -> str | None:
-    """Return why members, ours and the other side's, can't work together; None if they can.
+    """Return why the members of both sides are incompatible, or None if they are compatible.
 
-    The alive members' ranges must overlap, and everyone's current version, dead members included,
-    must be within the overlap; for the protocol and for the application in the same way.
+    The version ranges of the alive members must overlap. The current version of every member,
+    including dead members, must be within the overlap. The rule applies to the protocol version and
+    to the application version.
 
     Deviation: memberlist reads missing versions as zeros. One message without them would then end
     all exchanges of a whole cluster.
@@ -35,7 +36,7 @@ def verify_protocol(alive: Iterable[bytes], everyone: Iterable[bytes]) -> str | 
             fewer than six bytes are ignored.
 
     Returns:
-        None if they can; else an explanation.
+        An explanation, or None if the members are compatible.
 
     >>> verify_protocol([bytes([1, 5, 2, 0, 0, 0])], [bytes([1, 5, 2, 0, 0, 0])])
     >>> verify_protocol([bytes([3, 5, 3, 0, 0, 0])], [bytes([1, 2, 2, 0, 0, 0])])

@@ -1,8 +1,8 @@
-"""Serf's user events, queries, membership intents, tags and keys, as a pure state machine.
+"""Serf's user events, queries, membership intents, tags and keys: a sans-I/O state machine.
 
-It implements Serf's wire format and is independent of the transport. A combined state machine turns
-memberlist's outputs into inputs of this one, and this one's outputs into memberlist calls. Every
-Shoal state machine follows this contract, numbered as in the README:
+`SerfEvents` implements Serf's wire format and is independent of the transport. The caller turns
+memberlist's outputs into its inputs, and its outputs into memberlist calls. Every Shoal state
+machine follows this contract:
 
 1. *Inputs* change state, take `now` as their last positional argument and return None or a
    handle. *Queries* are pure. `poll` pops one output.
@@ -22,12 +22,12 @@ Shoal state machine follows this contract, numbered as in the README:
 10. Inputs are ignored after `shutdown`, after a lost name conflict, and between `Left` and
     `rejoin`.
 
-Modules: `serfevents.serfevents` has all inputs and queries, `serfevents.outputs` the outputs. Each
-Serf feature has one module: `user_events`, `queries` (outgoing) and `answers` (incoming),
-`membership` with the `roster` that it keeps, `keys` and `rotation`, `conflict`; they share `core`.
-`serfevents.wire` has the messages and their bytes, `serfevents.expressions` the regular expressions
-of tag filters, `serfevents.snapshots` the file that the `records` of a `Remember` go to,
-`serfevents.testing` a simulator for your own code.
+`serfevents.serfevents` has all inputs and queries, and `serfevents.outputs` has the outputs. Each
+Serf feature has its own modules, which share `core`: `user_events`, `queries` (outgoing) and
+`answers` (incoming), `membership` and `roster`, `keys` and `rotation`, and `conflict`.
+`serfevents.wire` encodes the messages. `serfevents.expressions` implements the regular expressions
+of tag filters. `serfevents.snapshots` implements the file that stores the `records` of `Remember`.
+`serfevents.testing` is a simulator for your own code.
 
 One member's event reaches another member, with the gossip delivered by hand:
 
@@ -160,7 +160,7 @@ __all__ = [
     "is_valid_name",
 ]
 
-# Names are loaded when they are first used: who needs one module doesn't wait for all.
+# Names are imported on first use, so that importing one module does not load all modules.
 _HOMES = {
     "config": ("Config",),
     "errors": (
@@ -248,5 +248,5 @@ def __dir__() -> list[str]:
     return sorted({*globals(), *__all__})
 
 
-if not TYPE_CHECKING:  # a type checker would accept any name then
+if not TYPE_CHECKING:  # a type checker would otherwise accept any name
     __getattr__ = _load

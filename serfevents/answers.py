@@ -1,8 +1,9 @@
 """Incoming queries: duplicate detection, acknowledgements, responses and response relaying.
 
-Owns the buffer that detects duplicate queries, and the queries that await the application's
-response. A response is sent directly to the query's originator, and also through other members if
-the query has a relay factor. Other members' responses are relayed to known members only.
+This module owns the buffer that detects duplicate queries, and the queries that await the
+application's response. A response is sent directly to the query's originator, and also through
+other members if the query has a relay factor. Other members' responses are relayed to known members
+only.
 
 Source: serf/serf.go handleQuery, serf/event.go Query.Respond, serf/query.go relayResponse.
 """
@@ -61,7 +62,7 @@ class QueryBuffer:
 
     Attributes:
         ltime_min: Queries before this time are too old; it never decreases.
-        count: How many are remembered.
+        count: The number of remembered queries.
     """
 
     __slots__ = ("_ids_max", "_slots", "_times", "count", "ltime_min")
@@ -74,11 +75,11 @@ class QueryBuffer:
         self.ltime_min = ltime_min
 
     def add(self, ltime: int, id: int, time: int) -> str:  # noqa: A002 -- the protocol's word
-        """Remember a query; return `NEW`, or why not: `DUPLICATE`, `TOO_OLD` or `FULL`.
+        """Record a query; return `NEW`, `DUPLICATE`, `TOO_OLD` or `FULL`.
 
         Args:
             ltime: Its Lamport time.
-            id: Its number.
+            id: The query's ID.
             time: The time of our query clock, which has witnessed `ltime`.
         """
         if ltime < self.ltime_min or ltime < time - self._times:
@@ -120,8 +121,8 @@ class _Pending:
     __slots__ = ("answered", "deadline", "query")
 
     def __init__(self, query: Query, deadline: float) -> None:
-        # The asker chooses the size of a query and how long it may be answered, so parts that an
-        # answer doesn't need are not kept.
+        # The originator controls a query's size and timeout, so only the fields that a response
+        # needs are kept.
         self.query = evolve(query, filters=(), name="", payload=b"")
         self.deadline = deadline
         self.answered = False
@@ -133,8 +134,8 @@ class Answers:
     Attributes:
         buffer: Detects duplicate queries.
         queries: Receives the responses to our own queries.
-        internal: The functions that answer Serf's internal queries, by name without prefix; each
-            is called with the number to answer, and the query.
+        internal: The handlers of Serf's internal queries, by name without the prefix. Each handler
+            is called with the query's local number and the query.
     """
 
     __slots__ = ("_core", "_pending", "_roster", "buffer", "internal", "queries")
@@ -146,7 +147,7 @@ class Answers:
         self.buffer = QueryBuffer(config.query_buffer, config.query_ids_max, ltime_min)
         self.queries: Queries | None = None
         self.internal: dict[str, Callable[[int, Query], None]] = {}
-        # In the order in which they came.
+        # In order of arrival.
         self._pending: OrderedDict[int, _Pending] = OrderedDict()
 
     @property
@@ -293,8 +294,8 @@ class Answers:
             core.reject(None, "bad-address", f"cannot respond to a query from {query.source!r}")
             return
         core.reply(query.address, query.source, message)
-        # Only if there are enough members to pass it on; and only to an asker that is a member:
-        # with a forged address one query would send up to 255 responses there.
+        # Relay only if there are enough members, and only to an originator that is a member. With a
+        # forged address, one query would otherwise send up to 255 responses there.
         asker = self._find(query.source, query.address)
         if asker is not None and 0 < query.relay_factor < len(self._roster):
             wrapped = encode_relay(Relay(query.address, query.source, message))
@@ -304,8 +305,8 @@ class Answers:
     def _helpers(self, query: Query) -> list[Entry]:
         """Choose the members that relay a response.
 
-        Deviation: the asker itself is chosen only if there is no other member. Serf may choose it
-        like any other, so that the response goes the same way twice.
+        Deviation: the originator is chosen only if there is no other member. Serf may choose the
+        originator like any other member, so that the response takes the same path twice.
         """
         own, asker = self._core.name, query.source
 
@@ -361,7 +362,7 @@ class Answers:
         return (name, 0) if name else None
 
     def _find(self, name: str, address: Address) -> Entry | None:
-        """Return the member of a name at an address; without a name, any member there."""
+        """Return the named member at an address; without a name, any member at the address."""
         entry = self._roster.get(name) if name else self._roster.at(address)
         return entry if entry is not None and entry.member.address == address else None
 

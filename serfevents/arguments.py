@@ -1,6 +1,6 @@
 """Argument checks, which reject an invalid call before any state changes.
 
-A check that returns a value returns it in the form that is stored.
+A check that returns a value returns the normalised form to store.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Any, Final
 from serfevents.members import VALID_NAME_SIZE_MAX, pack_ip, unpack_ip
 from serfevents.records import Address
 
-#: Greatest time in seconds, before 0 as well: greater floats are too coarse for deadlines.
+#: Maximum absolute value of a time in seconds; larger floats are too coarse for deadlines.
 TIME_MAX: Final = 1e12
 
 
@@ -67,7 +67,7 @@ def check_record(name: str, meta: bytes, versions: bytes) -> None:
 
 
 def check_address(address: Address) -> Address:
-    """Return the address that others should use, in the form in which peers send it.
+    """Return the advertised address, in the canonical form that peers send.
 
     >>> check_address(("2001:DB8::0001", 7946)), check_address(("::ffff:10.0.0.1", 7946))
     (('2001:db8::1', 7946), ('10.0.0.1', 7946))
@@ -83,7 +83,7 @@ def check_address(address: Address) -> Address:
 
 
 def check_relay_factor(relay_factor: int) -> None:
-    """Reject a number of relaying members that does not fit the wire."""
+    """Reject a relay factor that does not fit in the wire format's one byte."""
     if not isinstance(relay_factor, int) or not 0 <= relay_factor <= 255:
         raise ValueError(f"relay_factor must be a number from 0 to 255, not {relay_factor!r}")
 
@@ -98,7 +98,7 @@ def check_time(now: float) -> float:
 
 
 def check_timeout(timeout: float | None, longest: float) -> None:
-    """Reject a timeout unless it is None or a number of seconds, above 0 and up to `longest`."""
+    """Reject a timeout unless it is None or a number of seconds in (0, `longest`]."""
     if timeout is None:
         return
     if not isinstance(timeout, (int, float)):

@@ -1,7 +1,7 @@
 """Coalesce member changes and user events that occur in quick succession.
 
-Owns the two coalescing rules and the coalescing window. The window closes after a quiescent period
-without arrivals, and at the latest one coalescing period after it opened.
+This module owns the two coalescing rules and the coalescing window. The window closes after a
+quiescent period without arrivals, and at the latest one coalescing period after it opened.
 
 Source: serf/coalesce.go, coalesce_member.go, coalesce_user.go.
 """
@@ -44,7 +44,7 @@ class Window:
             self._arm()
 
     def shut(self) -> None:
-        """Close the window without a flush: there is nothing to report."""
+        """Close the window without calling `flush`, because there is nothing to report."""
         self._core.timers.cancel(self._timer)
         self._timer = None
 
@@ -93,7 +93,7 @@ class MemberChanges:
 
 
 class NewestEvents:
-    """The events with the newest Lamport time of each name."""
+    """Coalesces user events: keeps the events with the newest Lamport time for each name."""
 
     __slots__ = ("_count", "_newest")
 
@@ -105,7 +105,7 @@ class NewestEvents:
         return self._count
 
     def add(self, event: UserEvent) -> None:
-        """Add an event; it replaces older events of its name, and is kept with equally new ones."""
+        """Add an event; it replaces events of the same name with an older Lamport time."""
         events = self._newest.get(event.name)
         if events is None or events[0].ltime < event.ltime:
             self._count += 1 - len(events or ())

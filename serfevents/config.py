@@ -13,11 +13,11 @@ from typing import Any, Final
 
 from attrs import Attribute, evolve, field, frozen
 
-#: Protocol versions of Serf that are spoken here: 3 has tags, 4 has queries.
+#: The supported Serf protocol versions. Version 3 adds tags, and version 4 adds queries.
 PROTOCOL_VERSION_MIN: Final = 2
 PROTOCOL_VERSION_MAX: Final = 5
 
-#: Most bytes of a user event, whatever is configured. Source: serf/serf.go UserEventSizeLimit.
+#: Hard limit of a user event in bytes. Source: serf/serf.go UserEventSizeLimit.
 USER_EVENT_SIZE_MAX: Final = 9 * 1024
 
 _Check = Callable[[Any, "Attribute[Any]", Any], None]
@@ -38,7 +38,7 @@ def _number(low: float, high: float, *, kind: type = float) -> _Check:
 
 
 def _flag(_: object, attribute: Attribute[Any], value: object) -> None:
-    """Refuse what is not a bool: the text "false" of a file would count as True."""
+    """Reject a value that is not a bool: the string "false" from a file would be truthy."""
     if value not in (False, True):
         raise TypeError(f"{attribute.name} must be a bool, not {value!r}")
 
@@ -53,14 +53,16 @@ def _count(low: int, high: int) -> _Check:
 
 @frozen(kw_only=True)
 class Config:
-    """How one member's events layer behaves. Durations are seconds, sizes are bytes.
+    """The settings of one member's events layer. Durations are in seconds, sizes in bytes.
 
     Attributes:
         protocol_version: Serf's protocol version, 2 to 5: below 3 only the tag `role` is sent,
             below 4 there are no queries.
-        gossip_interval: The interval of the gossip underneath; query timeouts are multiples of it.
+        gossip_interval: The gossip interval of the membership layer; query timeouts are multiples
+            of it.
         event_buffer: How many Lamport times of user events are remembered, for duplicate detection
-            and replay. A peer with a larger buffer may replay what ours has forgotten.
+            and replay. A peer with a larger buffer may replay events that this member has
+            forgotten.
         event_buffer_size_max: Maximum total size of the buffered events; the oldest are removed
             first.
         query_buffer: How many Lamport times of queries are remembered, for duplicate detection.
@@ -77,19 +79,19 @@ class Config:
             are forgotten.
         direct_query_max: Maximum number of recipients of a query that isn't broadcast.
         reap_interval: Period in which failed and left members are checked for removal.
-        reconnect_interval: Period in which a failed member may be contacted; 0 turns it off.
+        reconnect_interval: Interval between attempts to contact a failed member; 0 turns them off.
         reconnect_timeout: How long a failed member is remembered.
         tombstone_timeout: How long a member that left is remembered.
         recent_intent_timeout: Lifetime of intents about members not known yet.
         recent_intents_max: Maximum number of such intents; the oldest are removed first.
         members_max: Maximum number of known members; the oldest failed or left are removed first.
-        flap_timeout: A member that is back this soon after failing counts as flapping.
+        flap_timeout: A member that rejoins within this time after failing counts as flapping.
         broadcast_timeout: Maximum time to wait for our own leave intent to be sent.
         leave_propagate_delay: Pause at the end of a leave, for the leave to propagate.
         queue_depth_max: Maximum number of queued broadcasts of one kind (intents, queries, events).
-            At the limit our own are rejected, and other members' are not forwarded.
-        queue_depth_min: If not 0, the limit is instead twice the number of members, and at least
-            this value.
+            At the limit, local messages are rejected and other members' messages are not forwarded.
+        queue_depth_min: If not 0, replaces `queue_depth_max`: the limit is then twice the number of
+            members, but at least this value.
         coalesce_period: Maximum time for which membership changes are coalesced; 0 reports each
             immediately.
         quiescent_period: Coalesced changes are reported earlier if nothing changed for this long.
@@ -98,7 +100,8 @@ class Config:
         coalesced_max: Maximum number of members, or of user events, in one coalescing window; at
             the limit they are reported early.
         name_conflict_vote: Whether a conflict over our own name is resolved by a vote.
-        remember_interval: Period in which advanced clocks are emitted for the snapshot.
+        remember_interval: Interval at which Lamport clocks that have advanced are emitted for the
+            snapshot.
         snapshot: Whether `Remember` is emitted at all.
         state_size_max: Maximum size of a push/pull state that is merged.
         ltime_jump_max: How far a Lamport time may be ahead of our clock. Larger times are rejected,

@@ -1,10 +1,10 @@
-"""Name conflicts: each is reported, and a conflict over our own name is resolved by a vote.
+"""Name conflicts: each is reported, and a vote resolves a conflict over the local name.
 
-Owns both sides of the vote. Each other member responds with the address that it has for the name;
-this member keeps the name if a majority reports its address.
+This module owns both sides of the vote. Each other member responds with the address that it has for
+the name; this member keeps the name if a majority reports its address.
 
-Deviation: if no member responds, this member keeps its name. In Serf the vote is lost then, so that
-a partition kills members on both sides.
+Deviation: if no member responds, this member keeps its name. In Serf the member loses that vote, so
+a partition can shut down the members on both sides.
 
 Source: serf/serf.go resolveNodeConflict, serf/internal_query.go handleConflict.
 """
@@ -32,7 +32,7 @@ CONFLICT: Final = "conflict"
 
 
 class NameConflicts(Collector):
-    """Reports conflicts, and starts and answers votes; calls `lost` if we lose our name."""
+    """Reports conflicts, starts and answers votes, and calls `lost` if the name is lost."""
 
     expects_self = False
 
@@ -75,7 +75,7 @@ class NameConflicts(Collector):
         try:
             self._queries.ask(INTERNAL_PREFIX + CONFLICT, name, collector=self)
         except (QueueFull, PayloadTooLarge):
-            # No room for the question now; the conflict will be seen again.
+            # The query cannot be queued now; the conflict will be reported again.
             self._voting = False
 
     def answered(self, query: int, source: str, payload: bytes) -> None:  # noqa: ARG002
@@ -94,7 +94,7 @@ class NameConflicts(Collector):
         self._ours += response.address == own.member.address
 
     def finished(self, outcome: QueryFinished) -> None:  # noqa: ARG002
-        """Decide by the votes."""
+        """Decide the conflict from the votes."""
         self._voting = False
         kept = not self._votes or self._ours >= self._votes // 2 + 1
         self._core.emit(NameConflictDecided(kept, self._votes, self._ours))
@@ -102,7 +102,7 @@ class NameConflicts(Collector):
             self._lost()
 
     def _answer(self, number: int, query: Query) -> None:
-        """Answer at which address we know a disputed name, unless it is ours."""
+        """Respond with the known address of a disputed name, unless it is the local name."""
         name = query.payload.decode("utf-8", "surrogateescape")
         if name == self._core.name:
             return

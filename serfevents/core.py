@@ -1,7 +1,7 @@
 """State shared by all parts of a `SerfEvents`: clocks, randomness, timers, outputs, counters.
 
-Owns the queue of outputs, and how many broadcasts of each kind memberlist has not sent yet.
-Independent of their contents.
+This module owns the output queue, and counts the broadcasts of each kind that memberlist has not
+sent yet. It is independent of their contents.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Core:
     """The state shared by all parts of a `SerfEvents`.
 
     Attributes:
-        name: Our own name in the cluster.
+        name: This member's name.
         config: The member's configuration.
         rng: The only source of randomness.
         now: The latest time passed to any input, in seconds; it never decreases.
@@ -42,9 +42,9 @@ class Core:
         clock: The Lamport clock of membership intents.
         event_clock: The Lamport clock of user events.
         query_clock: The Lamport clock of queries.
-        leaving: Whether `leave` was called: a leave intent about us is then not refuted.
-        member_count: The number of members that are known, for the depth of queues.
-        waiting: The kind of each broadcast that is still to be reported, by number.
+        leaving: Whether `leave` was called. A leaving member does not refute leave intents.
+        member_count: The number of known members, which determines the queue limits.
+        waiting: The kind of each broadcast that has not been reported as finished, by number.
         backlogs: The events and the queries that are in flight.
         own_broadcasts: The waiting events and queries that originate at this member.
         finished_queries: The waiting queries for which this member expects no response: its own
@@ -228,7 +228,7 @@ class Core:
     # --- Lamport clocks ----------------------------------------------------------------------
 
     def witness(self, clock: LamportClock, ltime: int, source: Source) -> bool:
-        """Move a clock ahead of a peer's time; return False if that is too far ahead."""
+        """Advance a clock past a peer's time; return False if that time is too far ahead."""
         if ltime < clock.time:
             return True
         if ltime - clock.time > self.config.ltime_jump_max:

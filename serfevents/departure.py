@@ -23,7 +23,7 @@ from serfevents.roster import Roster
 from serfevents.timers import Timer
 
 #: Gossip rounds allowed for each queued message in the second step, per power of ten of members.
-#: This is twice what a message needs that fills a packet and has one receiver in each round.
+#: This is twice the need of a message that fills a packet and has one receiver in each round.
 DRAIN_ROUNDS: Final = 8
 
 

@@ -19,7 +19,7 @@ class DecodeError(SerfEventsError):
     """Input from a peer violates the protocol or exceeds a configured limit.
 
     Attributes:
-        reason: A short stable word for counters and events, such as `malformed` or `too-large`.
+        reason: A stable identifier for counters and events, such as `malformed` or `too-large`.
     """
 
     def __init__(self, reason: str, detail: str = "") -> None:
@@ -28,10 +28,10 @@ class DecodeError(SerfEventsError):
 
 
 class InvalidExpression(SerfEventsError):
-    """A tag expression that RE2 rejects too, or that exceeds a cost limit.
+    """A tag expression is invalid in RE2, or exceeds a cost limit.
 
     Attributes:
-        reason: A short stable word for counters and events, such as `invalid-escape` or
+        reason: A stable identifier for counters and events, such as `invalid-escape` or
             `too-large`.
     """
 
@@ -45,8 +45,8 @@ class PayloadTooLarge(SerfEventsError):
 
     Attributes:
         what: What is too large: `user event`, `query`, `response` or `tags`.
-        size: Its bytes, encoded if `limit` is for the encoding.
-        limit: Bytes that are allowed.
+        size: The actual size in bytes; the encoded size if `limit` applies to the encoding.
+        limit: The maximum size in bytes.
     """
 
     def __init__(self, what: str, size: int, limit: int) -> None:
@@ -85,11 +85,11 @@ class UnknownQuery(SerfEventsError):
 
 
 class UnsupportedVersion(SerfEventsError):
-    """The configured protocol version has no such message.
+    """The configured protocol version does not support this message.
 
     Attributes:
         what: What needs a later version, such as `a query`.
-        needed: The lowest protocol version that has it.
+        needed: The lowest protocol version that supports the message.
     """
 
     def __init__(self, what: str, needed: int) -> None:

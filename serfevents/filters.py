@@ -1,7 +1,7 @@
 """Query filters, by member name and by tag expression; a member must match all of them.
 
-Owns the matching, and a cache of compiled filters (a bounded cache keyed by their bytes is a pure
-function). Independent of queries.
+This module owns the matching, and a cache of compiled filters (a bounded cache keyed by their bytes
+is a pure function). It is independent of queries.
 
 Source: serf/query.go shouldProcessQuery.
 """
@@ -21,8 +21,8 @@ from serfevents.wire.messages import NodeFilter, TagFilter
 #: Larger filters are compiled each time.
 MEMO_SIZE_MAX: Final = 4096
 
-#: Most instructions of all the expressions of one query together, the same as of a single one: a
-#: query has room for a hundred filters, and each member has to run them all.
+#: Maximum instructions in all expressions of one query; the same limit as for one expression. A
+#: query can hold a hundred filters, and every member has to run all of them.
 INSTRUCTIONS_MAX: Final = SIZE_MAX
 
 #: Returns whether a query is for a member, given its name and tags. Raises `InvalidExpression` if
@@ -34,7 +34,7 @@ _Filter: TypeAlias = Callable[[str, Mapping[str, str]], tuple[bool, int]]
 
 
 def encode_filters(nodes: Iterable[str], tags: Mapping[str, str]) -> tuple[bytes, ...]:
-    """Return filters as a query carries them.
+    """Return the filters in their wire encoding.
 
     Raises:
         InvalidExpression: An expression for a tag is not valid, or all together are too large.
@@ -47,12 +47,12 @@ def encode_filters(nodes: Iterable[str], tags: Mapping[str, str]) -> tuple[bytes
 
 
 def compile_filters(filters: Iterable[bytes]) -> Matcher:
-    """Return a function that returns whether a query is for a member.
+    """Return a predicate that tests whether a query selects a member.
 
     Raises:
-        DecodeError: A filter is malformed or of an unknown type: the query is for no member.
-        InvalidExpression: An expression is not valid, or all together are too large: the query is
-            for no member.
+        DecodeError: A filter is malformed or of an unknown type: the query selects no member.
+        InvalidExpression: An expression is not valid, or all together are too large: the query
+            selects no member.
     """
     compiled: list[_Filter] = []
 
@@ -78,7 +78,7 @@ def compile_filters(filters: Iterable[bytes]) -> Matcher:
 
 
 def matches(filters: Iterable[bytes], name: str, tags: Mapping[str, str]) -> bool:
-    """Return whether a query is for a member; with malformed filters it is for none.
+    """Return whether a query selects a member; malformed filters select no member.
 
     >>> web = encode_filters((), {"role": "^web"})
     >>> matches(web, "a", {"role": "web-1"}), matches(web, "b", {}), matches((b"",), "a", {})
@@ -91,7 +91,7 @@ def matches(filters: Iterable[bytes], name: str, tags: Mapping[str, str]) -> boo
 
 
 def _check_size(sizes: Iterable[int]) -> None:
-    """Refuse expressions that are too large together, without looking at the rest."""
+    """Reject expressions as soon as their total size exceeds the limit."""
     room = INSTRUCTIONS_MAX
     for size in sizes:
         room -= size
@@ -112,7 +112,7 @@ def _compile_anew(blob: bytes) -> tuple[_Filter, int]:
     tag, expression = decoded.tag, compile_expression(decoded.expression)
 
     def tagged(_: str, tags: Mapping[str, str]) -> tuple[bool, int]:
-        # A missing tag counts as an empty text, which an expression may match.
+        # A missing tag counts as an empty string, which an expression may match.
         return expression.outcome(tags.get(tag, ""))
 
     return tagged, expression.size

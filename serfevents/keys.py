@@ -1,7 +1,8 @@
 """Encryption keys: handling key queries for the local keyring, and querying all members.
 
-Owns Serf's key queries on both sides. The combined state machine owns the keyring: each change is
-emitted as `ChangeKeyring`, and the requesting member gets its response after `keyring_changed`.
+This module owns Serf's key queries on both sides. The combined state machine owns the keyring: each
+change is emitted as `ChangeKeyring`, and the requesting member gets its response after
+`keyring_changed`.
 
 Source: serf/keymanager.go, serf/internal_query.go.
 """
@@ -28,7 +29,7 @@ from serfevents.wire.codec import (
 )
 from serfevents.wire.messages import KeyRequest, KeyResponse, Query
 
-#: The query that asks for all keys; the others are named for the change that they ask for.
+#: The query that lists all keys. The other key queries are named after their `KeyChange`.
 LIST_KEYS: Final = "list-keys"
 
 #: Minimum size of a key in a response. Source: serf/internal_query.go minEncodedKeyLength.
@@ -59,7 +60,7 @@ class Keys:
         self._core = core
         self._answers = answers
         self._supply = supply
-        # By each change that waits for its report, the query that asked for it; the oldest first.
+        # The query behind each change that awaits `keyring_changed`, oldest first.
         self._changes: OrderedDict[int, int] = OrderedDict()
         answers.internal[LIST_KEYS] = self._list
         for change in KeyChange:
@@ -105,7 +106,7 @@ class Keys:
         self._respond(number, self._trim(query, texts))
 
     def _trim(self, query: Query, keys: tuple[str, ...]) -> KeyResponse:
-        """Return a response with as many keys as fit, and a remark if some don't."""
+        """Return a response with as many keys as fit, and a message if it is truncated."""
         limit = self._core.config.query_response_size_limit
         response = KeyResponse(result=True, keys=keys, primary_key=keys[0])
         count = min(limit // ENCODED_KEY_SIZE_MIN + 1, len(keys))
@@ -153,7 +154,7 @@ class KeyManager:
 
 
 class _Operation(Collector):
-    """Adds up the members' responses about their keyrings."""
+    """Aggregates the members' responses to one key query."""
 
     def __init__(self, name: str, members: int, then: Callable[[KeysAnswered], None]) -> None:
         self._name = name

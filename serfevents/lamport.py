@@ -1,7 +1,7 @@
-"""Lamport's logical clock: one number that is always ahead of everything it has seen.
+"""A Lamport clock: a counter that stays ahead of every time that it has witnessed.
 
-Independent of messages. Source: Lamport, Time, Clocks, and the Ordering of Events in a Distributed
-System (1978); serf/lamport.go.
+This module is independent of messages. Source: Lamport, Time, Clocks, and the Ordering of Events in
+a Distributed System (1978); serf/lamport.go.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """The record of one member: name, address, tags, status and versions.
 
-Owns the record that the application sees. Independent of rules or time (membership.py).
+This module owns the record that the application sees. It is independent of rules and time
+(membership.py).
 
 Source: serf/serf.go Member and MemberStatus.
 """
@@ -46,12 +47,12 @@ _MAPPED_PREFIX = bytes(10) + b"\xff\xff"
 
 @frozen
 class Member:
-    """One member as we see it.
+    """The local view of one member.
 
     Attributes:
         name: Unique in the cluster.
         address: Where it is reached.
-        tags: The application's description of it; read only.
+        tags: The member's tags; read only.
         status: See `Status`.
         versions: Six bytes: protocol minimum, maximum, current, then Serf's own three.
     """

@@ -1,15 +1,15 @@
 """Member statuses, derived from memberlist's events and the members' own intents.
 
-Owns every change of a member's status. An intent counts if its Lamport time is newer than that of
-every known intent about the same member; intents about unknown members are kept for a while.
-Independent of user events and queries.
+This module owns every change of a member's status. An intent counts if its Lamport time is newer
+than that of every known intent about the same member; intents about unknown members are kept for a
+while. It is independent of user events and queries.
 
 Deviations from Serf:
 - a leave that memberlist reports is a leave, whether or not its intent arrived;
 - if a join intent and a leave intent have the same Lamport time, the join wins regardless of
   arrival order, so that all members converge (`roster.Entry.evidence`);
 - pruning a member that is leaving arms a timer; Serf sleeps with its lock held;
-- if a member's state shows that it lacks our newest intent, we announce that again.
+- if a peer's state lacks this member's newest intent, the intent is broadcast again.
 
 Source: serf/serf.go handleNodeJoin, handleNodeLeave, handleNodeJoinIntent, handleNodeLeaveIntent,
 handlePrune, reap, reconnect; serf/delegate.go MergeRemoteState.
@@ -120,7 +120,7 @@ class Membership:
         self._changed(Change.JOIN, entry.member)
 
     def _returned(self, entry: Entry) -> None:
-        """A known member is here again, whatever its intents say."""
+        """Mark a known member as alive again, regardless of its intents."""
         core = self._core
         if entry.status is FAILED and core.now - entry.gone_at < core.config.flap_timeout:
             core.stats.member_flap += 1
@@ -132,7 +132,7 @@ class Membership:
         """Handle a change of a member's metadata, address or versions."""
         entry = self._roster.get(name)
         if entry is None:
-            # It was pruned here while it was alive, and so comes back.
+            # The member was pruned locally while it was alive, so add it again.
             self.joined(name, address, meta, versions)
             return
         moved = entry.member.address != address
@@ -171,7 +171,7 @@ class Membership:
         self._changed(Change.LEAVE, entry.member)
 
     def _remember_gone(self, entry: Entry) -> None:
-        """Store and report that a member is no longer here."""
+        """Store and report that a member failed or left."""
         core = self._core
         entry.gone_at = core.now
         core.remember(NotAlive(entry.member.name))
@@ -238,7 +238,7 @@ class Membership:
         if entry is None:
             return self._store_early(intent.node, intent.ltime, LEAVE)
         if self._is_self(entry) and not self._core.leaving:
-            # Refute one of the same time as our join too: members without our join may accept it.
+            # Also refute a leave with the join's time: members without the join may accept it.
             if intent.ltime >= entry.status_ltime:
                 self._core.stats.refutations += 1
                 self.announce()
@@ -248,7 +248,7 @@ class Membership:
         if intent.ltime == entry.status_ltime and entry.evidence != HEARSAY:
             entry.evidence |= LEAVE
             return False
-        # Store it even if the status stays: else members would pass it on to each other forever.
+        # Store the time even if the status is unchanged, or the intent would circulate forever.
         entry.status_ltime, entry.evidence = intent.ltime, LEAVE
         if entry.status is ALIVE:
             self._roster.set_status(entry, LEAVING)
@@ -330,7 +330,7 @@ class Membership:
     # --- push/pull ---------------------------------------------------------------------------
 
     def describe(self, state: PushPull) -> None:
-        """Write what we know of the members into `state`. O(n)."""
+        """Write the local view of the members into `state`. O(n)."""
         state.ltime = self._core.clock.time
         state.status_ltimes = {entry.member.name: entry.status_ltime for entry in self._roster}
         state.left = tuple(self._roster.left)
@@ -353,7 +353,7 @@ class Membership:
             return
         ltimes = state.status_ltimes
         gone = dict.fromkeys(state.left)
-        # Leaves first: a join of the same time must not come before them.
+        # Apply leaves first, so that a join with the same time is applied after them.
         for name in gone:
             if not self._merge_left(name, ltimes.get(name, 0), source):
                 return
@@ -370,12 +370,12 @@ class Membership:
                 return
 
     def _merge_here(self, name: str, ltime: int, evidence: int, source: Source) -> bool:
-        """Apply another member's claim that a member is here; return whether it is plausible."""
+        """Apply a peer's claim that a member is present; return whether its time is plausible."""
         core = self._core
         if not self._is_plausible(name, ltime, source):
             return False
         if name == core.name and ltime > self._own().status_ltime and not core.leaving:
-            # That member has an intent about us which isn't ours, or is of an earlier life.
+            # The peer has an intent about this member that is foreign or from an earlier run.
             core.stats.refutations += 1
             self.announce()
         else:
@@ -385,7 +385,8 @@ class Membership:
     def _merge_left(self, name: str, ltime: int, source: Source) -> bool:
         """Apply another member's claim that a member left; return whether it is plausible.
 
-        The leave counts one time later, since its own intent may have the time of our join.
+        The leave is applied one Lamport time later, because its intent may have the same time as
+        the known join.
         """
         entry = self._roster.get(name)
         if entry is not None and entry.status is LEFT:
@@ -427,7 +428,7 @@ class Membership:
             self._early.popitem(last=False)
 
     def _reconnect(self, _: object) -> None:
-        """Now and then, try to reach a failed member; the more there are, the more often."""
+        """Occasionally contact a failed member; more failed members mean more attempts."""
         core, failed = self._core, self._roster.failed
         core.timers.arm(core.now + core.config.reconnect_interval, self._reconnect)
         if not failed or core.leaving:

@@ -18,7 +18,7 @@ from serfevents.records import Address, Record
 
 
 class Kind(Enum):
-    """What a broadcast is about; each kind has its own queue in Serf, drained in this order."""
+    """The kind of a broadcast; Serf has one queue for each kind and drains them in this order."""
 
     INTENT = "intent"
     QUERY = "query"
@@ -70,7 +70,7 @@ class SendReply:
 
 @frozen
 class UpdateMeta:
-    """Announce new metadata, with memberlist's `update_meta`: our tags have changed."""
+    """This member's tags changed: pass the new metadata to memberlist's `update_meta`."""
 
     meta: bytes
 
@@ -85,7 +85,7 @@ class KeyChange(Enum):
 
 @frozen
 class ChangeKeyring:
-    """Change our keyring, persist it if required, then call `keyring_changed(number)`.
+    """Change the local keyring, persist it if required, then call `keyring_changed(number)`.
 
     The result is sent to the member that requested the change.
 
@@ -110,10 +110,10 @@ class Reconnect:
 
 @frozen
 class Rejoin:
-    """Try to rejoin the cluster of an earlier run, through one member after another.
+    """Rejoin the cluster of an earlier run by trying its members one at a time.
 
     Attributes:
-        addresses: Where members were alive in the snapshot, shuffled.
+        addresses: The addresses of the members that are alive in the snapshot, shuffled.
         names: Their names, in the same order. Ping these members by name first, because another
             cluster may use an address by now.
     """
@@ -124,7 +124,7 @@ class Rejoin:
 
 @frozen
 class LeaveMembership:
-    """Our leave intent was sent: call memberlist's `leave`, then report `membership_left`."""
+    """The leave intent was sent: call memberlist's `leave`, then `membership_left`."""
 
 
 @frozen
@@ -138,7 +138,7 @@ class Remember:
 
 
 class Change(Enum):
-    """A change of members, under the names that Serf's event handlers know."""
+    """A kind of membership change, named as in Serf's event handlers."""
 
     JOIN = "member-join"
     LEAVE = "member-leave"
@@ -166,9 +166,9 @@ class NameConflictSeen:
 
     Attributes:
         name: The disputed name.
-        address: The address that we know; ours if the name is ours.
+        address: The known address of the name; the local address if it is this member's name.
         other: The address of the other member.
-        voting: Whether the members vote on it now, as it is our own name.
+        voting: Whether a vote has started, which happens only for this member's own name.
     """
 
     name: str
@@ -179,14 +179,14 @@ class NameConflictSeen:
 
 @frozen
 class NameConflictDecided:
-    """The vote on our own name has finished.
+    """The vote on this member's name has finished.
 
     Attributes:
         kept: Whether this member keeps its name; True if no member responded. If False, the state
             machine has stopped: stop memberlist too, without leaving, because the name belongs to
             another member.
         votes: Members that responded with an address.
-        ours: How many of them responded with our address.
+        ours: The number of those responses that contain this member's address.
     """
 
     kept: bool
@@ -202,10 +202,10 @@ class UserEventReceived:
     """A user event, from this or another member, was received for the first time.
 
     Attributes:
-        ltime: Its Lamport time; events of one member mostly come in this order.
+        ltime: The event's Lamport time. One member's events usually arrive in this order.
         name: The event's name.
         payload: The application's bytes.
-        coalesce: Whether only the newest of a name matters.
+        coalesce: Whether a receiver may deliver only the newest event with this name.
     """
 
     ltime: int
@@ -239,7 +239,7 @@ class QueryReceived:
 
 @frozen
 class QueryAcknowledged:
-    """A member acknowledged our query; once for each member.
+    """A member acknowledged a query of this member; reported once for each member.
 
     Attributes:
         query: The number that `query` returned.
@@ -267,7 +267,7 @@ class QueryAnswered:
 
 @frozen
 class QueryFinished:
-    """Our query has finished: all expected members have responded, or it has timed out.
+    """A query of this member has finished: all expected members responded, or it timed out.
 
     Attributes:
         query: The number that `query` returned.
@@ -289,7 +289,7 @@ class QueryFinished:
 
 @frozen
 class KeysAnswered:
-    """A key operation has finished; contains the responses of the whole cluster.
+    """A key operation has finished; the event contains the responses of the whole cluster.
 
     Attributes:
         operation: The number that the command returned.
@@ -384,7 +384,7 @@ class PayloadRejected:
 
     Attributes:
         source: The sender, as it was passed to the input.
-        reason: A short stable word, also the key in `SerfEvents.stats.rejected`.
+        reason: A stable identifier, also the key in `SerfEvents.stats.rejected`.
         detail: A human-readable explanation.
     """
 

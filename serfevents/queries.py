@@ -1,8 +1,8 @@
 """Outgoing queries: the members expected to respond, and when a query has finished.
 
-Owns the open queries, keyed by Lamport time and id together, as two may have one Lamport time; and
-the formula of the default timeout. A query finishes as soon as all expected members have responded,
-failed or left. Incoming queries are handled in answers.py.
+This module owns the open queries and the formula of the default timeout. Queries are keyed by
+Lamport time and ID, because two queries may have the same Lamport time. A query finishes as soon as
+all expected members have responded, failed or left. Incoming queries are handled in answers.py.
 
 Source: serf/query.go, serf/serf.go Query, handleQueryResponse.
 """
@@ -32,9 +32,9 @@ from serfevents.wire.messages import FLAG_ACK, FLAG_NO_BROADCAST, Query, QueryRe
 QUERY_VERSION: Final = 4
 #: Names of queries that Serf answers itself.
 INTERNAL_PREFIX: Final = "_serf_"
-#: The only internal query that an application may ask: it is acknowledged, but not answered.
+#: The only internal query that an application may send. It gets acks but no responses.
 PING: Final = INTERNAL_PREFIX + "ping"
-#: Ids are positive 32-bit numbers, as Go's rand.Int31 draws them.
+#: IDs are non-negative 31-bit numbers, as Go's rand.Int31 generates them.
 ID_BITS: Final = 31
 
 #: The maximum number of responses from unexpected members, which joined during the query.
@@ -74,7 +74,7 @@ def default_query_timeout(members: int, gossip_interval: float, mult: int) -> fl
 
 
 class Collector:
-    """Receives the responses to a query: `_Reporter` reports them, internal queries use them.
+    """Receives a query's responses, to emit them as events or to evaluate an internal query.
 
     Attributes:
         expects_self: Whether this member responds to its own query, like all other members.
@@ -93,7 +93,7 @@ class Collector:
 
 
 class _Open:
-    """A query of ours that waits for answers."""
+    """A local query that awaits responses."""
 
     __slots__ = (
         "acks",
@@ -160,7 +160,7 @@ class Queries:
         self._core = core
         self._roster = roster
         self._address = address
-        # Processes a query of ours here, as all other members do.
+        # Processes a local query in the same way as a received query.
         self._process = take
         self._open: dict[tuple[int, int], _Open] = {}
         self._over: deque[tuple[int, int]] = deque(maxlen=_OVER_MAX)
@@ -254,7 +254,7 @@ class Queries:
             try:
                 return matches(member.name, member.tags)
             except InvalidExpression:
-                # Its tags make the search too costly: it refuses the query for the same reason.
+                # The search is too costly for this member's tags, so it will reject the query too.
                 return False
 
         return {
@@ -321,7 +321,7 @@ class Queries:
         return True
 
     def _has_room(self, opened: _Open, name: str, source: Source) -> bool:
-        """Return whether a member may respond; unexpected ones are limited: names can be forged."""
+        """Return whether to accept a member's response; unexpected members are limited."""
         if name in opened.expected or name in opened.acks or name in opened.responses:
             return True
         if not opened.room:
@@ -348,7 +348,7 @@ class Queries:
     def _finish(self, opened: _Open) -> None:
         key = opened.query.ltime, opened.query.id
         if self._open.pop(key, None) is None:
-            # A query that expired before it in the same round ended the machine and all queries.
+            # An earlier timer of the same round has stopped the state machine and all queries.
             return
         self._core.timers.cancel(opened.timer)
         self._over.append(key)

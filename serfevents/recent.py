@@ -13,7 +13,7 @@ PAYLOAD_SIZE_MAX: Final = 2048
 
 
 class RecentPayloads:
-    """Remembers at least the newest half of `limit` payloads, and at most `limit`."""
+    """Remembers between `limit` / 2 and `limit` of the newest payloads."""
 
     __slots__ = ("_generation", "_older", "_younger")
 

@@ -1,8 +1,8 @@
 """The state that is persisted across restarts, as individual records.
 
-Owns the records and their combined result (`Recovered`). Independent of files: the state machine
-emits `Remember(record)`, snapshots/ turns records into lines of Serf's snapshot file and back, and
-a new machine gets what was recovered.
+This module owns the records and their combined result (`Recovered`). It is independent of files:
+the state machine emits `Remember(record)`, snapshots/ turns records into lines of Serf's snapshot
+file and back, and a new machine gets what was recovered.
 
 Source: serf/snapshot.go.
 """
@@ -55,12 +55,12 @@ class QueryClock:
 
 @frozen
 class Leave:
-    """We left gracefully: without `rejoin_after_leave` all earlier records are void (`leave`)."""
+    """A graceful leave; it voids earlier records unless `rejoin_after_leave` is set (`leave`)."""
 
 
 @frozen
 class Coordinate:
-    """A line of old versions, which is no longer used (`coordinate: JSON`).
+    """An obsolete record that old Serf versions wrote (`coordinate: JSON`).
 
     Attributes:
         text: The text after the colon, unchanged.
@@ -79,8 +79,10 @@ class Recovered:
     Attributes:
         alive: Members that were alive at the end, in the order in which they were first written.
         clock: Newest Lamport time of membership intents; 0 if none is known.
-        event_clock: Newest Lamport time of user events; they are not delivered again.
-        query_clock: Newest Lamport time of queries; they are not delivered again.
+        event_clock: The newest Lamport time of user events. Events up to this time are not
+            delivered again.
+        query_clock: The newest Lamport time of queries. Queries up to this time are not delivered
+            again.
     """
 
     alive: tuple[Alive, ...] = ()

@@ -1,7 +1,7 @@
 """The member table: names, addresses, statuses, and when members failed or left.
 
-Owns the records and the ways to find one: by name, by address, at random. Independent of intents,
-messages or events.
+This module owns the records and the ways to find one: by name, by address, at random. It is
+independent of intents, messages and events.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from serfevents.records import Address
 from serfevents.tags import decode_tags
 from serfevents.timers import Timer
 
-#: Random draws for each member that is wanted, before all members are looked at.
+#: Random samples for each requested member, before falling back to a scan of all members.
 _TRIES: Final = 3
 
 
-# Which intents of a member's newest Lamport time are known, as bits. With neither bit the time is
-# known from another member's state only. They are plain integers for speed, as a state brings one
-# for each member. A join counts more than a leave of the same time: the member that joined ignores
-# such a leave and does not refute it.
+# Bit flags for the intents that are known at a member's newest Lamport time. With neither bit set,
+# the time is known only from a peer's state. The flags are plain integers for speed. A join takes
+# precedence over a leave with the same time, because the member that joined ignores such a leave
+# and does not refute it.
 HEARSAY: Final = 0
 LEAVE: Final = 1
 JOIN: Final = 2
@@ -39,7 +39,7 @@ def make_member(
 
 
 class Entry:
-    """What we know of one member.
+    """The local record of one member.
 
     Attributes:
         member: The record for the application; its status is changed by `Roster.set_status` only.
@@ -48,7 +48,7 @@ class Entry:
         evidence: Which intents of this time are known: `HEARSAY`, `LEAVE`, `JOIN` or both.
         gone_at: When it failed or left, in seconds of the caller's clock.
         index: Its index in the list used for random sampling.
-        prune_timer: Armed while it is to be pruned.
+        prune_timer: Armed while the member's pruning is pending.
     """
 
     __slots__ = ("evidence", "gone_at", "index", "member", "meta", "prune_timer", "status_ltime")
@@ -92,7 +92,7 @@ class Roster:
         return iter(self._entries.values())
 
     def get(self, name: str) -> Entry | None:
-        """Return what we know of a member, or None. O(1)."""
+        """Return a member's entry, or None. O(1)."""
         return self._entries.get(name)
 
     def at(self, address: Address) -> Entry | None:

@@ -1,4 +1,4 @@
-"""Replacing all encryption keys by one, in stages that are verified on every member.
+"""Key rotation: replaces all encryption keys with one key, in verified stages.
 
 The stages are: install, verify, use, verify, remove, verify. The new key is used only once every
 member has it, and an old key is removed only once no member encrypts with it. A failed member may
@@ -49,7 +49,7 @@ class KeyRotation:
 
     @property
     def running(self) -> Rotation | None:
-        """The progress of the rotation that runs, if any."""
+        """The progress of the current rotation, if any."""
         return self._rotation
 
     def begin(self, rotation: Rotation) -> None:

@@ -1,9 +1,9 @@
 """The `SerfEvents` state machine: one member's events layer, without sockets, clock or threads.
 
-Contains the inputs, their validation, and the setup of the components. The protocol rules are in
-user_events.py, queries.py (outgoing), answers.py (incoming), membership.py (statuses and intents),
-keys.py (encryption keys) and conflict.py (name conflicts). It does not depend on memberlist: the
-caller turns memberlist's events into inputs, and these outputs into its calls.
+This module contains the inputs, their validation, and the setup of the components. The protocol
+rules are in user_events.py, queries.py (outgoing), answers.py (incoming), membership.py (statuses
+and intents), keys.py (encryption keys) and conflict.py (name conflicts). It does not depend on
+memberlist: the caller turns memberlist's events into inputs, and the outputs into memberlist calls.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ _T = TypeVar("_T")
 #: Memberlist's protocol minimum, maximum and current version, unless `versions` are given.
 MEMBERLIST_VERSIONS: Final = bytes((1, 5, 2))
 
-#: Longest that a query stays open, in seconds.
+#: Maximum timeout of a query, in seconds.
 QUERY_TIMEOUT_MAX: Final = 86400.0
 
 #: Events that a member without peers keeps queued for the first peer. The older events reach that
@@ -93,8 +93,8 @@ class SerfEvents:
 
     Args:
         name: Unique in the cluster; at most 128 bytes.
-        address: The IP and port at which others reach this member: where responses go. None if
-            members are addressed by name; every address is then `(name, 0)`.
+        address: The IP and port at which peers reach this member, and to which they send responses.
+            None if members are addressed by name; every address is then `(name, 0)`.
         config: Its configuration.
         rng: The only source of randomness: `Random()` in production, a seeded one in tests. One
             number from it, together with the name, seeds the member's own generator, so members may
@@ -102,10 +102,11 @@ class SerfEvents:
         now: The current time.
         tags: This member's tags; memberlist has to announce them as `meta`.
         versions: Six bytes: memberlist's protocol minimum, maximum, current, then Serf's own.
-        keys: Returns the keyring, primary key first; None if there is no encryption. Pure.
+        keys: Returns the keyring, primary key first; None if there is no encryption. The function
+            must be pure.
         recovered: What was recovered from the snapshot of an earlier run.
-        forget_after: Overrides how long a failed or left member is kept: given the member and the
-            configured timeout, returns seconds. Pure.
+        forget_after: Overrides how long a failed or left member is kept. This pure function takes
+            the member and the configured timeout, and returns seconds.
 
     Raises:
         ValueError, TypeError: An argument is out of its range.
@@ -156,7 +157,7 @@ class SerfEvents:
         forget_after: Callable[[Member, float], float] | None,
         recovered: Recovered,
     ) -> None:
-        """Make the parts and connect them."""
+        """Create the components and connect them."""
         core, roster = self._core, Roster()
         self._roster = roster
         self._answers = Answers(core, roster, _after(recovered.query_clock))
@@ -182,7 +183,7 @@ class SerfEvents:
         }
 
     def _offer_rejoin(self, recovered: Recovered) -> None:
-        """Ask to join the members of an earlier life, in random order."""
+        """Emit `Rejoin` with the members of an earlier run, in random order."""
         core = self._core
         by_name = not self._address[1]
         others = [
@@ -199,29 +200,29 @@ class SerfEvents:
 
     @property
     def name(self) -> str:
-        """Our own name."""
+        """This member's name."""
         return self._core.name
 
     @property
     def config(self) -> Config:
-        """Our configuration."""
+        """This member's configuration."""
         return self._core.config
 
     @property
     def meta(self) -> bytes:
-        """Our tags as the metadata that memberlist announces."""
+        """This member's tags, encoded as the metadata that memberlist announces."""
         return self._meta
 
     @property
     def own(self) -> Member:
-        """Our own record."""
+        """This member's record."""
         entry = self._roster.get(self._core.name)
         assert entry is not None
         return entry.member
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """All members, ourselves and the failed and left included, in order of arrival. O(n)."""
+        """All members in order of arrival, including this one and failed or left ones. O(n)."""
         return tuple(entry.member for entry in self._roster)
 
     def member(self, name: str) -> Member | None:
@@ -230,7 +231,7 @@ class SerfEvents:
         return None if entry is None else entry.member
 
     def state(self, join: bool = False) -> bytes:  # noqa: ARG002 -- as memberlist asks for it
-        """Return our part of a push/pull, for memberlist's `user_state`. Pure. O(n)."""
+        """Return the local push/pull state, for memberlist's `user_state`. Pure. O(n)."""
         state = PushPull(
             event_ltime=self._core.event_clock.time,
             events=tuple(self._events.buffer),
@@ -240,7 +241,7 @@ class SerfEvents:
         return encode_state(state)
 
     def statistics(self) -> dict[str, str]:
-        """Return the values that `serf info` shows for the events layer, under its names."""
+        """Return the events layer's values from `serf info`, with Serf's names."""
         core, roster = self._core, self._roster
         values = {
             "members": len(roster),
@@ -268,7 +269,7 @@ class SerfEvents:
 
     @property
     def rotation(self) -> Rotation | None:
-        """The progress of the key rotation that runs, if any."""
+        """The progress of the current key rotation, if any."""
         return self._rotation.running
 
     @property
@@ -278,10 +279,10 @@ class SerfEvents:
 
     @property
     def obsolete_broadcasts(self) -> tuple[int, ...]:
-        """Numbers of queued broadcasts to cancel, and then to report by `broadcast_finished`.
+        """Numbers of queued broadcasts to cancel; report each with `broadcast_finished`.
 
-        These are messages that are too old for any member to accept and, while this member has no
-        peers, finished queries and all but the newest events.
+        A message is obsolete if it is too old for any member to accept. While this member has no
+        peers, finished queries and all but the newest events are obsolete too.
         """
         core = self._core
         events, queries = core.backlogs[Kind.EVENT], core.backlogs[Kind.QUERY]
@@ -315,7 +316,7 @@ class SerfEvents:
         return self._core.timers.next()
 
     def handle_timeout(self, now: float) -> None:
-        """Fire the timers due at `now`, each once however late; an early call does nothing."""
+        """Fire each timer that is due at `now` once; an early call does nothing."""
         self._advance(now)
         if self._over:
             return
@@ -354,7 +355,7 @@ class SerfEvents:
     def merge(
         self, state: bytes, now: float, *, join: bool, source: str | Address | None = None
     ) -> None:
-        """Merge another member's part of a push/pull; `join` if it was part of a join."""
+        """Merge a peer's push/pull state; `join` is true if the exchange was part of a join."""
         check_bytes(state, "state")
         self._advance(now)
         if self._over:
@@ -387,7 +388,7 @@ class SerfEvents:
     def member_joined(
         self, name: str, address: Address, meta: bytes, versions: bytes, now: float
     ) -> None:
-        """Report from memberlist that a member that was unknown, dead or left is now alive."""
+        """Handle memberlist's report that an unknown, dead or left member is now alive."""
         check_record(name, meta, versions)
         if self._enter(now):
             self._membership.joined(name, address, meta, versions)
@@ -395,25 +396,25 @@ class SerfEvents:
     def member_updated(
         self, name: str, address: Address, meta: bytes, versions: bytes, now: float
     ) -> None:
-        """Report from memberlist that a member changed its metadata, address or versions."""
+        """Handle memberlist's report that a member's metadata, address or versions changed."""
         check_record(name, meta, versions)
         if self._enter(now):
             self._membership.updated(name, address, meta, versions)
 
     def member_failed(self, name: str, now: float) -> None:
-        """Report from memberlist that a member was declared dead."""
+        """Handle memberlist's report that a member was declared dead."""
         if self._enter(now) and check_text(name, "name") != self._core.name:
             self._membership.failed(name)
             self._departure.member_gone()
 
     def member_left(self, name: str, now: float) -> None:
-        """Report from memberlist that a member left gracefully."""
+        """Handle memberlist's report that a member left gracefully."""
         if self._enter(now) and check_text(name, "name") != self._core.name:
             self._membership.left(name)
             self._departure.member_gone()
 
     def name_conflict(self, name: str, other: Address, now: float) -> None:
-        """Report from memberlist that a known name was announced from another address."""
+        """Handle memberlist's report that a known name was announced from another address."""
         if self._enter(now):
             self._conflicts.seen(name, other)
 
@@ -438,7 +439,7 @@ class SerfEvents:
             self._joins += 1
 
     def join_ended(self, contacted: int, now: float) -> None:
-        """Report how many seeds were reached; if any was, our join intent is broadcast."""
+        """Report how many seeds were reached; if any was, broadcast a join intent."""
         if not self._enter(now):
             return
         self._ignore_old = False
@@ -503,13 +504,13 @@ class SerfEvents:
             now: The current time.
             nodes: Names of the members to query; None for all members. An empty collection also
                 selects all members, as in Serf, and causes a `FutureWarning`.
-            tags: Only members whose tags match these expressions (RE2, unanchored), all of them.
+            tags: Expressions by tag name (RE2, unanchored). A member must match all of them.
             ack: Whether members should acknowledge the query.
-            relay_factor: Further members, 0 to 255, through which each response is sent too.
+            relay_factor: The number of additional members, 0 to 255, that relay each response.
             timeout: Seconds for which members can respond; by default
                 `default_query_timeout(members, ...)`.
-            broadcast: Whether it is gossiped. If not, it is sent directly to the members that
-                match, at most `config.direct_query_max`, and none of them passes it on.
+            broadcast: Whether the query is gossiped. If false, it is sent directly to at most
+                `config.direct_query_max` matching members, which do not forward it.
         """
         self._require_running()
         check_text(name, "name")
@@ -556,7 +557,7 @@ class SerfEvents:
         self._at(now, lambda: self._answers.respond(number, payload))
 
     def set_tags(self, tags: Mapping[str, str], now: float) -> None:
-        """Replace our own tags. Outputs: `UpdateMeta`, `MembersChanged`."""
+        """Replace this member's tags. Outputs: `UpdateMeta`, `MembersChanged`."""
         self._require_staying()
         meta = encode_tags(tags, self.config.protocol_version)
         self._advance(now)
@@ -598,7 +599,7 @@ class SerfEvents:
             self._stop()
 
     def force_leave(self, name: str, now: float, *, prune: bool = False) -> None:
-        """Declare that a failed member has left; with `prune` it is forgotten altogether."""
+        """Declare that a failed member has left; `prune` also removes it from the member list."""
         self._require_running()
         if check_name(name) == self._core.name:
             raise ValueError("cannot force this member itself to leave: call `leave`")
@@ -687,7 +688,7 @@ class SerfEvents:
     # --- internals ---------------------------------------------------------------------------
 
     def _advance(self, now: float) -> None:
-        """Advance to the caller's time; an older one counts as the newest seen."""
+        """Advance the clock to the caller's time; an earlier time is ignored."""
         if type(now) is not float or not now <= self._core.now:  # true for nan as well
             self._core.now = max(check_time(now), self._core.now)
 
@@ -697,7 +698,7 @@ class SerfEvents:
         return not self._over
 
     def _at(self, now: float, act: Callable[[], _T]) -> _T:
-        """Call `act` at a time; if it is refused, the time is as before."""
+        """Call `act` at the given time; restore the clock if `act` raises."""
         before = self._core.now
         self._advance(now)
         try:
@@ -723,7 +724,7 @@ class SerfEvents:
         self._finish()
 
     def _finish(self) -> None:
-        """Stop all parts; outputs that wait can still be polled."""
+        """Stop all components; queued outputs can still be polled."""
         self._over = True
         self._joins = 0
         self._rotation.stop()

@@ -10,14 +10,14 @@ from attrs import Factory, define
 
 @define
 class Stats:
-    """Counters since the state machine was made; sizes in bytes.
+    """Counters since the state machine was created. Sizes are in bytes.
 
     Attributes:
         messages_received: Payloads in. `bytes_received` counts their size.
         messages_sent: Payloads out, broadcasts and replies. `bytes_sent` counts their size.
         duplicates: Payloads that contained nothing new; gossip delivers each payload many times.
         events: User events delivered. `event_names` counts them by name.
-        queries: Queries that were new here. `query_names` counts them by name.
+        queries: Queries received for the first time. `query_names` counts them by name.
         query_acks: Acknowledgements of our queries; `query_duplicate_acks` counts duplicates.
         query_responses: Responses to our queries; `query_duplicate_responses` counts duplicates.
         query_late: Responses that arrived after our query had finished.
@@ -58,7 +58,7 @@ class Stats:
         self.rejected[reason] = self.rejected.get(reason, 0) + 1
 
     def metrics(self) -> dict[str, int]:
-        """Return the counters that Serf has too, under its names."""
+        """Return the counters that Serf also has, with Serf's metric names."""
         values = {
             "serf.events": self.events,
             "serf.queries": self.queries,

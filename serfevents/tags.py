@@ -1,7 +1,7 @@
-"""Tags: how a member describes itself, in memberlist's metadata.
+"""Encoding and decoding of a member's tags in memberlist's metadata.
 
-Owns both encodings: a map since protocol version 3, and before that the bare text of one tag,
-`role`. Independent of members.
+This module owns both encodings: a map since protocol version 3, and before that the bare text of
+one tag, `role`. It is independent of members.
 
 Source: serf/serf.go encodeTags, decodeTags.
 """
@@ -18,7 +18,7 @@ import msgpack
 from serfevents.errors import PayloadTooLarge
 from serfevents.wire.dialect import encode_map, encode_text
 
-#: Most bytes of encoded tags: memberlist's MetaMaxSize.
+#: Maximum size of the encoded tags in bytes: memberlist's MetaMaxSize.
 TAGS_SIZE_MAX: Final = 512
 
 #: The first byte of the map's encoding; a role can't begin with it, as it isn't UTF-8.
@@ -33,7 +33,7 @@ def encode_tags(tags: Mapping[str, str], protocol_version: int) -> bytes:
 
     Args:
         tags: A mapping of strings to strings; before version 3 only `role` is encoded, as in Serf.
-        protocol_version: Serf's.
+        protocol_version: The Serf protocol version.
 
     Raises:
         PayloadTooLarge: More than `TAGS_SIZE_MAX` bytes.
@@ -54,7 +54,7 @@ def encode_tags(tags: Mapping[str, str], protocol_version: int) -> bytes:
 
 @lru_cache(maxsize=16384)
 def decode_tags(meta: bytes) -> Mapping[str, str]:
-    r"""Return the tags in metadata, read-only; if it is corrupt, the tags before the corruption.
+    r"""Return the read-only tags in `meta`; for corrupt data, the tags before the corruption.
 
     >>> dict(decode_tags(b"web")), dict(decode_tags(b"\xff\x82\xa1a\xa1b\xa1c"))
     ({'role': 'web'}, {'a': 'b'})
@@ -62,7 +62,7 @@ def decode_tags(meta: bytes) -> Mapping[str, str]:
     if not meta.startswith(MAGIC):
         return MappingProxyType({"role": meta.decode("utf-8", "surrogateescape")})
     tags: dict[str, str] = {}
-    # Arrays are refused: no tag is one, and msgpack reserves room for what their headers claim.
+    # Reject arrays: no tag is an array, and msgpack preallocates their claimed length.
     unpacker = msgpack.Unpacker(raw=True, max_buffer_size=max(len(meta), 1), max_array_len=0)
     unpacker.feed(meta[1:])
     try:

@@ -1,7 +1,7 @@
 """User events: delivered once to every member, mostly in the order of their Lamport times.
 
-Owns the buffer that detects duplicates and is sent to new members, and the rules of which events
-are too old. Independent of members.
+This module owns the buffer that detects duplicates and is sent to new members, and the rules of
+which events are too old. It is independent of members.
 
 Source: serf/serf.go UserEvent, handleUserEvent.
 """
@@ -50,8 +50,8 @@ class EventBuffer:
     """The events of the newest Lamport times.
 
     Attributes:
-        ltime_min: Events before it are too old, whatever the buffer holds; it never decreases.
-        size: Bytes that the events cost.
+        ltime_min: Events before this Lamport time are rejected as too old; it never decreases.
+        size: The estimated size of the buffered events in bytes.
     """
 
     __slots__ = ("_slots", "_times", "ltime_min", "size", "size_max")
@@ -68,7 +68,7 @@ class EventBuffer:
             yield from slot.events.values()
 
     def add(self, event: UserEvent, time: int) -> str:
-        """Remember an event; return `NEW`, or why not: `DUPLICATE`, `TOO_OLD` or `FULL`.
+        """Record an event; return `NEW`, `DUPLICATE`, `TOO_OLD` or `FULL`.
 
         Args:
             event: The event.

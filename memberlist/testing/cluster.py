@@ -91,7 +91,7 @@ def make_memberlist(birth: Birth) -> Memberlist:
 
 
 class Cluster(Network):
-    """Members in virtual time; they are named by the simulation's names, `n1` and so on.
+    """Members that run in virtual time, identified by simulation names such as `n1`.
 
     Attributes:
         config: The configuration of every member.
@@ -132,7 +132,7 @@ class Cluster(Network):
             config: For every member; the LAN profile if None.
             latency: Minimum and maximum time in seconds that a packet takes.
             buffer: Maximum number of packets buffered for a paused member; more are lost.
-            chunk: Maximum number of bytes of a stream that arrive at once.
+            chunk: Maximum number of bytes of a stream that are delivered together.
             trace: Whether to keep events, and a digest of everything that is sent.
             check: Whether to check invariants at every step.
             check_every: Interval in steps at which a state machine checks its own invariants; 0 for
@@ -209,12 +209,12 @@ class Cluster(Network):
         ]
 
     def disagreement(self, among: Iterable[str] | None = None) -> str:
-        """Return the first record that differs from the member's own; empty if all agree.
+        """Describe the first record that differs from its member's own; empty if all agree.
 
         Complexity: O(n^2).
 
         Args:
-            among: Members that should know each other and no others; all that run if None.
+            among: The members that should know exactly each other; None means all running members.
         """
         if not self._births:
             raise ValueError("there are no members yet: call `start(5)`")
@@ -254,8 +254,8 @@ class Cluster(Network):
 
         Args:
             count: The number of members.
-            warm: Whether they know each other from the start (they share the records), or join
-                the first one and are given time until they agree.
+            warm: True starts the members with a shared member list. False lets them join the first
+                member, and runs until they converge.
             within: The timeout for convergence, in seconds.
 
         Raises:
@@ -348,7 +348,7 @@ class Cluster(Network):
     def restart(
         self, name: str, *, remembered: bool = False, address: Address | None = None
     ) -> None:
-        """Start a member again, crashing it if it runs; it knows no others until it joins.
+        """Restart a member, crashing it first if it is running. It knows no peers until it joins.
 
         Args:
             name: The member.
@@ -396,7 +396,7 @@ class Cluster(Network):
                 self.send(name, to, "receive_message", (output.data,))
         elif type(output) is OpenStream:
             to = self._names.get(output.to, "")
-            # A port of the opener's system, not the one where it listens.
+            # An ephemeral port, not the port on which the opener listens.
             source = (self._addresses[name][0], 49152 + self.connections.opened % 16384)
             self.connections.open(name, output, to, source)
         elif type(output) is SendStream:
@@ -411,7 +411,7 @@ class Cluster(Network):
             self.invariants.saw(name, output)
 
     def disturb(self, *names: str) -> None:
-        """From now on, count no `MemberFailed` about these members as a false positive."""
+        """Stop counting `MemberFailed` events about these members as false positives."""
         self.disturbed |= dict.fromkeys(names)
 
     def stepped(self, name: str, machine: Any) -> None:

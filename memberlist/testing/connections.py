@@ -1,8 +1,8 @@
-"""Simulated connections: what the network stacks of two hosts do with a stream.
+"""Simulated TCP connections between two hosts.
 
-Owns the pairs of ends, the order of the bytes, half-closed directions, and the effects on a
-connection when a process ends, pauses or is cut off. Independent of the bytes' meaning. Part of the
-simulator; no state machine uses it.
+This module owns the pairs of ends, the order of the bytes, half-closed directions, and the effects
+on a connection when a process ends, pauses or is cut off. It is independent of the bytes' meaning.
+Only the simulator uses this module.
 
 A connection keeps order and loses nothing: loss only delays it. If a cut link drops a segment, the
 connection stalls permanently, and only the state machines' own deadlines end it. A paused process
@@ -20,7 +20,7 @@ from attrs import define
 from memberlist.node import Address
 from memberlist.outputs import CloseStream, OpenStream, SendStream
 
-#: Linux's least retransmission timeout, seconds: the delay that a lost packet causes.
+#: Linux's minimum retransmission timeout in seconds: the delay that a lost packet causes.
 RETRANSMISSION_TIMEOUT: Final = 0.2
 
 
@@ -35,7 +35,7 @@ class End:
         number: The state machine's own number for it; None until it has accepted.
         peer: The other side; None until that has responded.
         sending: Whether this side may still write.
-        receiving: Whether it may still be notified of something.
+        receiving: Whether this side may still be notified of data or of the end of the stream.
         clock: The earliest time at which bytes that are written now can arrive.
     """
 
@@ -57,11 +57,11 @@ class Connections:
     """
 
     def __init__(self, network: Any, *, chunk: int) -> None:
-        """Begin without connections.
+        """Initialise with no connections.
 
         Args:
             network: The `Network` of the state machines.
-            chunk: Maximum number of bytes that arrive at once.
+            chunk: Maximum number of bytes that are delivered together.
         """
         self.opened = self.bytes = 0
         self._network = network
@@ -69,7 +69,7 @@ class Connections:
         self._ends: dict[tuple[str, int], End] = {}
 
     def __len__(self) -> int:
-        """Ends that are open."""
+        """Return the number of open ends."""
         return len(self._ends)
 
     # --- effects of machines
@@ -86,7 +86,7 @@ class Connections:
             network.at(network.now + output.timeout, self._ended, name, end, None)
 
     def write(self, name: str, output: SendStream) -> None:
-        """Send bytes, and perhaps the end of this direction."""
+        """Send bytes, and optionally shut down the sending side."""
         end = self._ends.get((name, output.stream))
         if end is None or end.peer is None or not end.sending:
             return
@@ -120,7 +120,7 @@ class Connections:
             self._network.at(self._arrival(end), self._ended, end.peer.name, end.peer, None)
 
     def _arrival(self, end: End) -> float:
-        """Return when bytes that are sent now arrive: never, once a cut swallowed a part."""
+        """Return when bytes sent now arrive; never, if a cut link has dropped a segment."""
         network, peer = self._network, end.peer
         assert peer is not None
         if network.reaches(end.name, peer.name) and network.reaches(peer.name, end.name):

@@ -1,6 +1,6 @@
 """An output as one line of text, with the messages of a packet: for transcripts and digests.
 
-Part of the simulator; no state machine uses it.
+Only the simulator uses this module.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The safety invariants of a simulated cluster.
 
-Owns the invariants that a simulation checks as it runs, incrementally: a step costs the same with
-ten members as with ten thousand. Part of the simulator; no state machine uses it. Independent of
-links, faults or the order of events (cluster.py), so that the checks apply to a recorded run of
+This module owns the invariants that a simulation checks as it runs, incrementally: a step costs the
+same with ten members as with ten thousand. Only the simulator uses this module. It is independent
+of links, faults and the order of events (cluster.py), so that the checks apply to a recorded run of
 real processes too.
 """
 
@@ -26,7 +26,7 @@ from memberlist.outputs import (
 )
 from memberlist.testing.describe import describe
 
-#: Outputs that one input may cause, besides one for each member that the machine knows.
+#: Maximum outputs for one input, in addition to one for each known member.
 OUTPUTS_MAX: Final = 200
 #: Outputs and records that are watched for changes at a time.
 WATCHED_MAX: Final = 512
@@ -47,7 +47,7 @@ class InvariantBroken(AssertionError):
     """An invariant was violated, or the cluster did not converge.
 
     Attributes:
-        rule: A short stable word: `incarnation`, `resurrection`, `datagram-size`, `mutation`,
+        rule: A stable identifier: `incarnation`, `resurrection`, `datagram-size`, `mutation`,
             `bounded`, `busy` or `convergence`.
     """
 
@@ -84,7 +84,7 @@ class Invariants:
         self._steps = 0
         self._outputs = 0
         self._names: set[str] = set()  # All members there ever were; never iterated.
-        # By member, the incarnation and state that its events last had for each other member.
+        # For each member, the incarnation and state that its events last reported for each peer.
         self._records: dict[str, dict[str, tuple[int, NodeState]]] = {}
         self._own: dict[str, int] = {}
         self._watched: deque[tuple[Any, object]] = deque()
@@ -102,7 +102,7 @@ class Invariants:
             self._kept.extend((node, _print_of(node)) for node in known)
 
     def saw(self, name: str, output: Any) -> None:
-        """Check one output of a member, and watch it from now on.
+        """Check one output of a member, and watch the output for later mutation.
 
         Raises:
             InvariantBroken: The output breaks a rule.

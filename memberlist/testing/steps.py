@@ -1,8 +1,8 @@
 """Faults and client calls in a simulated cluster, as readable and repeatable steps.
 
-Owns the steps and the time between them; `memberlist.testing.strategies` lets Hypothesis choose
-them. A step that does not apply when it is reached does nothing, so that a failing list can be
-shrunk. The part between the marks is the same in `raft.testing.steps`.
+This module owns the steps and the time between them; `memberlist.testing.strategies` lets
+Hypothesis choose them. A step that does not apply when it is reached does nothing, so that a
+failing list can be shrunk. The part between the marks is the same in `raft.testing.steps`.
 
 >>> from memberlist.testing import Cluster
 >>> cluster = Cluster(seed=1)
@@ -170,8 +170,8 @@ class Asked:
 class Run:
     """Applies steps to a cluster, and records the responses that its clients get.
 
-    A call that returns a number is answered by the event that has this number as `request`, and has
-    an `answer` attribute, so the cluster has to keep its trace.
+    A call that returns a number is matched with the event that has this number as its `request` and
+    has an `answer` attribute. The cluster must therefore keep its trace.
 
     Args:
         cluster: A simulated cluster that runs.
@@ -197,7 +197,8 @@ class Run:
         if not hasattr(step, "happen"):
             raise TypeError(f"not a step such as Crash('n1') or those of `calls`: {step!r}")
         self.hear()
-        if isinstance(step, Crash | Restart):  # A server numbers its requests anew after a restart.
+        # A server restarts its request numbers after a restart.
+        if isinstance(step, Crash | Restart):
             for key in [key for key in self._waiting if key[0] == step.name]:
                 del self._waiting[key]
         began = self.cluster.now

@@ -1,8 +1,8 @@
 """Hypothesis strategies for faults: scenarios for property tests, and a stateful test to subclass.
 
-Owns which steps are drawn and how a scenario ends: all faults end, all members join the first one,
-and then must know each other. This is the only module of the package that needs `hypothesis`, so no
-other imports it.
+This module chooses the steps and ends each scenario: all faults end, all members join the first
+member, and the cluster must converge. It is the only module of the package that needs `hypothesis`,
+so no other module imports it.
 
 A property of a combined state machine with a `Memberlist` inside:
 
@@ -67,7 +67,7 @@ __all__ = [
 
 #: Default number of members in a scenario.
 MEMBERS = 4
-#: Seconds within which all have to know each other once all is healed.
+#: Seconds within which the cluster must converge after all faults have ended.
 RECOVERY = 120.0
 
 
@@ -100,17 +100,17 @@ def faults(members: int = MEMBERS) -> SearchStrategy[Step]:
 
 
 def _one_of(*groups: SearchStrategy[Step]) -> SearchStrategy[Step]:
-    """Return steps of all groups, each group as frequent as the others; `st.one_of` would merge."""
+    """Return steps with equal weight for each group; `st.one_of` would flatten the groups."""
     return st.integers(0, len(groups) - 1).flatmap(groups.__getitem__)
 
 
 def scenarios(
     *uses: SearchStrategy[Step], members: int = MEMBERS, steps_max: int = 30
 ) -> SearchStrategy[list[Step]]:
-    """Return lists of steps: calls of clients, and faults meanwhile.
+    """Return a strategy for lists of steps: client calls interleaved with faults.
 
     Args:
-        uses: Strategies from `calls`, or for your own steps; together as frequent as faults.
+        uses: Strategies from `calls`, or for custom steps. Together they are as frequent as faults.
         members: The number of members.
         steps_max: Maximum number of steps.
     """
@@ -127,7 +127,7 @@ def play(
 
     Args:
         scenario: The steps.
-        cluster: A new one, which is started here; or one that has members already.
+        cluster: A new cluster, which this function starts, or a cluster that already has members.
         members: How many to start.
         heals: Whether all faults end after the last step, and the cluster must converge.
 

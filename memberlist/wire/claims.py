@@ -14,8 +14,8 @@ from typing import Final
 
 import msgpack
 
-# Headers of arrays whose count follows in two or four bytes. A map takes no room before its
-# elements are there, and the short form of an array claims 15 elements at most.
+# Headers of arrays with a two- or four-byte count. Maps are not preallocated, and the short form of
+# an array claims at most 15 elements.
 _ARRAY16: Final = 0xDC
 _ARRAY32: Final = 0xDD
 

@@ -1,18 +1,21 @@
-"""Messages and their bytes, type byte included: probes, gossip, errors, the compression envelope.
+"""Encoding and decoding of probes, gossip, errors and the compression envelope.
 
-Messages are written as HashiCorp's encoder does it: fields in alphabetical order, raw family, nil
-for empty bytes. They are read liberally (dialect.py) but within bounds. Independent of packets
-(packet.py) or streams (streams.py), nor of what a message means.
+Every encoded message includes its type byte. The encoding matches HashiCorp's: fields in
+alphabetical order, msgpack's raw family, and nil for empty bytes. Decoding is liberal (dialect.py)
+but bounded. This module is independent of packets (packet.py), streams (streams.py) and the meaning
+of messages.
 
-Gossip arrives many times over, so each distinct message is decoded once: a bounded cache maps its
-bytes to its object. So members of one process that agree, as in a simulator, share one immutable
-record.
+The same gossip arrives many times, so a bounded cache maps each message's bytes to its decoded
+object. Members in one process, as in a simulator, therefore share identical immutable records.
 
-Stricter than upstream: an address must be 4 or 16 bytes, and an indirect ping must have one; a
-member's name must be 1 to `NAME_SIZE_MAX` bytes, its state one of the four, its versions empty or
-six bytes (more are cut; one to five crash a memberlist 0.2.2, so they are never passed on). Encoded
-differently from upstream: empty payloads and metadata are nil, IPv4 is 4 bytes, and lengths are
-unsigned. Missing versions are nil as well: zeros would make peers ignore the member.
+Decoding is stricter than in Go. An address must be 4 or 16 bytes, and an indirect ping must have
+one. A member's name must be 1 to `NAME_SIZE_MAX` bytes, and its state must be one of the four. Its
+versions must be empty or six bytes: longer values are truncated, and shorter values are never
+forwarded because they crash memberlist 0.2.2.
+
+Encoding differs from Go's in a few points. Empty payloads and metadata are nil, IPv4 is 4 bytes,
+and lengths are unsigned. Missing versions are nil too, because zeros would make peers ignore the
+member.
 
 Source: memberlist `net.go`.
 """
@@ -65,12 +68,12 @@ from memberlist.wire.messages import (
     Suspect,
 )
 
-#: How many fields of a ping say who sent it, and their bytes.
+#: The number of ping fields that identify the sender, and their encoding.
 SourceFields: TypeAlias = tuple[int, bytes]
 #: The fields of a `Ping`, in their order there.
 PingFields: TypeAlias = tuple[int, str, Address | None, str]
 
-#: Pings are remembered up to this size, as unknown peers may send long names.
+#: Maximum size of a cached ping, because unknown peers may send long names.
 _PING_KEY_SIZE_MAX: Final = 512
 VERSIONS_SIZE: Final = 6
 
@@ -97,7 +100,7 @@ known_node_states: Final[Memo[Node]] = Memo(MEMO_SIZE)
 
 
 def decode_gossip(data: bytes) -> Node | Suspect | Dead:
-    """Return an alive message's node, or a suspect or dead message; equal bytes, same object.
+    """Decode an alive, suspect or dead message; equal bytes return the same cached object.
 
     Raises:
         DecodeError: `unknown-type`, `malformed`, `too-large`, `bad-field`, `bad-name`,
@@ -113,7 +116,7 @@ def decode_gossip(data: bytes) -> Node | Suspect | Dead:
             raise DecodeError("unknown-type", "not a gossip message")
         found = decode(decode_fields(data[1:]))
         if type(found) is Node:
-            # These very bytes are passed on, if they are as we would write them.
+            # Reuse the received bytes for forwarding if they equal the canonical encoding.
             wire = _alive(found)
             found.wire = data if wire == data else wire
         _gossip.put(data, found)
@@ -153,7 +156,7 @@ def encode_suspect(incarnation: int, node: str, sender: str) -> bytes:
 
 
 def encode_dead(incarnation: int, node: str, sender: str) -> bytes:
-    """Return a dead message of `sender` about `node`; about itself it means that it leaves."""
+    """Encode a dead message from `sender` about `node`; equal names mean a leave."""
     return _accusation(b"\x05\x83\xa4From", incarnation, node, sender)
 
 
@@ -168,7 +171,7 @@ def node_from_fields(fields: Fields, name_key: bytes, state: NodeState) -> Node:
     push/pull has thousands of them. `_any_member` checks all others, by the same rules.
 
     Args:
-        fields: The fields of either.
+        fields: The decoded fields of the alive message or the push/pull entry.
         name_key: The key of the member's name there: `Node` or `Name`.
         state: The member's state.
 
@@ -335,7 +338,7 @@ def encode_node_state(node: Node) -> bytes:
                 _versions(node),
             )
         )
-        # So the same bytes from others are recognised as this very record.
+        # Cache the entry, so that the same bytes from a peer decode to this object.
         known_node_states.put(entry[len(NODE_STATE_PREFIX) :], node)
     return entry
 
@@ -353,7 +356,7 @@ def decode_node_state(entry: bytes) -> Node:
 
 
 def decode_ordered_node_state(rest: bytes) -> Node:
-    """Return the member that `NODE_STATE_PREFIX` and `rest` describe; equal bytes, same object.
+    """Decode the entry `NODE_STATE_PREFIX + rest`; equal bytes return the same cached object.
 
     Raises:
         DecodeError: As `decode_node_state`.
@@ -366,10 +369,10 @@ def decode_ordered_node_state(rest: bytes) -> Node:
 
 
 def _usual_state(rest: bytes) -> Node | None:
-    """Return the member that an entry describes if it is written as ours are, else None.
+    """Decode an entry in the common canonical layout; return None for any other layout.
 
-    So a member with an IPv4 address, a low incarnation and a name of less than 32 bytes is read in
-    place. Its alive message, which is passed on if the member is new, consists of the same bytes.
+    The layout has an IPv4 address, an incarnation below 128 and a name of less than 32 bytes. The
+    member's alive message, which is gossiped if the member is new, is built from the same bytes.
     """
     name_end = len(rest) - _STATE_TAIL_SIZE
     tail = _read_state_tail(rest[-_STATE_TAIL_SIZE:])
@@ -406,7 +409,7 @@ def _usual_state(rest: bytes) -> Node | None:
     return node
 
 
-#: Incarnations of one byte, by how they stand in an entry.
+#: One-byte incarnations, keyed by their encoding together with the adjacent keys.
 _INCARNATIONS: Final = {b"\xabIncarnation%c\xa4Meta" % value: value for value in range(128)}
 #: Sizes of metadata, by the first byte of nil or a fixraw; an empty one is nil.
 _SHORT_SIZES: Final = {0xC0: 0} | {0xA0 + size: size for size in range(1, 32)}
@@ -432,7 +435,7 @@ def _state_of(fields: Fields) -> Node:
     if number is None:
         number = 0
     if type(number) is not int or not 0 <= number < len(_STATES):
-        # Never its repr: nesting that can be decoded may still be too deep for `repr`.
+        # Do not use `repr`: a decodable value may be nested too deeply for it.
         state = number if type(number) is int else f"of type {type(number).__name__}"
         raise DecodeError("bad-state", f"there is no state {state}")
     return node_from_fields(fields, b"Name", _STATES[number])
@@ -482,10 +485,10 @@ def decode_ping(data: bytes) -> Ping:
 
 
 def read_ping(data: bytes) -> PingFields:
-    """Return the fields of a ping, without an object for them.
+    """Return the fields of a ping as a tuple, which is faster than creating a `Ping`.
 
-    A prober's pings to us differ in their sequence number only, so if the fields are in order the
-    bytes before and after it are looked up in caches.
+    One prober's pings to this member differ only in their sequence number. If the fields are in
+    canonical order, the bytes before and after the number are looked up in caches.
 
     Raises:
         DecodeError: `malformed`, `too-large`, `bad-field` or `bad-address`.
@@ -515,7 +518,7 @@ def _read_ping(data: bytes) -> PingFields:
     fields = decode_fields(data[1:])
     sequence, node = take_uint(fields, b"SeqNo", U32_MAX), take_text(fields, b"Node")
     source, source_name = _source(fields), take_text(fields, b"SourceNode")
-    # Only pings with all fields, so that each head fits each tail, and small ones, to bound memory.
+    # Cache only complete pings, so that any head fits any tail, and only small pings.
     usual = source_name and len(node) < 32 and len(data) <= _PING_KEY_SIZE_MAX
     if source is not None and usual:
         sources, tail = source_fields(source, source_name)
@@ -590,12 +593,12 @@ def decode_ack(data: bytes) -> Ack:
 
 
 def read_ack(data: bytes) -> tuple[int, bytes]:
-    """Return an ack's sequence number and payload, without an object for them.
+    """Return an ack's sequence number and payload as a tuple, without creating an `Ack`.
 
     Raises:
         DecodeError: `malformed`, `too-large` or `bad-field`.
     """
-    # The usual acks have their fields in order, and a number as large as most of ours.
+    # Fast path: fields in canonical order, and a four-byte sequence number.
     if data[:-4] == _USUAL_ACK_PREFIX:
         return _U32_AT(data, -4)[0], b""
     if data.startswith(_ACK_PREFIX):
@@ -648,10 +651,10 @@ def encode_compressed(message: bytes) -> bytes:
 
 
 def decode_compressed(data: bytes, limit: int) -> bytes:
-    """Return the message inside an envelope; at most `limit` bytes, perhaps none.
+    """Return the decompressed message, which has at most `limit` bytes and may be empty.
 
-    An envelope whose fields are in order is read without building it, so it may have any size;
-    others only up to `MESSAGE_SIZE_MAX`.
+    An envelope with its fields in canonical order is read in place, and may have any size. Other
+    envelopes are limited to `MESSAGE_SIZE_MAX`.
 
     Raises:
         DecodeError: `malformed`, `bad-field`, `truncated`, `bad-compression` or `too-large`.

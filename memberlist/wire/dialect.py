@@ -2,7 +2,7 @@
 
 Encoders write the old "raw" family only (no str8, no bin), integers in their shortest form, empty
 bytes as nil. Decoders accept more: raw, str8 and bin alike, any order, unknown keys, nil for the
-zero value, an array of small integers for bytes. Independent of messages (codec.py).
+zero value, an array of small integers for bytes. This module is independent of messages (codec.py).
 
 Unlike go-msgpack, decoders reject forms that no peer writes: an array for a struct, a map for
 bytes, an integer for a bool, and unknown fields that msgpack's timestamp extension can't represent.
@@ -68,7 +68,7 @@ def encode_uint(value: int) -> bytes:
     """
     if 0 <= value < 128:
         return _FIXINT[value]
-    if U16_MAX < value <= U32_MAX:  # as sequence numbers are
+    if U16_MAX < value <= U32_MAX:  # the usual range of sequence numbers
         return _U32(0xCE, value)
     if value < 0 or value >> 64:
         raise ValueError(f"{value} is not within 0 to 2**64 - 1")
@@ -196,9 +196,10 @@ _HEADS = tuple(_head(first) for first in range(256))
 
 
 class Extent:
-    """Finds where the value at the front of a growing buffer ends, without building it.
+    """Finds the end of the first msgpack value in a growing buffer, without decoding it.
 
-    Remembers how far it has read, so that a value that arrives byte by byte costs linear time.
+    The object remembers how far it has read, so that a value that arrives byte by byte costs linear
+    time.
 
     Attributes:
         seen: Bytes that were read so far; 0 before the first and after `reset`.

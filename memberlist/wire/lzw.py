@@ -1,8 +1,8 @@
-"""Go's `compress/lzw`, least significant bit first, 8-bit literals: bytes in, bytes out.
+"""LZW compression compatible with Go's `compress/lzw`: LSB first, with 8-bit literals.
 
-This is the GIF flavour (codes of 9 to 12 bits, a clear and an end code), which no Python library
-has. Independent of the envelope around it (codec.py). Output is byte-identical to Go's; input is
-read as by Go: bytes after the end code are ignored, a missing end code is an error.
+This is the GIF variant, with codes of 9 to 12 bits, a clear code and an end code. No Python library
+provides it. The output is byte-identical to Go's. As in Go, bytes after the end code are ignored,
+and a missing end code is an error. codec.py handles the envelope.
 
 Source: Welch (1984); Go `compress/lzw`.
 """
@@ -15,7 +15,7 @@ CLEAR = 256
 END = 257
 _WIDTH_MAX = 12
 _CODE_MAX = (1 << _WIDTH_MAX) - 1
-# Bytes read ahead at a time: more cost more in shifts than they save in reads, as measured.
+# Bytes read ahead at a time. Larger values measured slower, because of the longer shifts.
 _REFILL_BYTES = 15
 
 _LITERALS = [bytes([value]) for value in range(256)] + [b"", b""]
@@ -67,7 +67,7 @@ def compress(data: bytes) -> bytes:
 
 
 def _ending(bits: int, count: int, width: int, high: int, code: int) -> bytes:
-    """Return the last bytes: the bits that wait, the pending code, if any, and the end code."""
+    """Return the final bytes: the buffered bits, the pending code if any, and the end code."""
     if code >= 0:
         bits |= code << count
         count += width

@@ -1,7 +1,7 @@
 """The wire messages as plain objects, one class per type; an alive message is a `Node`.
 
-Independent of bytes (codec.py) and of message handling (memberlist.py). Attribute names are the
-protocol's terms; the codec maps them to HashiCorp's field names.
+This module is independent of bytes (codec.py) and of message handling (memberlist.py). Attribute
+names are the protocol's terms; the codec maps them to HashiCorp's field names.
 
 Source: memberlist `net.go`.
 """
@@ -96,7 +96,7 @@ class IndirectPing(Message):
         sequence: u32, the prober's; ack and nack to the prober carry it.
         node: Name of the member to ping.
         target: Its address; port 0 means the helper's own port.
-        nack: Whether the prober wants a nack if no response came.
+        nack: Whether the prober wants a nack if the target does not respond.
         source: The address for the response; None means the packet's source.
         source_name: Name of the prober, empty if not given.
     """
@@ -160,7 +160,7 @@ class Suspect(Message):
 
 
 class Dead(Message):
-    """`sender` declares `node` dead at this incarnation; its own name means that it leaves."""
+    """`sender` declares `node` dead at this incarnation; equal names mean a leave."""
 
     __slots__ = __match_args__ = ("incarnation", "node", "sender")
 

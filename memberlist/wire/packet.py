@@ -1,11 +1,12 @@
 """The layers of a datagram: label, encryption, checksum, compression, compound.
 
-Owns their order, outermost first: label, encryption, CRC, then compression and compound in any
-nesting. Independent of the messages inside (codec.py).
+The layers are, outermost first: label, encryption, CRC, then compression and compound in any
+nesting. This module is independent of the messages inside (codec.py).
 
-Liberal where peers differ: a CRC is always optional, and if parts are cut off at the end the
-complete ones are still read. Stricter than upstream in three points: nesting, parts and expansion
-are limited, and a packet with an unreadable inner layer or an empty message is rejected as a whole.
+Decoding is liberal where peers differ: a CRC is always optional, and the complete parts of a
+truncated compound are still read. It is stricter than in Go in other points: nesting, parts and
+expansion are limited, and a packet with an unreadable inner layer or an empty message is rejected
+as a whole.
 
 Source: memberlist `net.go`, `label.go`, `util.go`.
 """
@@ -30,7 +31,7 @@ CRC_SIZE: Final = 5
 #: Bytes of a compound's header, and of each part besides the part itself.
 COMPOUND_OVERHEAD: Final = 2
 COMPOUND_PART_OVERHEAD: Final = 2
-#: memberlist 0.2.2 computes the table of 128 and more parts with 8 bits and reads rubbish.
+#: memberlist 0.2.2 computes offsets in 8 bits, and misreads a compound of 128 or more parts.
 COMPOUND_PARTS_MAX: Final = 127
 
 _DATAGRAM_SIZE_MAX: Final = 65535
@@ -47,9 +48,9 @@ class PacketLimits(NamedTuple):
     """Limits on the decoded contents of one datagram.
 
     Attributes:
-        parts: Messages in it, after all unpacking.
-        depth: Compounds and compressions inside each other.
-        decompressed_size: Bytes after decompression, all parts together.
+        parts: Maximum number of messages after all unpacking.
+        depth: Maximum nesting depth of compound and compressed messages.
+        decompressed_size: Maximum total size of all parts after decompression.
     """
 
     parts: int
@@ -121,7 +122,7 @@ class PacketCodec:
         self._header = label_header(label)
         self._label_check_skipped = label_check_skipped
         self._keyring = keyring if keyring is not None else Keyring()
-        # The list itself, as each packet asks whether it is empty: `Keyring.__bool__` is slower.
+        # Keep the list itself: each packet tests it, and `Keyring.__bool__` is slower.
         self._ring: list[tuple[bytes, AESGCM]] = self._keyring.ring
         self._verify_incoming = verify_incoming
         self._verify_outgoing = verify_outgoing

@@ -1,10 +1,10 @@
 """The keyring, and AES-GCM encryption of packets and stream frames.
 
-Owns the keyring and the sealed form: version byte, nonce, ciphertext, tag. Version 1 has no
-padding, version 0 (protocol 1) pads to 16 bytes by PKCS#7. Knows neither labels nor frames (its
-callers pass the associated data) and generates no nonces.
+The encrypted form is a version byte, a nonce, the ciphertext and a tag. Version 1 has no padding.
+Version 0 (protocol 1) pads to 16 bytes with PKCS#7. Callers supply the nonce, and pass labels and
+frame headers as associated data.
 
-Guarded, where upstream panics: a version 0 padding longer than the plaintext is a `DecodeError`.
+Version 0 padding that is longer than the plaintext raises `DecodeError`; the Go library panics.
 
 Source: memberlist `security.go`, `keyring.go`.
 """
@@ -164,7 +164,7 @@ class Keyring:
         return None
 
 
-# `cryptography` is loaded with the first key: a short command without one takes less time than it.
+# `cryptography` is imported with the first key: the import takes longer than a short command.
 
 
 def _cipher(key: bytes) -> AESGCM:
@@ -186,7 +186,7 @@ def sealed_size(size: int, version: int) -> int:
 
 
 def _without_padding(plaintext: bytes) -> bytes:
-    """Return `plaintext` without the padding, whose size is its last byte; the rest is unchecked.
+    """Remove the padding, whose size is the last byte; the other padding bytes are not checked.
 
     `plaintext` is never empty: version 0 has at least one block.
     """

@@ -1,12 +1,12 @@
 """Streams: the layers of one connection, and the messages that only streams carry.
 
-Owns a push parser for the one message that each direction of a stream carries, and the bytes of
-such messages. Layers, outermost first: label (the opening side only), encryption in one frame,
-compression, message. Independent of sockets, deadlines or what a message means.
+This module owns a push parser for the one message that each direction of a stream carries, and the
+bytes of such messages. Layers, outermost first: label (the opening side only), encryption in one
+frame, compression, message. It is independent of sockets, deadlines and what a message means.
 
-Bytes after the message are ignored, as upstream never reads them. An entry of a push/pull with an
-invalid name, address, versions or state is left out and counted, so that one bad record, which Go
-would pass on, does not end a cluster's anti-entropy. A push/pull with more than `REFUSED_MAX`
+Bytes after the message are ignored, as in Go. A push/pull entry with an invalid name, address,
+versions or state is skipped and counted. Go members would forward such a record, so rejecting the
+whole exchange would stop the cluster's anti-entropy. A push/pull with more than `REFUSED_MAX`
 invalid entries is rejected.
 
 Stricter than upstream: headers and entries have a size limit, and a negative count is rejected.
@@ -50,12 +50,12 @@ HEADER_SIZE_MAX: Final = 65536
 NODE_STATE_SIZE_MAX: Final = 65536
 
 _FRAME_HEADER_SIZE: Final = 5
-#: Most invalid entries of a push/pull that are left out; more refuse it. Each may be one byte, and
-#: next to nothing when compressed, but costs as much time as a member.
+#: Maximum number of invalid entries skipped in one push/pull. An invalid entry may be one byte, or
+#: less when compressed, but costs as much CPU time as a valid member.
 REFUSED_MAX: Final = 1024
 #: Largest entry without `NODE_STATE_PREFIX`.
 _PIECE_SIZE_MAX: Final = NODE_STATE_SIZE_MAX - len(NODE_STATE_PREFIX)
-#: From so many waiting bytes on, the entries of a push/pull are taken apart together.
+#: Minimum number of buffered bytes at which push/pull entries are split in bulk.
 _BULK_SIZE_MIN: Final = 512
 
 _PUSH_PULL: Final = MessageType.PUSH_PULL.value
@@ -77,7 +77,7 @@ class StreamLimits(NamedTuple):
 
     Attributes:
         frame_size: Bytes of an encrypted frame, or of a compressed message.
-        decompressed_size: Bytes of a message after decompression, or as it is.
+        decompressed_size: Maximum size of a message after any decompression.
         nodes: Entries of a push/pull.
         user_state_size: Bytes of the application's state in a push/pull.
         user_message_size: Bytes of a user message.
@@ -91,7 +91,7 @@ class StreamLimits(NamedTuple):
 
 
 class StreamDecoder:
-    """Reads the one message of one direction of a stream, which may arrive in any pieces.
+    """Decodes the single message in one direction of a stream, from arbitrary chunks.
 
     Attributes:
         refused: Invalid entries of a push/pull that were left out.
@@ -140,8 +140,8 @@ class StreamDecoder:
             label_check_skipped: A proxy removes labels: a stream that has one is rejected.
             keyring: Its keys may change at any time; None or empty means that encryption is off.
             verify_incoming: Reject plaintext while there are keys.
-            reply: We opened the stream: the response does not begin with the label, though its
-                associated data ends with it.
+            reply: Whether this member opened the stream. The response then has no label header, but
+                its associated data still ends with the label.
             limits: The size limits for this direction.
         """
         self._label = label
@@ -326,11 +326,11 @@ class StreamDecoder:
         return True
 
     def _read_nodes_together(self) -> None:
-        """Split all waiting entries but the last at their common first bytes.
+        """Split all buffered entries except the last at `NODE_STATE_PREFIX`.
 
-        A piece that is in the memo is one whole entry, and so is one that decodes exactly. At the
-        first other one, because its metadata happens to hold the same bytes or because its fields
-        have another order, the rest is left to `_take_value`, entry by entry.
+        A piece is a whole entry if it is cached or decodes exactly. A piece may be neither, if its
+        metadata contains the prefix or its fields are in another order. From that piece on,
+        `_take_value` reads the entries one by one.
         """
         first, *pieces = bytes(self._buffer).split(NODE_STATE_PREFIX, self._nodes_missing)
         if first or not pieces:
@@ -466,7 +466,8 @@ def seal_stream(
         keyring: None or empty means that encryption is off.
         verify_outgoing: Encrypt while there are keys.
         encryption_version: 0 or 1.
-        compression: Compress, even where that makes it longer: as upstream does on streams.
+        compression: Whether to compress. As in Go, a stream is compressed even if that makes it
+            longer.
         entropy: Returns random bytes for nonces.
         reply: The other side opened the stream: no label is sent.
     """

@@ -72,7 +72,7 @@ class Network:
         self._cuts: set[tuple[str, str]] = set()
         self._sides: dict[str, int] = {}
         self._slow: dict[str, float] = {}
-        self._faulty = False  # Invariant: True where any of the six above, or a pause, is set.
+        self._faulty = False  # Invariant: True if any of the six faults above, or a pause, is set.
         # (time, counter, action, name, what, args): the counter decides between equal times.
         self._queue: list[tuple[float, int, Action, str, Any, Any]] = []
         self._count = 0
@@ -246,7 +246,7 @@ class Network:
         return self._loss > 0.0 and self.rng.random() < self._loss
 
     def lag(self, source: str, to: str) -> float:
-        """Return how long a packet takes."""
+        """Return the latency of one packet."""
         low, high = self.latency
         seconds = low + (high - low) * self._random()
         if self._faulty:
@@ -290,7 +290,7 @@ class Network:
         self.pump(name)
 
     def remove(self, name: str) -> Any:
-        """Remove a state machine immediately, with its buffered inputs, and return it."""
+        """Remove a state machine and its buffered inputs immediately; return the state machine."""
         self._held.pop(name, None)
         self._stopped.discard(name)
         del self._armed[name]

@@ -1,8 +1,8 @@
 """Trace records of a simulated cluster, as plain dicts that can be written as JSON.
 
-Owns the format, which is the same for all simulators, and for nodes that run for real; so this file
-is the same in each package that has a simulator. Its `tracing.py` adds the contents of messages and
-states. Every record has `time` (seconds), `node` (a name, or "" for all) and `kind`:
+All simulators and real nodes use this format, so each package with a simulator has an identical
+copy of this file. The package's `tracing.py` adds the contents of messages and states. Every record
+has `time` (seconds), `node` (a name, or "" for all) and `kind`:
 
 | kind | what happens | further fields |
 |---|---|---|

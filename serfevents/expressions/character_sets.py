@@ -1,7 +1,7 @@
-"""Which characters one step of an expression accepts: ranges, categories and scripts of Unicode.
+"""Character sets of regular expressions: ranges, Unicode categories and scripts.
 
-Defines character sets, with or without regard to case, and the names of Perl's and POSIX's classes
-of ASCII characters. Independent of syntax and programs.
+This module defines case-sensitive and case-insensitive sets, and the Perl and POSIX classes of
+ASCII characters. It is independent of syntax and programs.
 
 Sources: RE2's syntax page; Go's regexp/syntax (perl_groups.go, unicode tables and folding).
 """
@@ -57,13 +57,13 @@ POSIX_CLASSES: Final[Mapping[str, tuple[Range, ...]]] = {
 
 @frozen
 class NamedClass:
-    """A class of characters with a name: by ranges, by category or by script.
+    """A named character class, defined by ranges, by category or by script.
 
     Attributes:
         ranges: Its code points.
-        category: The beginning of its general categories, such as `L` or `Lu`.
+        category: The prefix of its Unicode general categories, such as `L` or `Lu`.
         script: Its script.
-        negated: Whether it stands for all other characters instead.
+        negated: Whether the class matches the complement instead.
     """
 
     ranges: tuple[Range, ...] = ()
@@ -99,7 +99,7 @@ def unicode_class(name: str, *, negated: bool) -> NamedClass | None:
 
 
 class CharacterSet:
-    """The characters that one step accepts.
+    """The characters that one instruction accepts.
 
     Case is folded before the set is negated: `(?i)[^k]` rejects K and the Kelvin sign too.
 
@@ -134,7 +134,7 @@ class CharacterSet:
 
 
 def _bounds(ranges: Iterable[Range]) -> list[int]:
-    """Return the first code points inside and outside of the ranges, in turn; they may overlap."""
+    """Return the alternating start and end boundaries of the ranges, which may overlap."""
     joined: list[list[int]] = []
     for first, last in sorted(ranges):
         if joined and first <= joined[-1][1]:

@@ -1,12 +1,12 @@
-r"""The syntax of Go's regular expressions, which is RE2's, read into programs.
+r"""A parser that compiles Go's (RE2's) regular expression syntax into programs.
 
-Owns the grammar: it accepts and rejects the same expressions as Go, and has a named reason for each
-rejection. It does not run programs. It reads an expression in one pass, with its own stack, so that
-no nesting exhausts Python's.
+The parser accepts and rejects the same expressions as Go, and has a named reason for each
+rejection. It does not run programs. It reads an expression in one pass with an explicit stack, so
+deep nesting cannot exhaust Python's stack.
 
 Sources: RE2's syntax page; Go's regexp/syntax (parse.go), flags `Perl`, as `regexp.MatchString`
-uses it. Where the two differ this parser follows Go, as Serf is written in it: in `\C`, in names of
-groups that are not ASCII, and in counts with a leading zero.
+uses it. Where the two differ, this parser follows Go, because Serf is written in Go. They differ in
+`\C`, in names of groups that are not ASCII, and in counts with a leading zero.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ _FLAG_LETTERS: Final = dict(zip("imsU", _Flags, strict=True))
 
 
 class _Group:
-    """An open group: its finished choices, and the pieces of the choice that is being read."""
+    """An open group: its finished alternatives, and the pieces of the current alternative."""
 
     __slots__ = ("captures", "choices", "flags_outside", "pieces")
 
@@ -85,7 +85,7 @@ class _Group:
         self.pieces: list[Fragment] = []
 
     def end_choice(self) -> None:
-        """Make the pieces one choice of the group, at `|` or `)`."""
+        """Finish the current alternative, at `|` or `)`."""
         self.choices.append(concatenated(self.pieces))
         self.pieces = []
 
@@ -109,7 +109,7 @@ class _Parser:
         self._repeat_end = -1
         # Invariant: at least the number of instructions in all pieces.
         self._size = 0
-        # Where the next `:]` is, once it was looked for: so many `[:` still take linear time.
+        # Cached position of the next `:]`, so that many `[:` still take linear time.
         self._posix_end = -1
 
     def parse(self) -> Fragment:
@@ -140,7 +140,7 @@ class _Parser:
     # --- pieces
 
     def _push(self, fragment: Fragment) -> None:
-        """Add a piece, within the limit for all of them together."""
+        """Add a piece, and enforce the total size limit."""
         self._size += len(fragment.instructions)
         if self._size > SIZE_MAX:
             raise InvalidExpression("too-large", f"more than {SIZE_MAX} instructions")
@@ -252,7 +252,7 @@ class _Parser:
         self._repeat_end = self._at
 
     def _times(self, digits: str) -> int:
-        """Return a count as a number; refuse one above `COPIES_MAX` without reading its digits."""
+        """Parse a repeat count; reject a count above `COPIES_MAX` without converting it."""
         if len(digits) > len(str(COPIES_MAX)) or int(digits) > COPIES_MAX:
             raise self._refusal("invalid-repeat-size", self._at)
         return int(digits)
@@ -386,7 +386,7 @@ def parse_expression(expression: str) -> Fragment:
         expression: Its text; bytes that were not UTF-8 are surrogates in it.
 
     Raises:
-        InvalidExpression: Go rejects it too, or its program exceeds `SIZE_MAX`.
+        InvalidExpression: The expression is invalid in Go, or its program exceeds `SIZE_MAX`.
 
     Complexity: O(length) and O(`SIZE_MAX`) for each level of nesting.
     """

@@ -1,8 +1,9 @@
-"""Programs of regular expressions, and how they are put together.
+"""The compiled form of regular expressions, and the operators that combine fragments.
 
-A program is a list of instructions whose jumps are relative, so that a repeated piece is copied
-unchanged. It answers only whether an expression matches: lazy and greedy repeats are the same, and
-groups are not recorded. Owns the pieces and their limits; knows neither the syntax nor the text.
+A program is a list of instructions with relative jumps, so a repeated piece can be copied
+unchanged. A program only decides whether an expression matches: lazy and greedy repeats are the
+same, and groups are not captured. This module enforces the size limits, and is independent of the
+syntax and of the search.
 
 Source: Thompson, "Regular Expression Search Algorithm" (1968); Russ Cox, "Regular Expression
 Matching: the Virtual Machine Approach" (2009); RE2's and Go's limits on repeats and nesting.
@@ -23,14 +24,14 @@ from serfevents.expressions.character_sets import CharacterSet
 COPIES_MAX: Final = 1000
 HEIGHT_MAX: Final = 1000
 
-# Instructions of one program. Deviation: RE2 allows a third of a million and Go some three million,
-# which a hostile expression of a hundred bytes reaches; each costs a step of a search. Any counted
-# repeat of one character that RE2 allows fits.
+# Maximum instructions in one program; each costs one search step. Any counted repeat of one
+# character that RE2 allows fits. Deviation: RE2 allows a third of a million and Go about three
+# million, which a hostile expression of a hundred bytes can reach.
 SIZE_MAX: Final = 4096
 
 
 class Assertion(IntFlag):
-    """What must be true between two characters."""
+    """A zero-width condition on the position between two characters."""
 
     TEXT_BEGINS = 1
     TEXT_ENDS = 2
@@ -54,18 +55,18 @@ class Jump:
     offset: int
 
 
-# A character set consumes one character, the others none. After the last one, the text matches.
+# Only a character set consumes a character. Passing the last instruction is a match.
 Instruction: TypeAlias = CharacterSet | Assertion | Split | Jump
 
 
 @frozen
 class Fragment:
-    """A piece of a program, entered at its first instruction and left past its last.
+    """A piece of a program, entered at its first instruction and exited after its last.
 
     Attributes:
         instructions: The piece itself.
         copies: How many copies of its innermost piece the counted repeats require; >= 1.
-        height: Nested operators; >= 1.
+        height: The nesting depth of operators; >= 1.
     """
 
     instructions: Sequence[Instruction] = ()
@@ -74,7 +75,7 @@ class Fragment:
 
 
 def concatenated(fragments: Sequence[Fragment]) -> Fragment:
-    """Return the fragments, one after the other."""
+    """Return the concatenation of the fragments."""
     if len(fragments) == 1:
         return fragments[0]
     instructions = [each for fragment in fragments for each in fragment.instructions]
@@ -82,7 +83,7 @@ def concatenated(fragments: Sequence[Fragment]) -> Fragment:
 
 
 def alternated(fragments: Sequence[Fragment]) -> Fragment:
-    """Return a choice of one of the fragments."""
+    """Return the alternation of the fragments."""
     if len(fragments) == 1:
         return fragments[0]
     size = sum(len(each.instructions) + 2 for each in fragments) - 2
@@ -97,7 +98,7 @@ def alternated(fragments: Sequence[Fragment]) -> Fragment:
 
 
 def captured(fragment: Fragment) -> Fragment:
-    """Return a fragment in parentheses that capture: the same, but one level deeper."""
+    """Return a capturing group: the same instructions, one nesting level deeper."""
     return _over([fragment], fragment.instructions)
 
 
@@ -151,6 +152,6 @@ def _over(
 
 
 def _check_size(size: int) -> None:
-    """Refuse a program that is too large, before it takes memory."""
+    """Reject a program that is too large, before its memory is allocated."""
     if size > SIZE_MAX:
         raise InvalidExpression("too-large", f"more than {SIZE_MAX} instructions")

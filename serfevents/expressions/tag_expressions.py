@@ -1,25 +1,25 @@
 """Tag expressions: whether a tag's value matches the expression of a query's filter.
 
-Serf filters by Go's regular expressions, which are RE2's. This module owns the search; parser.py
-owns the syntax. A search follows all possible matches simultaneously, and never backtracks. It runs
-through the program by instructions, not through the text by characters: for each instruction it
-keeps all positions in the text at which a match has reached it, as the bits of one integer.
+Serf filters use Go's regular expressions, which are RE2's. This module implements the search, and
+parser.py the syntax. A search follows all possible matches simultaneously and never backtracks. It
+iterates over instructions instead of characters. For each instruction, the bits of one integer hold
+all text positions at which a match has reached that instruction.
 
 Cost: each instruction is one step for all positions together, so most searches take at most as many
 steps as the program has instructions. Only a repeat without an upper limit runs instructions again,
 for the positions that are new. A search that would take more than `STEPS_MAX` steps is rejected,
 and so is an expression whose program would exceed `SIZE_MAX`; RE2 and Go allow both.
 
-A binding of RE2 is not used because it is a compiled library, it differs from Go's in the cases
-listed in parser.py, and its own limits let one expression of a peer take megabytes. The tests
-compare both.
+An RE2 binding is not used, for three reasons: it is a compiled library, it differs from Go in the
+cases listed in parser.py, and its limits let one expression from a peer use megabytes. The tests
+compare this module with RE2.
 
-Text that was not UTF-8: a tag is decoded with `surrogateescape`, and each byte that was escaped is
-read as U+FFFD, as in Go.
+A tag that is not UTF-8 is decoded with `surrogateescape`, and each escaped byte is read as U+FFFD,
+as in Go.
 
 Source: RE2 (wiki Syntax); Go's regexp; serf/query.go shouldProcessQuery; sets of positions as bits:
-Baeza-Yates and Gonnet, "A New Approach to Text Searching" (1992), here turned from the pattern to
-the text.
+Baeza-Yates and Gonnet, "A New Approach to Text Searching" (1992), applied here to the text instead
+of the pattern.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ from serfevents.expressions.character_sets import CharacterSet
 from serfevents.expressions.parser import parse_expression
 from serfevents.expressions.program import Assertion, Instruction, Jump, Split
 
-# Most steps of one search: some 10 ms. A sensible expression takes a few thousand at most, for the
-# longest tag.
+# Maximum steps of one search, about 10 ms. A typical expression takes at most a few thousand steps
+# on the longest tag.
 STEPS_MAX: Final = 16_384
 
 # Number of results that an expression caches; a cluster has few distinct tag values.
@@ -49,11 +49,11 @@ _WORD: Final = re.compile("[0-9A-Za-z_]")
 class _Text:
     """A string, represented as the positions at which a match may pass each instruction.
 
-    A place is before a character or at the end. Bit `n` of an integer stands for place `n`.
+    A position is before a character or at the end. Bit `n` of an integer stands for position `n`.
 
     Attributes:
-        everywhere: All places.
-        steps: Steps that were spent on asking character sets.
+        everywhere: The set of all positions.
+        steps: Steps spent on evaluating character sets.
     """
 
     __slots__ = ("_characters", "_end", "_known", "everywhere", "steps")
@@ -198,7 +198,8 @@ def compile_expression(expression: str) -> TagExpression:
         expression: In the syntax of RE2 and Go; not anchored.
 
     Raises:
-        InvalidExpression: RE2 rejects it too, or its program would be too large; see `reason`.
+        InvalidExpression: The expression is invalid in RE2, or its program is too large; see
+            `reason`.
 
     Complexity: O(length + `SIZE_MAX`) for each level of nesting.
 

@@ -1,9 +1,9 @@
 """Category, script and cases of a code point in Unicode 15, for expressions.
 
-Python's own `unicodedata` has no scripts, its version differs from one Python to the next, and
-two nodes of a cluster must agree on what a filter matches. So the tables are here, packed: runs
-of neighbouring code points of one class, and the groups that case folding treats as equal. They are
-unpacked when an expression first needs them.
+Python's `unicodedata` has no scripts, and its version depends on the Python version. All members of
+a cluster must agree on what a filter matches, so this module has its own packed tables: runs of
+adjacent code points of one class, and the groups that case folding treats as equal. The tables are
+unpacked on first use.
 
 Sources: the Unicode Character Database 15.0 (General_Category, Script, simple case folding), as
 RE2 and Go's `unicode` package offer it; tests/serfevents/make_unicode_tables.py wrote the data.

@@ -1,7 +1,7 @@
-"""Records as lines of Serf's snapshot file, and back.
+"""Encoding and decoding of records as lines of Serf's snapshot file.
 
-Owns the format of one line. reader.py combines the lines, and snapshot.py decides when they are
-written.
+This module owns the format of one line. reader.py combines the lines, and snapshot.py decides when
+they are written.
 
 Each line is a record: `alive: NAME ADDRESS`, `not-alive: NAME`, `clock: N`, `event-clock: N`,
 `query-clock: N`, `leave`, `coordinate: JSON` of old versions, or a comment after `#`. A name may
@@ -31,10 +31,10 @@ from serfevents.records import (
     Record,
 )
 
-# Most bytes of a member's name, as it comes in a datagram. Serf has no limit.
+# Maximum size of a member's name in bytes, bounded by a datagram. Serf has no limit.
 NAME_MAX: Final = 65_535
 
-# Most bytes of a line without its end: the longest name, an address and the text around them.
+# Maximum size of a line without its line break: a name, an address and the fixed text.
 LINE_MAX: Final = NAME_MAX + 65
 
 

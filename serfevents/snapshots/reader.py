@@ -1,12 +1,12 @@
 """Parse a snapshot file incrementally, tolerating any content.
 
-Combines the lines, and reports those that were skipped. It does no file I/O: the caller passes in
-bytes as it reads them. No content raises an exception, or uses more memory than `LINE_MAX` and
-`MEMBERS_MAX` allow.
+The reader combines the lines, and reports the lines that it skips. It does no file I/O: the caller
+passes in bytes as it reads them. No content raises an exception, or uses more memory than
+`LINE_MAX` and `MEMBERS_MAX` allow.
 
-A file that was torn by a crash is valid up to its last line break: the rest is ignored, and
-`Restored.end` is where to cut the file before anything is appended. A damaged line in the middle is
-skipped, as in Serf; all of them are counted, and the first ones reported.
+A file that was torn by a crash is valid up to its last line break, and the rest is ignored.
+Truncate the file at `Restored.end` before appending. A damaged line in the middle is skipped, as in
+Serf. All damaged lines are counted, and the first ones are reported.
 
 Source: serf/snapshot.go replay.
 """
@@ -32,10 +32,10 @@ from serfevents.records import (
 )
 from serfevents.snapshots.lines import LINE_MAX, decode_line
 
-# Most members that are read from one file: some 30 MB. Further ones are skipped and reported.
+# Maximum members read from one file, about 30 MB. Further members are skipped and reported.
 MEMBERS_MAX: Final = 100_000
 
-# Most damaged lines that are reported one by one, and the bytes shown of each.
+# Maximum number of damaged lines reported individually, and the bytes shown of each.
 DAMAGES_MAX: Final = 32
 EXCERPT_MAX: Final = 64
 
@@ -64,9 +64,9 @@ class Restored:
 
     Attributes:
         recovered: The state that a state machine starts from.
-        left: Whether we had left gracefully, and no member was alive since.
+        left: Whether this member left gracefully and no alive record follows the leave.
         lines: Complete lines.
-        end: Bytes up to the end of the last complete line: the rest is to be cut off.
+        end: The offset after the last complete line; truncate the file there.
         size: Bytes that were read.
         damages: The first `DAMAGES_MAX` skipped lines, in their order.
         damage_count: All skipped lines.
@@ -142,7 +142,7 @@ class SnapshotReader:
         self._held_size += end - start
 
     def _end_line(self) -> None:
-        """Add the complete line to the sum, or skip it."""
+        """Apply the complete line to the recovered state, or skip it."""
         line = bytes(self._held)
         try:
             record = decode_line(line)
@@ -157,7 +157,7 @@ class SnapshotReader:
         self._held_size = 0
 
     def _add(self, record: Record) -> bool:
-        """Add a record to the sum; return False if there is no room for it."""
+        """Apply a record to the recovered state; return False if the member limit is reached."""
         match record:
             case Alive(name, address):
                 if name not in self._alive and len(self._alive) >= MEMBERS_MAX:

@@ -1,21 +1,21 @@
-"""The file from which a member starts after a crash: lines to append, and when to compact it.
+"""The snapshot file for crash recovery: the lines to append, and when to compact the file.
 
-Owns the file's combined state and its size limit. Opens no files: it returns the bytes to append
-and the bytes to replace the file with, and the driver writes them.
+`Snapshot` tracks the file's combined state and its size limit. It opens no files: it returns the
+bytes to append and the bytes to replace the file with, and the driver writes them.
 
-The driver's part, as in Serf except for how the file is replaced:
+The driver works as Serf does, except in how it replaces the file:
 
-1. At the start, read the file and its replacement if they are there (`SnapshotReader`), let
-   `starting_steps` choose, do the steps that it returns, and make the `Snapshot` and the state
-   machine from its choice.
+1. At startup, read the file and its replacement, if they exist, with `SnapshotReader`. Call
+   `starting_steps` and perform the returned steps. Create the `Snapshot` and the state machine from
+   the returned content.
 2. For each `Remember(record)` that the state machine emits, append `Snapshot.append(record)` to the
    file. Buffer lines for `FLUSH_INTERVAL` seconds before they are written. After a `Leave`, and at
    shutdown, write immediately and sync the file.
 3. When `Snapshot.is_large`, write the buffered lines, then do `replacing_steps` with
    `Snapshot.compacted()`, in their order and with no line appended in between. When all are done,
    call `Snapshot.replaced()` and append to the new file from then on.
-4. If a step fails, continue appending to the file that has the name now, and try again after
-   `RETRY_INTERVAL` seconds; `is_large` stays true until then.
+4. If a step fails, continue appending to the file that is currently at the snapshot's path, and try
+   again after `RETRY_INTERVAL` seconds; `is_large` stays true until then.
 5. If an append fails, call `Snapshot.append_failed()`. The file lacks lines from then on and may
    end in half a line, so append nothing while it `is_incomplete`: steps 3 and 4 rewrite the whole
    file.
@@ -42,23 +42,23 @@ from serfevents.records import (
 from serfevents.snapshots.lines import encode_record
 from serfevents.snapshots.reader import Restored
 
-# Serf's own: files below so many bytes are not replaced; above, each member counts for so many.
+# Serf's values: the minimum file size for compaction, and the estimated bytes per member.
 SIZE_MIN: Final = 128 * 1024
 BYTES_PER_MEMBER: Final = 128
 GROWTH: Final = 2
 
-# Seconds, Serf's own: between two writes, and from a failed replacement to the next attempt.
+# Serf's values in seconds: the flush interval, and the retry interval after a failed compaction.
 FLUSH_INTERVAL: Final = 0.5
 RETRY_INTERVAL: Final = 30.0
 
 
 class Snapshot:
-    r"""The file of one member, as it stands after all that was appended to it.
+    r"""The state of one member's snapshot file, including all appended lines.
 
     Args:
         restored: The file's content; the file has been cut at `restored.end`.
         size_min: Bytes below which the file is never replaced, >= 0.
-        rejoin_after_leave: Whether members stay listed after we left gracefully.
+        rejoin_after_leave: Whether members stay listed after a graceful leave.
 
     >>> snapshot = Snapshot()
     >>> snapshot.append(Alive("n1", ("127.0.0.1", 7946)))
@@ -101,7 +101,7 @@ class Snapshot:
 
     @property
     def size_max(self) -> int:
-        """Bytes above which the file is to be replaced by a compacted one.
+        """The file size in bytes above which the file should be compacted.
 
         Source: serf/snapshot.go snapshotMaxSize. Deviation: never less than twice the compacted
         size; otherwise names of hundreds of bytes would cause a compaction at every line.
@@ -111,7 +111,7 @@ class Snapshot:
 
     @property
     def is_large(self) -> bool:
-        """Whether the file is to be replaced by a compacted one: it has grown, or lacks lines."""
+        """Whether the file should be compacted, because it is too large or lacks lines."""
         return self._is_incomplete or self._size > self.size_max
 
     @property
@@ -148,7 +148,7 @@ class Snapshot:
         return line
 
     def resume(self) -> None:
-        """Record members again after a `Leave`: we are joining again without a restart."""
+        """Resume recording members after a `Leave`, for a rejoin without a restart."""
         self._is_leaving = False
 
     def compacted(self) -> bytes:
@@ -168,7 +168,7 @@ class Snapshot:
         return b"".join(map(encode_record, records))
 
     def append_failed(self) -> None:
-        """Report that lines of `append` could not be written: the disk is full, or fails."""
+        """Report that lines from `append` could not be written, for example on a full disk."""
         self._is_incomplete = True
 
     def replaced(self) -> None:
@@ -193,7 +193,7 @@ class Snapshot:
                 assert_never(record)
 
     def _add(self, record: Record) -> None:
-        """Add a written record to the sum."""
+        """Apply a written record to the combined state."""
         match record:
             case Alive(name, address):
                 self._alive[name] = address

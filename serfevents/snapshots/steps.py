@@ -1,16 +1,16 @@
-"""How a driver starts from a snapshot file and how it replaces one, step by step.
+"""The file operations with which a driver opens and replaces a snapshot file.
 
-Owns the order of the steps, so that a crash never loses both the file and its replacement. Does
-nothing itself: a driver carries the steps out, and so do tests, on a disk that crashes after any
-step and loses whatever was not synced.
+The order of the steps ensures that a crash never loses both the file and its replacement. This
+module performs no I/O. A driver carries out the steps, and the tests do so on a simulated disk that
+can crash after any step and loses unsynced data.
 
-The order: the replacement is written next to the file and synced; then it is renamed to the file's
-name, in one step; then the folder is synced. At every moment the name belongs to the old file or to
-the whole new one.
+The replacement is written next to the file and synced. It is then renamed atomically to the file's
+name, and the directory is synced. At every moment, the path refers to the old file or to the
+complete new file.
 
-Deviation: Serf deletes the file before it renames the replacement (for Windows; `os.replace` is one
-step there too). After a crash in between there is only the replacement, and at its next start Serf
-makes an empty file next to it. `starting_steps` finds the replacement in both cases.
+Deviation: Serf deletes the file before it renames the replacement, for the sake of Windows, where
+`os.replace` is also a single step. A crash in between leaves only the replacement, and Serf's next
+start creates an empty file next to it. `starting_steps` finds the replacement in both cases.
 
 Source: serf/snapshot.go compact.
 """
@@ -37,7 +37,7 @@ class WriteFile:
 
 @frozen
 class TruncateFile:
-    """Cut a file to `size` bytes."""
+    """Truncate a file to `size` bytes."""
 
     path: str
     size: int
@@ -67,7 +67,7 @@ class RemoveFile:
 
 @frozen
 class SyncFolder:
-    """Wait until the names in a file's folder are on the disk (`os.fsync` of the folder).
+    """Make the entries of a file's directory durable (`os.fsync` of the directory).
 
     Skip this step if folders can't be synced, as on Windows.
     """
@@ -97,7 +97,7 @@ def replacing_steps(path: str, content: bytes) -> tuple[Step, ...]:
 def starting_steps(
     path: str, current: Restored | None, replacement: Restored | None
 ) -> tuple[Restored, tuple[Step, ...]]:
-    """Return the content to start from, and the steps that leave the file with just that.
+    """Return the content to start from, and the steps that make the file contain only that.
 
     The replacement is chosen only if the file is missing or has no complete line. Serf can leave
     the file in that state; these steps never do.
@@ -127,5 +127,5 @@ def starting_steps(
 
 
 def _cut(path: str, restored: Restored) -> tuple[Step, ...]:
-    """Return the step that cuts off a torn line, to which the next one would be appended."""
+    """Return the step that truncates a torn last line, which would corrupt the next line."""
     return (TruncateFile(path, restored.end),) if restored.size > restored.end else ()

@@ -1,8 +1,8 @@
 """The simulated transport: gossip, direct messages, push/pulls and test-controlled membership.
 
-Contains what lies between the members: names and addresses, how payloads travel, what membership
-reports and when, and the files that outlive a crash. Part of the simulator; no state machine uses
-it. Link faults are in network.py, and the invariants in invariants.py.
+This module simulates everything between the members: names and addresses, payload delivery,
+membership reports, and the files that survive a crash. Only the simulator uses it. Link faults are
+in network.py, and the invariants in invariants.py.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ PACKET_SIZE: Final = 1350
 
 
 class Report(Enum):
-    """What membership reports of a member; the values are the names of the inputs."""
+    """A membership report about a member; each value is the name of the input to call."""
 
     JOINED = "member_joined"
     UPDATED = "member_updated"
@@ -50,11 +50,11 @@ class Report(Enum):
 class Cluster(Network):
     """Members in virtual time, named `n1` and so on.
 
-    The layer beneath each of them does what memberlist does for Serf: every `gossip_interval` it
-    sends a packet to each of `gossip_nodes` random members, each payload `retransmit_mult` x
-    ceil(log10(n + 1)) times; it sends messages to one member; and every `push_pull_interval` it
-    does a push/pull with one of them. Links lose, duplicate and delay packets; a push/pull fails
-    only at cuts and pauses. The membership layer reports joins, leaves, and whatever is passed to
+    The simulated membership layer does what memberlist does for Serf. In each `gossip_interval` it
+    sends a packet to `gossip_nodes` random members, and it sends each payload `retransmit_mult` x
+    ceil(log10(n + 1)) times. It delivers direct messages, and does a push/pull with one member in
+    each `push_pull_interval`. Links lose, duplicate and delay packets; a push/pull fails only
+    because of a cut or a pause. The layer reports joins, leaves, and whatever is passed to
     `notify`.
 
     Attributes:
@@ -65,7 +65,7 @@ class Cluster(Network):
         files: The snapshot of each member, which survives a crash.
         keyrings: The keys of each member, the primary first; they survive a crash too.
         invariants: The checks; None if there are none.
-        on_event: Called with a name and an event after it was recorded; it may call back in.
+        on_event: Called with a name and an event after it was recorded; it may call the cluster.
     """
 
     def __init__(
@@ -131,7 +131,7 @@ class Cluster(Network):
         self._deaf: dict[str, frozenset[int]] = {}
         # Since when, and from which Lamport time on, each member must get every event.
         self._owed: dict[str, tuple[float, int]] = {}
-        # The newest report that one member got about another; older ones that come later are void.
+        # The newest report that each observer got about each member; older reports are ignored.
         self._newest: dict[tuple[str, str], int] = {}
         self._reports = 0
 
@@ -162,8 +162,8 @@ class Cluster(Network):
     def disagreement(self, among: Iterable[str] | None = None) -> str:
         """Return the first status that is wrong or on which members differ; "" if there is none.
 
-        Members that run and have not left must be alive, and all others must not. Whether these
-        left or failed must be the same for all members that know of them.
+        Running members that have not left must be listed as alive, and no other member may be. All
+        members that know a departed member must agree on whether it left or failed.
 
         Args:
             among: The members that should agree; all that run if None.
@@ -247,7 +247,7 @@ class Cluster(Network):
         tags: Mapping[str, str] | None = None,
         recovered: Recovered | None = None,
     ) -> str:
-        """Start one member, which knows no others, and return its name.
+        """Start one member that knows no peers, and return its name.
 
         Args:
             name: Its name.
@@ -359,13 +359,13 @@ class Cluster(Network):
         return True
 
     def drop(self, name: str, *types: int) -> None:
-        """Drop messages of these types (first bytes) to a member; no types ends the dropping."""
+        """Drop a member's incoming messages of these types; an empty list stops the dropping."""
         self.expect(name, running=True)
         self._deaf[name] = frozenset(types)
         self._host(name).deaf = self._deaf[name]
 
     def fire(self, name: str, event: str, payload: bytes, *, coalesce: bool = True) -> int:
-        """Let a member fire an event, which all must get; return its Lamport time."""
+        """Fire an event from a member and expect it everywhere; return its Lamport time."""
         before = self._event_time(name)
         ltime: int = self.call(name, "fire", event, payload, coalesce=coalesce)
         self.fired.append((self.now, name, (ltime, event, payload)))
@@ -419,7 +419,7 @@ class Cluster(Network):
             name: The member.
             remembered: Whether it recovers its snapshot, and rejoins on its own.
             address: A new one; the same as before if None.
-            tags: New ones; as it was started before if None.
+            tags: New tags; None keeps the tags of the previous start.
         """
         self.expect(name)
         if name in self.machines:
@@ -547,7 +547,7 @@ class Cluster(Network):
         self.at(self.now + self._push_pull_interval, self._push_pull, name, life)
 
     def _meet(self, name: str, seed: str) -> bool:
-        """Let a member join through another: it learns of all members that this one knows."""
+        """Join a member through a seed, from which it learns all members that the seed knows."""
         if not self._connects(name, seed):
             return False
         known = {other: None for other in (seed, *self._host(seed).alive) if other in self.machines}

@@ -1,7 +1,7 @@
 """One member's gossip queue, which sends in the same order as a real Serf agent.
 
-Owns the order, supersession by key and the limit of transmits. Independent of time and links. Part
-of the simulator; no state machine uses it.
+This module owns the order, supersession by key and the limit of transmits. It is independent of
+time and links. Only the simulator uses this module.
 
 Source: serf/delegate.go GetBroadcasts, memberlist/queue.go.
 """
@@ -22,7 +22,7 @@ class GossipQueue:
     __slots__ = ("_entries", "_keys", "_mult")
 
     def __init__(self, mult: int) -> None:
-        """Begin empty; each broadcast is sent `mult` x ceil(log10(n + 1)) times."""
+        """Create an empty queue; each broadcast is sent `mult` x ceil(log10(n + 1)) times."""
         self._mult = mult
         self._entries: dict[int, tuple[Broadcast, int]] = {}  # By number: with its transmits.
         self._keys: dict[str, int] = {}

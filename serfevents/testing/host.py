@@ -1,8 +1,8 @@
 """One run of one member: its state machine, and the state of its simulated driver.
 
-Owns the process between the transport and the state machine: its gossip queue, the members that it
-considers alive, and the message types that it drops. The network kernel treats it as the state
-machine.
+This module owns the process between the transport and the state machine: its gossip queue, the
+members that it considers alive, and the message types that it drops. The network kernel treats it
+as the state machine.
 """
 
 from __future__ import annotations
@@ -66,11 +66,11 @@ class Host:
         life: A number that identifies this start among the starts of all members.
         address: Where it receives.
         queue: The broadcasts that it gossips.
-        phase: The time of its round 0 of gossip, seconds.
+        phase: The time of its first gossip round, in seconds.
         round: The newest round that was scheduled.
         ticking: Whether its next gossip is scheduled.
         alive: The other members that its membership considers alive.
-        deaf: Types of messages that it never gets.
+        deaf: The message types that it drops.
     """
 
     __slots__ = (
@@ -127,7 +127,7 @@ class Host:
             self.machine.merge(state, now, join=join, source=source)
 
     def report(self, method: str, name: str, facts: tuple[Any, ...], now: float) -> None:
-        """Store and pass on a report of membership, unless the state machine has left."""
+        """Record a membership report and pass it on, unless the state machine has left."""
         if self.machine.is_over:
             return
         if method in ("member_failed", "member_left"):

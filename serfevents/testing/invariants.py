@@ -1,8 +1,8 @@
 """The safety invariants of a simulated cluster, which must hold under any network fault.
 
-Owns the checks of one run, made as it runs; a step costs O(its outputs). Part of the simulator; no
-state machine uses it. Independent of links and faults (cluster.py), so that the checks apply to a
-recorded run of real processes too.
+This module owns the checks of one run, made as it runs; a step costs O(its outputs). Only the
+simulator uses this module. It is independent of links and faults (cluster.py), so that the checks
+apply to a recorded run of real processes too.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from serfevents.records import Recovered
 from serfevents.wire.codec import decode_join, decode_leave
 from serfevents.wire.messages import MessageType
 
-#: Outputs that one input may cause, besides a few for each member and each event remembered.
+#: Maximum outputs for one input, in addition to a few for each member and buffered event.
 OUTPUTS_MAX: Final = 200
 
 #: For each change of a member, the changes that may precede it, if they are reported one by one.
@@ -44,8 +44,7 @@ class InvariantBroken(AssertionError):
     """An invariant was violated, or the cluster did not converge.
 
     Attributes:
-        rule: A short stable word; see `Invariants`, and `Cluster` for `delivery` and
-            `convergence`.
+        rule: A stable identifier; see `Invariants`, and `Cluster` for `delivery` and `convergence`.
     """
 
     def __init__(self, rule: str, why: str) -> None:
@@ -87,7 +86,7 @@ class Invariants:
     """
 
     def __init__(self, *, every: int = 1, coalesced: bool = False, events_max: int = 512) -> None:
-        """Begin without members.
+        """Initialise with no members.
 
         Args:
             every: Interval in steps at which a state machine checks its own invariants; 0 for
@@ -111,7 +110,7 @@ class Invariants:
         Args:
             name: The member that fired it.
             ltime: Its Lamport time.
-            before: The member's event clock before: ahead of all that it had received.
+            before: The member's event clock before the event was fired.
 
         Raises:
             InvariantBroken: The event is not newer.

@@ -1,8 +1,8 @@
-"""Bytes to messages and back: the contents of memberlist's user messages in Serf.
+"""Encoding and decoding of Serf's messages, which travel as memberlist user messages.
 
-Owns the layout of each message. Independent of rules: every well-formed message is decoded. A
-decoder gets the whole payload, type byte included; messages that gossip repeats are decoded once (a
-bounded cache keyed by the bytes is a pure function).
+This module owns the layout of each message. It is independent of rules: every well-formed message
+is decoded. A decoder gets the whole payload, type byte included; messages that gossip repeats are
+decoded once (a bounded cache keyed by the bytes is a pure function).
 
 Push/pull states are in states.py; tags, which travel in memberlist's metadata, in ../tags.py.
 
@@ -62,7 +62,7 @@ from serfevents.wire.messages import (
     UserEvent,
 )
 
-#: Most filters of one query.
+#: Maximum number of filters in one query.
 FILTERS_MAX: Final = 128
 
 #: Larger payloads are decoded each time.
@@ -74,7 +74,7 @@ _T = TypeVar("_T")
 
 
 def _remembered(decode: Callable[[bytes], _T]) -> Callable[[bytes], _T]:
-    """Decode equal payloads once: gossip brings each many times, and to many machines of a test."""
+    """Cache a decoder's results: gossip delivers each payload many times."""
     memo = lru_cache(maxsize=4096)(decode)
 
     def remembering(payload: bytes) -> _T:
@@ -345,7 +345,7 @@ def encode_query_response(response: QueryResponse) -> bytes:
 
 
 def encode_relay(relay: Relay) -> bytes:
-    """Return as bytes a message for another member to relay."""
+    """Encode a message for another member to relay."""
     host, port = _endpoint(relay.address, relay.name)
     to = [
         ("IP", encode_bytes(pack_ip(host) if host else b"")),
@@ -365,7 +365,7 @@ def encode_filter(each: Filter) -> bytes:
 
 
 def encode_conflict_response(response: ConflictResponse | None) -> bytes:
-    """Return as bytes our record of a disputed name; pass None if we don't know the name."""
+    """Encode the local record of a disputed name; pass None if the name is unknown."""
     if response is None:
         return _CONFLICT_RESPONSE + NIL
     host, port = _endpoint(response.address, response.name)
@@ -388,7 +388,7 @@ def encode_conflict_response(response: ConflictResponse | None) -> bytes:
 
 
 def conflict_response_of(member: Member) -> ConflictResponse:
-    """Return our record of a member as a response about its disputed name."""
+    """Return the local record of a member as a response to a name conflict query."""
     versions = member.versions if len(member.versions) == 6 else bytes(6)
     tags = tuple(member.tags.items())
     return ConflictResponse(member.name, member.address, tags, int(member.status), versions)
@@ -405,7 +405,7 @@ def encode_key_request(request: KeyRequest) -> bytes:
 
 
 def encode_key_response(response: KeyResponse) -> bytes:
-    """Return our response to a key query as bytes."""
+    """Encode the response to a key query."""
     keys = encode_array(map(encode_text, response.keys)) if response.keys else NIL
     return _KEY_RESPONSE + encode_map(
         [

@@ -1,11 +1,11 @@
-"""The msgpack dialect of the wire: fields in, fields out.
+"""The wire's msgpack dialect: encoding and decoding of fields.
 
 Encoders write the old "raw" family only (no str8, no bin), integers in their shortest form, empty
 bytes as nil. Decoders accept more: raw, str8 and bin alike, any order, unknown keys, nil for the
-zero value, an array of small integers for bytes. Independent of messages (codec.py).
+zero value, an array of small integers for bytes. This module is independent of messages (codec.py).
 
-Stricter than upstream, because no peer writes these: a struct as an array, a map for bytes or for
-an array, an integer for a bool, and unknown fields that msgpack's timestamp extension can't
+Unlike go-msgpack, decoders reject forms that no peer writes: a struct as an array, a map for bytes
+or for an array, an integer for a bool, and unknown fields that msgpack's timestamp extension can't
 represent.
 
 Source: hashicorp/go-msgpack, with the options that Serf gives it.
@@ -28,7 +28,7 @@ Fields: TypeAlias = Mapping[bytes, object]
 #: encoding (an empty map is one byte on the wire), so this bounds the memory that hostile input can
 #: allocate.
 MESSAGE_SIZE_MAX: Final = 131072
-#: Most elements of a map or an array; no field has so many.
+#: Maximum number of elements in a map or an array; no valid field has that many.
 ELEMENTS_MAX: Final = 4096
 
 U8_MAX: Final = 2**8 - 1

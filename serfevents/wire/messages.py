@@ -1,8 +1,8 @@
 """Serf's messages, decoded.
 
-Owns their fields and type numbers; knows neither bytes (codec.py) nor what the messages cause. Most
-classes are not frozen, for speed, as each payload that arrives makes an object; treat them as
-immutable anyway: equal bytes may share one object.
+This module defines the fields and type numbers; codec.py encodes them. Most classes are unfrozen
+for speed, because each incoming payload creates an object. Treat them as immutable, because equal
+bytes may share one object.
 
 Source: serf/messages.go.
 """
@@ -57,7 +57,7 @@ FLAG_NO_BROADCAST: Final = QueryFlag.NO_BROADCAST.value
 
 @define
 class JoinIntent:
-    """A member joins the cluster, or refutes that it leaves."""
+    """A member joins the cluster, or refutes a leave intent about itself."""
 
     ltime: int
     node: str
@@ -70,7 +70,7 @@ class LeaveIntent:
     Attributes:
         ltime: Lamport time of the member clock.
         node: The member that leaves.
-        prune: Whether it is to be forgotten altogether.
+        prune: Whether the member is also removed from the member list.
     """
 
     ltime: int
@@ -86,7 +86,7 @@ class UserEvent:
         ltime: Lamport time of the event clock.
         name: The event's name, which handlers filter on.
         payload: The application's bytes.
-        coalesce: Whether only the newest of a name matters.
+        coalesce: Whether a receiver may deliver only the newest event with this name.
     """
 
     ltime: int
@@ -100,13 +100,13 @@ class Query:
     """A query to the cluster.
 
     Attributes:
-        ltime: Lamport time of the query clock; with `id` the query's identity.
+        ltime: Lamport time of the query clock. Together with `id`, it identifies the query.
         id: A random number, u32.
         address: The address for responses; None if the bytes were not an address.
         source: The name of the member that sent the query; empty from members that don't send it.
         filters: Encoded filters, all of which must match.
         flags: See `QueryFlag`.
-        relay_factor: Further members, 0 to 255, through which a response is sent too.
+        relay_factor: The number of additional members, 0 to 255, that relay each response.
         timeout: Seconds for which the originator waits for responses; may be negative.
         name: The query's name; `_serf_*` is reserved for Serf.
         payload: The application's bytes.

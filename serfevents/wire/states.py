@@ -1,11 +1,11 @@
-"""Push/pull states: a member's whole view as bytes, and back.
+"""Encoding and decoding of push/pull states.
 
-Owns the layout, and the bounds of what a peer's state may cost: it is read value by value, and
-unknown fields are skipped without building them. Independent of how states are merged.
+A peer's state is read value by value, and unknown fields are skipped without decoding them, which
+bounds the cost. This module is independent of how states are merged.
 
-Three fields are Shoal extensions; Serf ignores them. `LeavingMembers` has those that are about to
-leave and `StayingMembers` those whose join has the Lamport time of a leave, so that two members can
-agree about them; `CC` keeps an event's coalesce flag.
+Three fields are Shoal extensions, which Serf ignores. `LeavingMembers` lists the members that are
+about to leave. `StayingMembers` lists the members whose join has the same Lamport time as a leave.
+Both let two members agree on those statuses. `CC` preserves an event's coalesce flag.
 
 Source: serf/messages.go messagePushPull, serf/delegate.go LocalState.
 """
@@ -33,9 +33,9 @@ from serfevents.wire.messages import MessageType, PushPull, UserEvent
 
 _PUSH_PULL: Final = bytes([MessageType.PUSH_PULL])
 
-#: Most Lamport times in a peer's event buffer; Serf's default has 512.
+#: Maximum Lamport times in a peer's event buffer; Serf's default is 512.
 SLOTS_MAX: Final = 65536
-#: Most fields of one map.
+#: Maximum number of fields in one map.
 FIELDS_MAX: Final = 64
 
 _by_ltime = attrgetter("ltime")
