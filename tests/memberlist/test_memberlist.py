@@ -104,7 +104,11 @@ def test_fifty_members_of_one_seed_agree_as_soon_as_others() -> None:
         ({"address": ("0.0.0.0", 1)}, ValueError, r"address is 0.0.0.0, .* pass the IP"),
         ({"address": ("10.0.0.1", 0)}, ValueError, r"address must be .* port from 1 to 65535"),
         ({"address": "10.0.0.1:7946"}, ValueError, r"address must be \(IP, port\)"),
-        ({"rng": None}, TypeError, r"rng must be a random.Random, not NoneType: Random\(\) where"),
+        (
+            {"rng": None},
+            TypeError,
+            r"rng must be a random.Random, not NoneType: pass Random\(\) in",
+        ),
         ({"rng": 1}, TypeError, r"rng must be a random.Random, not int"),
     ],
 )
@@ -225,7 +229,7 @@ def test_one_packet_cannot_ask_for_an_answer_to_each_of_its_many_pings() -> None
     assert outputs[:16] == [sent("b", ack(number)) for number in range(16)]
     assert (
         outputs[16:]
-        == [PacketRejected(address("b"), "too-many-pings", "more than 16 in one packet")] * 4
+        == [PacketRejected(address("b"), "too-many-pings", "more than 16 pings in one packet")] * 4
     )
     assert hears(a, ping(99), ping(100), now=0.0) == [sent("b", ack(99)), sent("b", ack(100))]
 

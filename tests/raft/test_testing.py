@@ -677,7 +677,7 @@ def test_a_misspelt_input_is_refused_with_the_nearest() -> None:
         (lambda cluster: cluster.conditions(latency=0.1), "latency must be .minimum, max"),
         (lambda cluster: cluster.events("Failed"), "kind must be the class of the events"),
         (lambda cluster: cluster.events(str, at="n9"), "no node is named 'n9'"),
-        (lambda cluster: cluster.call("n1", "role"), "that is a value"),
+        (lambda cluster: cluster.call("n1", "role"), "it is an attribute"),
         (lambda cluster: cluster.committed(cluster.propose(b"x")), "log_id must be one"),
         (lambda cluster: cluster.set_clock("n1", 0), "rate must be above 0"),
         (lambda cluster: cluster.set_sync("n1", 0.1), "sync must be .minimum, max"),

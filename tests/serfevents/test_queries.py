@@ -289,7 +289,7 @@ def test_an_answer_to_nothing_is_rejected() -> None:
 
     hears(a, answer(query(ltime=ours.ltime, id=ours.id ^ 1), "b"))
 
-    assert drain(a) == [PayloadRejected(address("b"), "unknown-query", "an answer of 'b'")]
+    assert drain(a) == [PayloadRejected(address("b"), "unknown-query", "a response from 'b'")]
 
 
 def test_an_ack_that_nobody_asked_for_is_rejected() -> None:

@@ -554,7 +554,7 @@ def test_calls_to_a_crashed_member_or_an_unknown_input_are_rejected() -> None:
         (lambda made: made.conditions(loss=50), "loss must be a probability"),
         (lambda made: made.conditions(latency=0.1), "latency must be .minimum, max"),
         (lambda made: made.events("UserEventReceived"), "kind must be the class of the events"),
-        (lambda made: made.call("n1", "members"), "that is a value"),
+        (lambda made: made.call("n1", "members"), "it is an attribute"),
         (lambda made: Cluster(seed=cast("Any", None)), "seed must be a number"),
     ],
 )

@@ -192,5 +192,5 @@ def test_the_kernel_alone_leaves_outputs_to_its_heirs() -> None:
 
     with pytest.raises(NotImplementedError):
         network.give("n1", "say", ("x",))
-    with pytest.raises(AssertionError, match="n1 runs already"):
+    with pytest.raises(AssertionError, match="n1 is already running"):
         network.enter("n1", toy)
