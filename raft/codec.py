@@ -262,7 +262,7 @@ def decode(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Message:
     """
     elements = _unpack(data, size_max)
     if len(elements) < 2:
-        raise DecodeError("malformed", "no head of a message")
+        raise DecodeError("malformed", "the message header is missing")
     kind = elements[1]
     if type(kind) is not int or not 0 <= kind < len(_BY_KIND):
         raise DecodeError("kind", describe_number(kind))
@@ -313,7 +313,7 @@ def _unpack(data: bytes, size_max: int) -> list[Any]:
             max_ext_len=0,
         )
     except (ValueError, TypeError):
-        raise DecodeError("malformed", "not one value of msgpack") from None
+        raise DecodeError("malformed", "not a single msgpack value") from None
     if type(elements) is not list or not elements:
         raise DecodeError("malformed", "not an array")
     if type(elements[0]) is not int or elements[0] != VERSION:

@@ -371,7 +371,7 @@ def _unpack_elements(data: bytes) -> Sequence[Any]:
             data, use_list=False, max_array_len=MEMBERS_MAX, max_map_len=3 * MEMBERS_MAX
         )
     except (ValueError, TypeError, msgpack.OutOfData):
-        raise ValueError("not an encoded configuration: not one value of msgpack") from None
+        raise ValueError("not an encoded configuration: not a single msgpack value") from None
     if type(elements) is not tuple or not elements:
         raise ValueError("not an encoded configuration: not an array")
     if elements[0] not in (1, ENCODING_VERSION):

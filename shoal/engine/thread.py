@@ -87,7 +87,7 @@ class ThreadEngine:
         self._thread.start()
         self._started.wait()
         if self._failure:
-            text = f"members and nodes can't have an event loop of their own: {self._failure}"
+            text = f"cannot start the background event loop for members and nodes: {self._failure}"
             raise RuntimeError(f"{text}; where gevent or eventlet runs the threads, use shoal.sync")
         let_go_in_children(self._descriptors)
 
@@ -205,7 +205,7 @@ class ThreadEngine:
             if work is not None:
                 work.close()
             raise NotRunning(
-                "it runs in the process that this one was forked from: start another one here, "
+                "the member or node runs in the parent process: start a new one here, "
                 "after the fork (in gunicorn's post_fork, celery's worker_process_init, or the "
                 "initializer of a pool)"
             )

@@ -331,7 +331,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     async def _relay(self, data: bytes) -> Answer:  # noqa: ARG002 - for subclasses
         """Handle a request for another cluster; subclasses may forward it."""
-        return Refused("no other cluster is known to this node")
+        return Refused("this node knows no other cluster to forward the request to")
 
     @property
     def machine(self) -> NodeMachine:
@@ -487,8 +487,10 @@ class NodeCore(CoordinationAPI, MemberCore):
                 text = "%s: %s belongs to another cluster, %s: the two can't be merged"
                 LOGGER.error(text, self.name, name, cluster)
             case DirectoryCopied(name, was_first):
-                text = "%s: %s runs on a copy of our directory, so this server %s serve: %s"
-                advice = "stop the one that you don't need, and give it an empty directory"
+                text = "%s: %s runs on a copy of this data directory, so this server %s serve: %s"
+                advice = (
+                    "stop one of the two servers, and restart that server with an empty directory"
+                )
                 how = "can no longer" if was_first else "can't"
                 LOGGER.error(text, self.name, name, how, advice)
             case BootstrapStuck(missing):

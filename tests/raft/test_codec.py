@@ -213,7 +213,7 @@ def test_a_message_without_its_last_element_is_refused(message: Message) -> None
     if isinstance(message, HeartbeatResponse):
         del elements[-2:]
 
-    with pytest.raises(DecodeError, match=r"too few|no head") as refused:
+    with pytest.raises(DecodeError, match=r"too few|header is missing") as refused:
         decode(msgpack.packb(elements))
     assert refused.value.reason == "malformed"
 

@@ -138,7 +138,7 @@ def test_a_server_on_a_copied_directory_refuses_to_serve(
             await one.put("config", b"v2")
 
     play(story)
-    assert "copy: n1 runs on a copy of our directory" in caplog.text
+    assert "copy: n1 runs on a copy of this data directory" in caplog.text
 
 
 @pytest.mark.slow

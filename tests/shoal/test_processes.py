@@ -58,7 +58,7 @@ def in_child(work: Callable[[], None]) -> int:
 def test_a_node_of_the_parent_refuses_every_call_in_a_forked_child(server: shoal.sync.Node) -> None:
     def use() -> None:
         for call in (lambda: server.get("config"), lambda: server.members, server.events):
-            with pytest.raises(shoal.NotRunning, match="start another one here, after the fork"):
+            with pytest.raises(shoal.NotRunning, match="start a new one here, after the fork"):
                 call()
         server.stop()
 

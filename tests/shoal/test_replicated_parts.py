@@ -566,7 +566,7 @@ def test_the_same_entries_make_the_same_bytes() -> None:
         ),
         (RoleChanged(Role.CANDIDATE, Role.PRE_CANDIDATE, 3, Cause.PRE_VOTE_WON), ""),
         (LeaderChanged(None, 3), "has no known leader"),
-        (LeaderChanged("n2", 3), "knows that n2 leads in term 3"),
+        (LeaderChanged("n2", 3), "the leader is n2 in term 3"),
         (ConfigurationChanged(ONE, Configuration(), 1), "is in a cluster of n1"),
         (SnapshotInstalled(Snapshot(7, 1, ONE, 1, b"")), "installed a snapshot up to entry 7"),
         (LogRegression(3, 9), "Raft log regressed from index 9 to 3; this server will not vote"),

@@ -87,7 +87,7 @@ def check_tags(tags: Mapping[str, str]) -> dict[str, str]:
         ValueError: A tag is named `shoal`.
     """
     if TAG in tags:
-        raise ValueError(f"the tag {TAG!r} is taken: servers announce the store in it")
+        raise ValueError(f"the tag {TAG!r} is reserved: servers advertise the store in that tag")
     return dict(tags)
 
 

@@ -22,7 +22,7 @@ def narrate(event: object) -> str:
     """Return a line about an event, or "" for a routine event.
 
     >>> narrate(LeaderChanged("n2", 7))
-    'knows that n2 leads in term 7'
+    'the leader is n2 in term 7'
     """
     line = ""
     match event:
@@ -35,7 +35,7 @@ def narrate(event: object) -> str:
         case LeaderChanged(None, _):
             line = "has no known leader"
         case LeaderChanged(leader, term):
-            line = f"knows that {leader} leads in term {term}"
+            line = f"the leader is {leader} in term {term}"
         case ConfigurationChanged(configuration):
             line = f"is in a cluster of {', '.join(sorted(configuration.voters))}"
         case SnapshotInstalled(snapshot):
