@@ -8,11 +8,12 @@ The package is pure, synchronous and deterministic. It has no sockets, clock or 
 constructor arguments, seed and samples give bit-identical results. It has a single owner and makes
 no callbacks. A peer's sample is either used or rejected with `SampleRejected`.
 
-- `Client` with `Config()`: accurate, stable, hard to poison. With `Config.serf()`: bit-identical to
-  Serf, for joining Serf or Consul pools. Both read each other's coordinates.
+- `Client` with `Config()` is accurate, stable and resistant to false coordinates. With
+  `Config.serf()` it is bit-identical to Serf, for Serf or Consul pools. The two profiles accept
+  each other's coordinates.
 - `Coordinate`: immutable by convention; `encode` and `decode` use Serf's ping payload.
 - `Peers`: sorts peers and datacenters by distance, and finds the peers within a given distance.
-- `Publisher`: when a coordinate has changed enough to be sent to a directory.
+- `Publisher`: decides when a coordinate has changed enough to be sent to a directory.
 - `Memory`: the state to persist across restarts.
 - `vivaldi.testing`: latency models, a simulation loop and error statistics.
 
@@ -73,7 +74,7 @@ __all__ = [
     "VivaldiError",
 ]
 
-# Names are loaded when they are first used: who needs one module doesn't wait for all.
+# Names are imported on first use, so that importing one module does not load all modules.
 _HOMES = {
     "client": ("Client",),
     "config": (
@@ -120,5 +121,5 @@ def __dir__() -> list[str]:
     return sorted({*globals(), *__all__})
 
 
-if not TYPE_CHECKING:  # a type checker would accept any name then
+if not TYPE_CHECKING:  # a type checker would otherwise accept any name
     __getattr__ = _load

@@ -1,7 +1,7 @@
 """The client: one node's coordinate, moved by samples of round trip times to its peers.
 
-Owns the checks that both profiles share and the counters; the rules own the arithmetic. Independent
-of time, of the network, or of other peers' coordinates (`Peers` keeps those).
+This module owns the counters and the checks that both profiles share; the update rules do the
+arithmetic. The client does not store other peers' coordinates: `Peers` does.
 """
 
 from __future__ import annotations
@@ -60,12 +60,12 @@ class Client:
 
     @property
     def working(self) -> Coordinate:
-        """The coordinate that samples move, before averaging. Serf's profile publishes it."""
+        """The coordinate before averaging; in Serf's profile it equals `coordinate`."""
         return self._rule.working
 
     @property
     def peers_known(self) -> int:
-        """Peers of which round trip times are remembered; at most `Config.peers_max`."""
+        """The number of peers with stored round trip times; at most `Config.peers_max`."""
         return len(self._rule.filters)
 
     def distance_to(self, other: Coordinate) -> float:
@@ -83,7 +83,7 @@ class Client:
         It does not indicate whether the peer can be reached.
 
         Args:
-            other: The coordinate of a peer; an error out of range counts as the largest.
+            other: The coordinate of a peer. An out-of-range error is treated as the maximum error.
 
         Raises:
             IncompatibleCoordinates: `other` belongs to another space.
@@ -119,7 +119,7 @@ class Client:
         except SampleRejected as rejected:
             self.stats.rejected[rejected.reason] += 1
             raise
-        except (AttributeError, TypeError):  # looked at only now, as most samples are fine
+        except (AttributeError, TypeError):  # checked only now, because most samples are valid
             check_coordinate(other, "other")
             if not isinstance(rtt, (int, float)):
                 raise TypeError(
@@ -135,14 +135,14 @@ class Client:
         return coordinate
 
     def _check_space(self, other: Coordinate) -> None:
-        """Raise `InvalidCoordinate` if `other` is of another space or other dimensions."""
+        """Raise `InvalidCoordinate` if `other` has a different space or dimension count."""
         if other.space != self._space:
             raise InvalidCoordinate(Rejection.SPACE)
         if len(other.vector) != self._dimensions:
             raise InvalidCoordinate(Rejection.DIMENSIONS)
 
     def set_coordinate(self, coordinate: Coordinate) -> None:
-        """Continue from `coordinate`; filters and counters stay.
+        """Replace the coordinate; the latency filters and the counters are kept.
 
         Raises:
             InvalidCoordinate: `coordinate` is of another space or out of range.
@@ -169,15 +169,15 @@ class Client:
         return Memory(self.coordinate, self._rule.filters.export())
 
     def restore(self, memory: Memory, *, age: float) -> None:
-        """Continue from what `export` returned before a restart.
+        """Restore the state that `export` returned before a restart.
 
         The ranges are checked by the default profile's rules, even in Serf's profile. The
         coordinate's confidence is then capped, and decreases with its age, so that a bad state does
         not survive restarts. Round trip times that are too old are dropped.
 
         Args:
-            memory: What was exported.
-            age: Seconds since then, >= 0; from the caller's clock.
+            memory: The result of `export`.
+            age: Seconds since the export, >= 0, on the caller's clock.
 
         Raises:
             InvalidCoordinate: Its coordinate is of another space or out of range.
@@ -186,7 +186,7 @@ class Client:
         if not isinstance(memory, Memory):
             raise TypeError(f"memory must be a Memory, not {type(memory).__name__}")
         younger = aged(memory, age=age, error_max=self.config.error_max)
-        # Before it is aged, as the cap on confidence would hide an error out of range.
+        # Check before ageing, because the confidence cap would hide an out-of-range error.
         self._check_own(memory.coordinate, partial(check_ranges, config=self.config))
         self._rule.replace(younger.coordinate)
         self._rule.filters.restore(younger.round_trips, self.config.rtt_max)

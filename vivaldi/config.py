@@ -32,23 +32,24 @@ class Config:
             peer's; 0.1 to 1000. Serf: 1.5.
         error_step: Weight of a sample in the moving average of the error (ce in the paper);
             0 < ce <= 1. Serf: 0.25.
-        position_step: Largest share of a sample's residual by which a node moves (cc in the
+        position_step: Largest fraction of a sample's residual by which a node moves (cc in the
             paper); 0 < cc <= 1. Serf: 0.25.
         height_min: Seconds, lower bound of the height; >= 0. Serf: 10 microseconds.
         filter_window: Round trip times remembered per peer; 0 to 1024, and 0 means no filter.
             Serf: 3.
-        filter_percentile: Which of these times counts; 0 <= percentile < 1. Serf: 0.5.
+        filter_percentile: The percentile of those times that the filter returns; 0 <= percentile <
+            1. Serf: 0.5.
         rtt_max: Seconds; longer round trips, and peers' heights and adjustments beyond it, are
             rejected; a millisecond to a million seconds. Serf: 10.
         peers_max: Peers whose round trip times are remembered; 1 to 2**30. Serf: no bound.
         space: Tag of the space, such as "lan" or "wan"; coordinates of other spaces are rejected.
         clock_resolution: Seconds, the resolution of the clock that measures round trips; shorter
             ones count as this long. Default profile; from a nanosecond to rtt_max.
-        averaging: Share by which the published coordinate follows the working one in steady
-            state; 0 < averaging <= 1. Default profile.
-        centring: Share of each peer's position that is subtracted from our own, which keeps
-            the centroid of all nodes at the origin; 0 <= centring < 0.05, of which
-            at most a twentieth of `position_step` is used. Default profile.
+        averaging: Fraction by which the published coordinate moves towards the working coordinate
+            in steady state; 0 < averaging <= 1. Default profile only.
+        centring: Fraction of each peer's position that is subtracted from the local position, which
+            keeps the centroid of all nodes at the origin; 0 <= centring < 0.05. The effective value
+            is at most a twentieth of `position_step`. Default profile only.
         adjustment_window: Number of residuals averaged for the adjustment term; 0 to 1024, and 0
             means no adjustment. Serf profile. Serf: 20.
         gravity_rho: Seconds, scale of the gravity towards the origin; > 0. Serf profile.

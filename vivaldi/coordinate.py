@@ -1,7 +1,7 @@
 """A network coordinate: a node's position, its error estimate, and the distance formula.
 
-Owns the formula of distance, its confidence band and the two encodings that Serf and Consul use.
-Independent of samples or of the update rules.
+This module owns the distance formula, its confidence band, and the two encodings that Serf and
+Consul use. It is independent of samples and update rules.
 
 Source: serf/coordinate (fields, distance), serf's ping delegate (payload), Consul's HTTP API
 (field names in JSON); Lee et al. for the adjustment term, Vivaldi (2004) for the height.
@@ -57,7 +57,7 @@ class Coordinate:
 
     Attributes:
         vector: Euclidean part; seconds, a tuple of length `dimensions`.
-        error: The node's estimate of its own error, as a share of the round trip time; 0.0 is
+        error: The node's estimate of its own error, as a fraction of the round trip time; 0.0 is
             perfect, 1.5 is a node without samples.
         adjustment: Seconds added to each distance, may be negative (Serf's profile only).
         height: Seconds from the node to the core of the network, its access link; > 0.
@@ -116,8 +116,8 @@ class Coordinate:
     def distance_to(self, other: Coordinate) -> float:
         """Return the estimated round trip time between two coordinates.
 
-        Length of the difference plus both heights plus both adjustments; a sum that is not
-        positive means that the adjustments are meaningless here, and they are left out.
+        The estimate is the Euclidean distance plus both heights plus both adjustments. If that sum
+        is not positive, the adjustments are left out.
 
         Args:
             other: A coordinate of the same space and dimensions.
@@ -175,8 +175,8 @@ class Coordinate:
     def decode(cls, payload: bytes, *, space: str = "") -> Coordinate:
         """Return the coordinate in the payload of a ping's acknowledgement.
 
-        As Serf does it: fields that are missing are zero, unknown ones and trailing bytes are
-        ignored. `Client.update` checks whether the coordinate is plausible.
+        As in Serf, missing fields are zero, and unknown fields and trailing bytes are ignored.
+        `Client.update` checks whether the coordinate is plausible.
 
         Args:
             payload: What `encode` or a Serf agent made; at most `PAYLOAD_BYTES_MAX` bytes.
@@ -215,7 +215,7 @@ class Coordinate:
         """Return the coordinate in a parsed JSON object with Serf's field names.
 
         Raises:
-            DecodeError: `fields` is not a mapping, or one of them does not hold numbers.
+            DecodeError: `fields` is not a mapping, or a field is not numeric.
         """
         if not isinstance(fields, Mapping):
             raise DecodeError("a coordinate is a map of Adjustment, Error, Height and Vec")
@@ -250,7 +250,7 @@ def number(value: object, field: str) -> float:
 def confidence_band(
     estimate: float, error: float, other_error: float, *, factor: float
 ) -> Interval:
-    """Return the band around `estimate` that two nodes' errors justify.
+    """Return the confidence band around `estimate`, given the errors of both nodes.
 
     The relative error of a pair is the root of the mean square of its nodes' errors times
     `factor`; the band is wider above, as round trip times have no upper bound.

@@ -1,8 +1,7 @@
 """Latency filters: the last few round trip times of each peer, reduced to one.
 
-Contains what is remembered of a peer between samples, and its bounds: at most `window` floats for
-each of at most `peers_max` peers. A new peer replaces the peer that has been known longest.
-Independent of coordinates.
+The filters store at most `window` floats for each of at most `peers_max` peers. At that limit, a
+new peer replaces the peer that was added first. This module is independent of coordinates.
 
 Source: serf/coordinate latencyFilter (median of 3); Ledlie (2006), moving percentile.
 """
@@ -20,7 +19,8 @@ class LatencyFilters:
 
     Attributes:
         window: Samples remembered per peer; >= 0, and 0 remembers nothing.
-        percentile: Which of the sorted samples counts; 0 <= percentile < 1, 0.5 the upper median.
+        percentile: The percentile of the samples to return; 0 <= percentile < 1, and 0.5 is the
+            upper median.
         peers_max: Peers remembered; >= 1.
     """
 
@@ -58,7 +58,7 @@ class LatencyFilters:
         try:
             samples = self._samples[peer]
         except (KeyError, TypeError):
-            if not isinstance(peer, str):  # else only a restart would show that it can't be stored
+            if not isinstance(peer, str):  # otherwise the error would appear only at a restart
                 raise TypeError(peer) from None  # `Client.update` raises a clear message instead
             if self.window < 1:
                 return rtt
@@ -67,7 +67,7 @@ class LatencyFilters:
             self._samples[peer] = [rtt]
             return rtt
         if self._is_median_of_three and len(samples) == 3:
-            # Serf's filter, once it is full: a third of the time that sorting takes.
+            # Fast path for Serf's full filter: a third of the time of sorting.
             _, a, b = samples
             samples[0], samples[1], samples[2] = a, b, rtt
             if a > b:
@@ -91,7 +91,7 @@ class LatencyFilters:
         return tuple([(peer, tuple(samples)) for peer, samples in self._samples.items()])
 
     def restore(self, round_trips: Sequence[tuple[str, tuple[float, ...]]], rtt_max: float) -> None:
-        """Feed exported samples; those out of range are left out.
+        """Load exported samples, and skip samples that are out of range.
 
         Args:
             round_trips: What `export` returned.

@@ -1,8 +1,8 @@
 """Parse tables of measured round trip times, with optional node names.
 
-Owns the reading of a square matrix from text. Numbers may be separated by white space, commas,
-semicolons or tabs, and have decimal points or decimal commas; the first row and column may be
-names. Ambiguous input is rejected.
+The table must be a square matrix. Numbers may be separated by white space, commas, semicolons or
+tabs, and have decimal points or decimal commas; the first row and column may be names. Ambiguous
+input is rejected.
 
 A pair that was not measured is missing: its cell is empty, or -1, `nan`, `inf`, `NA` or `-`.
 """
@@ -31,7 +31,7 @@ _MISSING: Final = frozenset(
      "infinity", "-infinity"]
 )  # fmt: skip
 
-# May stand between groups of three digits, as may the comma or point that is not the decimal sign.
+# Possible thousands separators, in addition to the comma or point that is not the decimal sign.
 _GROUPING: Final = "' \u00a0\u2009\u202f\u2019"
 
 
@@ -78,7 +78,7 @@ def read_table(text: str) -> tuple[tuple[tuple[float, ...], ...], tuple[str, ...
 
 
 def _read_plain(lines: Sequence[tuple[int, str]]) -> list[_Row] | None:
-    """Return the rows of numbers between white space, None if the text has anything else."""
+    """Return the rows of whitespace-separated numbers; None if the text has anything else."""
     rows: list[_Row] = []
     for number, line in lines:
         try:
@@ -105,8 +105,8 @@ def _time(value: float, line: int) -> float | None:
 def _read_filled(lines: Sequence[tuple[int, str]]) -> tuple[list[_Row], tuple[str, ...]]:
     """Return the rows and names of a string with separators; if need be, skip empty rows.
 
-    Spreadsheets write rows of separators below a table; but such a row may also be a node that
-    measured nothing, so they are read first.
+    Spreadsheets write rows of only separators below a table. Such a row may also be a node without
+    measurements, so the first attempt keeps these rows.
     """
     filled = [(number, line) for number, line in lines if line.strip(",;\t ")]
     try:
@@ -193,7 +193,7 @@ def _square(table: _Cells, decimal: str) -> tuple[list[_Row], tuple[str, ...]]:
 
 
 def _header(table: _Cells, decimal: str) -> list[str] | None:
-    """Return the first row if it holds names; numbers that count the columns are names too."""
+    """Return the first row if it contains names; column numbers count as names."""
     (_, first), rest = table[0], table[1:]
     if first[1:] and not any(_is_number(cell, decimal) for cell in first if cell):
         return first

@@ -24,7 +24,7 @@ ignore increments it, and older releases then reject the state. State without a 
 """
 
 ERROR_RESTORED_MIN = 0.3
-"""A restored coordinate claims at least this error: about ten samples confirm or correct it."""
+"""Minimum error of a restored coordinate; about ten samples confirm or correct it."""
 
 ERROR_PER_HOUR = 0.1
 """Error that a coordinate gains per hour without samples."""

@@ -1,7 +1,7 @@
 """A table of peers' coordinates, for sorting peers and datacenters by distance.
 
-Holds the last coordinate of each peer. A distance estimate does not indicate whether the peer is
-reachable.
+The table holds the last coordinate of each peer. A distance estimate does not indicate whether the
+peer is reachable.
 
 Source: Consul's `?near=` sorting and its order of datacenters; serf issues #730 and #761 ask
 for the rest.
@@ -20,8 +20,8 @@ from vivaldi.errors import IncompatibleCoordinates, InvalidCoordinate, Rejection
 class Peers:
     """The known coordinates of one space, by the peer's name.
 
-    Peers are kept in the order in which they were added; that order breaks ties. A peer without
-    coordinate is known too, at infinite distance.
+    Peers are kept in the order in which they were added; that order breaks ties. A peer without a
+    coordinate has an infinite distance.
 
     Args:
         space: Tag of the space that all coordinates belong to.
@@ -58,8 +58,8 @@ class Peers:
         Args:
             peer: Name of the peer.
             coordinate: Its coordinate, None if it is unknown.
-            datacenter: Name of the datacenter that `datacenters` counts it for; replaced too, so
-                repeat it with each new coordinate.
+            datacenter: The peer's datacenter, for `datacenters`. Each call replaces it, so pass it
+                with each new coordinate.
 
         Raises:
             InvalidCoordinate: `coordinate` is of another space or dimensions, not finite, or has
@@ -78,7 +78,7 @@ class Peers:
             raise InvalidCoordinate(Rejection.DIMENSIONS)
         if not coordinate.is_finite:
             raise InvalidCoordinate(Rejection.NOT_FINITE)
-        # A peer that lies about its height could else be the nearest of all, below zero seconds.
+        # Otherwise a peer with a false negative height would rank first, below zero seconds.
         if coordinate.height < 0.0:
             raise InvalidCoordinate(Rejection.HEIGHT_RANGE)
 
@@ -152,7 +152,7 @@ class Peers:
     def datacenters(self, origin: Coordinate, *, own: str | None = None) -> list[tuple[str, float]]:
         """Return the datacenters by the median distance of their peers, as Consul does.
 
-        The upper median counts; peers without coordinate are left out, and a datacenter of
+        The upper median is used. Peers without a coordinate are ignored, and a datacenter that has
         only such peers comes last. Names break ties.
 
         Args:
@@ -180,7 +180,7 @@ def _check_name(peer: str) -> str:
 
 
 def _distances(origin: Coordinate, coordinates: list[Coordinate]) -> list[float]:
-    """Return `origin.distance_to` each of the coordinates, in one go."""
+    """Return `origin.distance_to` for each of the coordinates, computed in bulk."""
     height, adjustment = origin.height, origin.adjustment
     lengths = map(dist, repeat(origin.vector), [c.vector for c in coordinates])
     return [

@@ -1,10 +1,11 @@
 """Decide when a coordinate has changed enough to be published.
 
-Published here means sent to a directory, such as Consul's catalogue; peers get `Client.coordinate`
-with each response anyway.
+To publish a coordinate means to send it to a directory, such as Consul's catalog. Peers receive
+`Client.coordinate` with each response in any case.
 
-Owns the coordinate that was last published and the rule of significant change. Gossiping every
-update costs a cluster more than the coordinates are worth (consul #5874, consul-esm #214).
+This module owns the coordinate that was last published and the rule of significant change.
+Gossiping every update costs a cluster more than the coordinates are worth (consul #5874, consul-esm
+#214).
 
 Source: Ledlie (2006), application-level coordinates; the thresholds are ours.
 """
@@ -19,13 +20,14 @@ from vivaldi.coordinate import Coordinate
 class Publisher:
     """Decides for one node which of its coordinates to publish.
 
-    A coordinate is published when it moved (vector, height and adjustment together) by more
-    than `distance_min` and by more than `share` of its norm (its typical distance to others,
-    as the default profile keeps the centroid at the origin), or when its error changed by more
-    than 0.05 plus half of the published error.
+    A coordinate is published in two cases. The first is a move (vector, height and adjustment
+    together) that exceeds both `distance_min` and `share` of the coordinate's norm. The norm is the
+    typical distance to other nodes, because the default profile keeps the centroid at the origin.
+    The second case is a change of the error by more than 0.05 plus half of the published error.
 
     Args:
-        share: Share of the norm; > 0. It adds at most this much to the error of others' estimates.
+        share: Fraction of the norm; > 0. It adds at most this much to the error of others'
+            estimates.
         distance_min: Seconds; >= 0. Consul's maintainers suggested 50 microseconds.
 
     Raises:

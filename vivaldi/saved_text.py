@@ -24,7 +24,7 @@ _UNREAD: Final = {
 }
 _MARKS: Final = {
     b"\xef\xbb\xbf": "utf-8",
-    # UTF-32 comes before UTF-16, whose mark it begins with.
+    # UTF-32 comes first, because its byte-order mark begins with the mark of UTF-16.
     b"\xff\xfe\0\0": "utf-32-le",
     b"\0\0\xfe\xff": "utf-32-be",
     b"\xff\xfe": "utf-16-le",
@@ -40,7 +40,7 @@ def decode_saved(data: bytes, *, code_page: str | None = None) -> str:
         code_page: The encoding of text that is not in one of these; None rejects such text.
 
     Raises:
-        ValueError: The file uses another compression format, or is, damaged, too large, or in a
+        ValueError: The file uses another compression format, is damaged, is too large, or is in a
             code page while `code_page` is None.
 
     >>> decode_saved("\ufeff0 25".encode("utf-16-le"))

@@ -1,8 +1,7 @@
 """Serf's update rule, bit for bit; `Config.serf()` selects it.
 
-Owns the order of the steps (filter, spring, adjustment, gravity, reset) and nothing else.
-It keeps Serf's weaknesses too, as a node among Serf agents should behave like one:
-`SteadyRule` is the better rule.
+The steps are: filter, spring, adjustment, gravity and reset. The rule keeps Serf's weaknesses too,
+because a node among Serf agents should behave like them. `SteadyRule` is the better rule.
 
 Deviation: a filter of size 0 panics in Serf; here the newest sample counts.
 Deviation: the filters of at most `Config.peers_max` peers are kept; Serf keeps them until a
@@ -38,7 +37,7 @@ OVERFLOWN = -9223372036.0 - 0.854775808
 """Seconds in the most negative duration."""
 
 blank: Callable[[type[Coordinate]], Coordinate] = object.__new__
-"""Makes a coordinate without its fields: the call of `__init__` is a fortieth of an update."""
+"""Creates a coordinate without `__init__`, which would take a fortieth of an update's time."""
 
 
 class SerfRule:
@@ -90,9 +89,9 @@ class SerfRule:
     def update(self, peer: str, other: Coordinate, rtt: float) -> Coordinate:
         """Apply one sample of the same space and dimensions, and return the new coordinate.
 
-        This is `_update_any` written out for eight dimensions and samples that meet none of its
-        guards: the same bits in half the time. Up to three assignments in a row are as fast as
-        single ones, more would build a tuple.
+        This is `_update_any` unrolled for eight dimensions and for samples that trigger none of its
+        guards. It gives identical bits in half the time. Up to three assignments in one statement
+        are as fast as separate statements; more would build a tuple.
         """
         own = self.coordinate
         if len(other.vector) != 8:
@@ -201,7 +200,7 @@ class SerfRule:
 
 
 def estimated(own: Coordinate, other: Coordinate) -> float:
-    """Return the distance of two coordinates as Serf's durations hold it.
+    """Return the distance of two coordinates, rounded as a Go duration.
 
     Source: serf/coordinate DistanceTo.
     """
@@ -252,7 +251,7 @@ added: Callable[[list[float], float], float] = (
 
 
 def truncated(distance: float) -> float:
-    """Return seconds cut to whole nanoseconds, as Serf's durations hold them.
+    """Return seconds truncated to whole nanoseconds, as in a Go duration.
 
     >>> truncated(0.0123456789999)
     0.012345678

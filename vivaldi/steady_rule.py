@@ -1,4 +1,4 @@
-"""The default update rule: accurate, stable, hard to poison.
+"""The default update rule: accurate, stable, and resistant to false coordinates.
 
 It differs from Serf's rule, and from the paper, in ways that measurements justify (`python -m
 tests.benchmarks.vivaldi_figures` prints them):
@@ -179,7 +179,7 @@ class SteadyRule:
             estimate = distance
         rtt = self.filters.push(peer, rtt)
         if rtt < config.clock_resolution:
-            # The clock only says "less than its grain", so any estimate below that is right.
+            # A sample below the clock's resolution agrees with any estimate below it.
             rtt = config.clock_resolution
             if estimate < rtt:
                 estimate = rtt
@@ -193,7 +193,7 @@ class SteadyRule:
             factor = force / distance
             self._vector = stepped(self._vector, apart, factor, other.vector, pull)
             height = self._height + (self._height + other_height) * factor
-            # A peer's negative adjustment can ask for more than any peer would accept.
+            # A peer's negative adjustment could push the height beyond what peers accept.
             height = height if height < rtt_max else rtt_max
             self._height = height if height > config.height_min else config.height_min
         else:

@@ -190,7 +190,7 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
 
 
 def _check_milliseconds(rows: Sequence[Sequence[float]]) -> None:
-    """Refuse round trips that are all below 1 ms, or mostly above 3 s."""
+    """Reject round trips that are all below 1 ms, or mostly above 3 s."""
     times = [x for i, row in enumerate(rows) for j, x in enumerate(row) if i != j and x > 0.0]
     if not times:
         return
@@ -248,7 +248,7 @@ def clusters(sizes: Sequence[int], *, inside: float, across: float) -> Matrix:
 
 
 def circle_with_height(nodes: int, radius: float) -> Matrix:
-    """Return nodes on a circle and, as node 0, one in the middle that is `radius` high."""
+    """Return nodes on a circle, plus node 0 at its centre with a height of `radius`."""
     angles = [2.0 * pi * i / (nodes - 1) for i in range(1, nodes)]
     points = [(0.0, 0.0)] + [(radius * cos(a), radius * sin(a)) for a in angles]
     return _between(points, [radius] + [0.0] * (nodes - 1))
@@ -299,7 +299,7 @@ def internet(nodes: int, rng: Random) -> Matrix:
 
 
 def drift(side: float) -> tuple[Matrix, tuple[tuple[float, float], ...]]:
-    """Return four nodes on a square of `side` seconds, and where in the plane they start.
+    """Return a square of four nodes, `side` seconds apart, and their starting positions.
 
     They start near the origin, two of them at the same position. They find the shape of the square,
     but no measurement fixes its position, so it drifts: compare `centroid` after many rounds.
@@ -430,7 +430,7 @@ class Ranking:
     Attributes:
         first: Share of the nodes whose estimated nearest peer is the nearest.
         ten: Share of the nodes whose estimated nearest peer is among the ten nearest.
-        penalty: Seconds, median of how much farther than the nearest it is.
+        penalty: The median extra round trip time of the estimated nearest peer, in seconds.
     """
 
     first: float
@@ -465,7 +465,7 @@ def centroid(coordinates: Sequence[Coordinate]) -> float:
 
 
 def coverage(clients: Sequence[Client], model: LatencyModel) -> float:
-    """Return for which share of pairs `Client.interval_to` contains the truth, if it is known."""
+    """Return the fraction of measured pairs whose true RTT is within `Client.interval_to`."""
     hits = pairs = 0
     for i, client in enumerate(clients):
         for j in range(i + 1, len(clients)):

@@ -1,15 +1,15 @@
 """A running member of a cluster: membership, events, queries and coordinates on one address.
 
-| module | what it owns |
+| module | contents |
 |---|---|
-| member.py | `Member`: what an application calls |
-| core.py | `MemberCore`: what runs on the engine |
-| view.py | what it knows of the others |
-| search.py | how it finds them, and stays reachable when its host moves |
-| asking.py, push_pull.py, unreachable.py | asking a member for the others, without joining |
-| streams.py | events and answers, as `async for` reads them |
-| seeds.py | the addresses and DNS names to begin with |
-| narration.py | what is logged |
+| member.py | `Member`, the class that applications use |
+| core.py | `MemberCore`, which runs on the background I/O thread |
+| options.py | validation of the arguments |
+| discovery.py, seeds.py | finding the cluster, and following changes of the host's address |
+| list_remote.py, remote_member.py | listing a remote member's peers without joining |
+| streams.py | events and query responses as asynchronous iterators |
+| ring.py | the consistent hash ring |
+| log_messages.py, metrics.py | log lines and metrics |
 
 `shoal.serf.agent.SerfAgent` makes all decisions; it also runs in `memberlist.testing`.
 """

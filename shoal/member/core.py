@@ -72,7 +72,7 @@ EVENTS_MAX = 1024
 
 LOGGER = logging.getLogger("shoal.member")
 
-#: The members that listen, and the processes that they were started in.
+#: The members that are listening, and the process in which each was started.
 _listening: WeakKeyDictionary[MemberCore, int] = WeakKeyDictionary()
 
 
@@ -107,7 +107,7 @@ class MemberCore(Running):
         self._limits = limits_config(self._gossip, limits, remembers=directory is not None)
         self._log = MemberLogger(name, LOGGER)
         self._discovery = Discovery(self, seeds, advertised, self._log)
-        # Why every call fails; None while the member runs.
+        # The reason why calls fail; None while the member runs.
         self._ended: NotRunning | None = NotRunning("it was not started: use `async with`")
         self._is_starting = self._is_start_aborted = False
         self._changed = asyncio.Event()
@@ -198,7 +198,7 @@ class MemberCore(Running):
 
     @property
     def next_change(self) -> asyncio.Event:
-        """Set on the next change of any member, or when this member stops."""
+        """An event that is set on the next change of any member, or when this member stops."""
         return self._changed
 
     # --- the machine
@@ -213,7 +213,7 @@ class MemberCore(Running):
         return super()._running()
 
     def _call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
-        """Call a method of the machine; its refusals become `Refused`."""
+        """Call a method of the state machine, and convert its errors to `Refused`."""
         try:
             return super()._call(method, *args, **options)
         except (MemberlistError, SerfEventsError) as error:
@@ -280,7 +280,7 @@ class MemberCore(Running):
         _listening[self] = os.getpid()
 
     def _neighbour(self) -> str | None:
-        """Return the name of a member of this process that has our port, as in a notebook."""
+        """Return the name of another member in this process that uses the same port."""
         for other, process in tuple(_listening.items()):
             driver = other._driver  # noqa: SLF001 - of our own class
             if driver and driver.address[1] == self._bind[1] and process == os.getpid():
@@ -332,7 +332,7 @@ class MemberCore(Running):
         await self._halt()
 
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
-        """End all waiting calls and streams with `reason`; streams just end if it was `wanted`."""
+        """End all waiting calls and streams with `reason`; if `wanted`, streams end normally."""
         self._is_start_aborted = wanted
         if self._ended is None:
             self._ended = reason
@@ -412,7 +412,8 @@ class MemberCore(Running):
     def events(self, *, limit: int = EVENTS_MAX) -> Events:
         """Return the events from now on, for `async for`: see `Events`.
 
-        The stream ends when we have left. It raises `NameTaken` if another member has our name.
+        The stream ends when this member has left. It raises `NameTaken` if this member loses its
+        name to another member.
 
         Args:
             limit: The maximum number of buffered events. Beyond it the oldest are dropped, and the

@@ -23,9 +23,9 @@ from shoal.serf.agent import SerfAgent
 
 # ruff: noqa: SLF001 - `_Member` lists the internal methods that a core lends to its discovery
 
-#: Seconds between two searches for the cluster, each of which resolves names again. While the
-#: member is alone the pause doubles from the first number to the second; the third applies once
-#: other members are known.
+#: Seconds between two searches for the cluster; each search resolves host names again. While the
+#: member is alone, the interval doubles from the first value up to the second. The third value
+#: applies once other members are known.
 SEARCH_PAUSE, SEARCH_PAUSE_MAX, SEARCH_INTERVAL = 1.0, 4.0, 30.0
 
 #: Seconds between two checks of the host's own address.

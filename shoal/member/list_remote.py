@@ -22,8 +22,8 @@ from shoal.drivers.shared import CHUNK
 from shoal.errors import Unreachable, describe_os_error
 from shoal.net.addresses import format_address
 
-#: Response limits: the same as a member's defaults. Its `Config` takes longer to load than
-#: the exchange.
+#: Response limits, equal to a member's defaults. Importing `Config` would take longer than the
+#: exchange.
 LIMITS: Final = StreamLimits(
     frame_size=20 << 20,
     decompressed_size=40 << 20,

@@ -110,7 +110,7 @@ class MemberLogger(Journal):
                 text = f"{probe.node} is reachable by TCP only: UDP packets are being dropped"
                 self.complain(probe.node, "udp", text)
             case AddressUnreachable(address):
-                # Once is normal: after a restart the others still considered this member dead.
+                # One refutation is normal after a restart: peers still considered this member dead.
                 if self._was_gone:
                     where = format_address(address)
                     text = f"no member can reach this member at its advertised address {where}"

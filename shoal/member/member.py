@@ -39,8 +39,8 @@ class Member(PublicObject):
     """A member of a cluster: `async with Member("web1", join=["db.internal"]) as member: ...`.
 
     The protocols run on a background thread, so that a busy application remains a member. Any event
-    loop may make calls; `shoal.sync` is for programs without one. Leaving the block leaves the
-    cluster.
+    loop may make calls; `shoal.sync` is for programs without one. The member leaves the cluster at
+    the end of the `async with` block.
 
     Args:
         name: Unique in the cluster.
@@ -118,7 +118,7 @@ class Member(PublicObject):
             CannotStart: The address or the directory can't be used, or the tags are too large.
             NotRunning: The member stopped while starting: `NameTaken`, or a server's disk failed.
         """
-        own_loop()  # else the engine would begin for nothing
+        own_loop()  # fail before the I/O thread is started
         if self._engine is None:
             self._engine = backend.acquire()
         await self._live(self._core.start(), begins=True)
@@ -144,7 +144,7 @@ class Member(PublicObject):
         await self._live(self._core.close())
 
     async def _live(self, work: Coroutine[Any, Any, None], *, begins: bool = False) -> None:
-        """Begin or end the core, and let go of the engine if nothing is open then."""
+        """Start or stop the core, and release the I/O thread if nothing remains open."""
         engine = self._engine
         if engine is None or (engine.is_forked and not begins):  # the parent ends it
             work.close()
@@ -159,7 +159,7 @@ class Member(PublicObject):
     # --- calls
 
     async def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        """Run a coroutine of the core where the core runs."""
+        """Run a coroutine of the core on the core's event loop."""
         if self._core.has_ended:
             try:
                 await asyncio.sleep(REFUSAL_PAUSE)
@@ -301,7 +301,8 @@ class Member(PublicObject):
     def events(self, *, limit: int = EVENTS_MAX) -> Events:
         """Return the events from now on, for `async for`: see `Events`.
 
-        The stream ends when we have left. It raises `NameTaken` if another member has our name.
+        The stream ends when this member has left. It raises `NameTaken` if this member loses its
+        name to another member.
 
         Args:
             limit: The maximum number of buffered events. Beyond it the oldest are dropped, and the

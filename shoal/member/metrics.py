@@ -10,7 +10,7 @@ from serfevents import Status
 from shoal.metrics import Family, counter, gauge
 from shoal.serf.agent import SerfAgent
 
-#: All states, as a state without members is a figure, too.
+#: Every status is reported, even if its count is zero.
 _STATES = ("alive", "suspect", "failed", "leaving", "left")
 
 

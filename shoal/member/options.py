@@ -18,7 +18,7 @@ from shoal.parsing.arguments import check_request_timeout as check_request_timeo
 from shoal.parsing.arguments import read_key as read_key  # noqa: PLC0414
 from shoal.serf.settings import PROFILES
 
-#: Bytes of a member's name. Source: memberlist's limit here.
+#: Maximum size of a member's name in bytes, as in the `memberlist` package.
 NAME_MAX = 128
 
 

@@ -125,7 +125,7 @@ async def _look_up(seed: Address) -> list[Address] | str:
         with suppress(RuntimeError):  # the loop was closed meanwhile
             loop.call_soon_threadsafe(set_answer, found)
 
-    # Not the loop's own threads: a program waits for those at its end, and DNS may be slow.
+    # Avoid the loop's executor: a program waits for it at exit, and DNS may be slow.
     threading.Thread(target=work, name=f"resolve {seed[0]}", daemon=True).start()
     return await answer
 

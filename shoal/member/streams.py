@@ -47,7 +47,8 @@ _T = TypeVar("_T")
 class Stream(ProcessBound, Generic[_T]):
     """An asynchronous iterator that any task, on any event loop, may read.
 
-    Tasks that share a stream receive each item once between them. Cancelling a read loses no item.
+    If several tasks share a stream, each item goes to exactly one of them. Cancelling a read loses
+    no item.
     """
 
     def __init__(self) -> None:

@@ -3,11 +3,11 @@
 The flags, the RPC protocol, the event handlers and the file formats are compatible with Serf, so
 other members, clients and scripts work with either implementation.
 
-| module | what it owns |
+| module | contents |
 |---|---|
-| agent.py, routing.py, coordinates.py | the composite of the three packages, as one machine |
+| agent.py, routing.py, coordinates.py | `SerfAgent`: the three packages as one state machine |
 | pool.py | the rules for joining a Consul pool |
-| running.py, service.py | the composite on the asyncio driver, with files and handlers |
+| running.py, service.py | `SerfAgent` on the asyncio driver, with files and handlers |
 | commands.py | the RPC commands |
 | rpc.py, session.py, requests.py, records.py | the RPC: sockets, bytes, values |
 | handlers.py, event_filters.py | scripts that are run for events |

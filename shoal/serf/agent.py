@@ -129,7 +129,7 @@ class SerfAgent(Routing):
             accept_merge=lambda others: self._fits(others) and accept_merge(others),
             known=known,
         )
-        # With the name, as the other two do it: members of equal seeds would move the same way.
+        # Include the name in the seed, so that members with equal seeds move differently.
         chance = Random(f"{rng.getrandbits(64):x} {name}")
         self.coordinates = Coordinates(coordinates, chance)
         self.membership.update_ping_payload(self.coordinates.payload, now)
@@ -142,7 +142,7 @@ class SerfAgent(Routing):
 
     @property
     def name(self) -> str:
-        """Our own name."""
+        """This member's name."""
         return self.membership.name
 
     @property
@@ -161,7 +161,7 @@ class SerfAgent(Routing):
         return self._over or self.events.is_over
 
     def coordinate(self, name: str) -> vivaldi.Coordinate | None:
-        """Return the last known coordinate of a member, or our own; None if there is none."""
+        """Return the last known coordinate of any member, including this one; None if unknown."""
         return self.coordinates.own if name == self.name else self.coordinates.of(name)
 
     def statistics(self) -> dict[str, str]:
@@ -305,7 +305,7 @@ class SerfAgent(Routing):
         self._command(self.events.respond, query, payload, now)
 
     def set_tags(self, tags: Mapping[str, str], now: float) -> None:
-        """Replace our tags; see `SerfEvents.set_tags`."""
+        """Replace this member's tags; see `SerfEvents.set_tags`."""
         self._command(self.events.set_tags, tags, now)
 
     def update_address(self, address: Address, now: float) -> None:

@@ -326,7 +326,7 @@ def list_errors(errors: list[str]) -> str:
 
 
 def whole(text: str) -> TagExpression:
-    """Return an expression that must match a whole string, built as in Serf.
+    """Return `text` as an expression that must match a whole string, anchored as in Serf.
 
     Raises:
         InvalidExpression: `text` is not a regular expression as in Go.

@@ -11,7 +11,7 @@ from vivaldi import Client, Config, Coordinate, VivaldiError
 
 
 class Coordinates:
-    """Keeps our coordinate, and the last received one of each member.
+    """Keeps the local coordinate, and the last coordinate received from each member.
 
     Args:
         config: The configuration of `vivaldi`; None for no coordinates.

@@ -1,4 +1,4 @@
-"""Serf's events, the outputs for handlers and RPC clients, and their filters.
+"""The Serf events that handlers and RPC clients receive, and the filters for them.
 
 Source: serf's cmd/serf/command/agent/event_handler.go.
 """

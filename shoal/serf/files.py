@@ -1,7 +1,7 @@
 """An agent's keyring file and tags file, and a reader for hand-written JSON files.
 
-Files are replaced so that a crash at any moment leaves the old content or the new one. (Serf
-writes them in place.) The snapshot is in snapshots.py.
+Files are replaced atomically, so that a crash at any moment leaves the old content or the new one.
+(Serf writes them in place.) The snapshot is in snapshots.py.
 
 The formats are Serf's own: a list of keys in base64, the primary one first, and an object of
 strings. They have no version and no room for one. If an agent ever has more to persist, put it into
@@ -45,7 +45,7 @@ def replace(path: Path, content: bytes, mode: int = 0o600) -> None:
     with open_private(new) as file:
         file.write(content)
         _give_to_owner_of(path, file.fileno())
-        os.fchmod(file.fileno(), mode)  # last, as a new owner may cost it some bits
+        os.fchmod(file.fileno(), mode)  # last, because a change of owner may clear mode bits
         file.flush()
         os.fsync(file.fileno())
     new.replace(path)

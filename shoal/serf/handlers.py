@@ -1,7 +1,8 @@
 """Event handlers: scripts that run for each event, with the same input as in Serf.
 
-The kind of event, its name and our own tags are in the environment; members (one per line) or the
-payload are on standard input; the output of a script for a query is the response.
+A script receives the kind of event, its name and the local tags in its environment. It receives the
+members (one per line) or the payload on standard input. For a query, the script's output is the
+response.
 
 Source: serf's cmd/serf/command/agent/event_handler.go and invoke.go; checked against the input of
 scripts of 0.9.4.

@@ -49,8 +49,8 @@ LEFT_OUT = {
     "syslog_facility": _OUTPUT,
 }
 
-#: Flags that may be empty, which is the same as leaving them out. For other flags an empty value is
-#: nearly always a variable that is not set, and an agent without its key or name would do harm.
+#: Flags for which an empty value means the default. For other flags, an empty value is nearly
+#: always an unset variable, and starting without the intended key or name would be harmful.
 MAY_BE_EMPTY = ("advertise", "join", "retry-join", "role", "snapshot", "tags-file")
 
 
@@ -176,7 +176,7 @@ SETTINGS = tuple(
 _BY_KEY = {setting.key: setting for setting in SETTINGS}
 _BY_FLAG = {setting.flag: setting for setting in SETTINGS if setting.flag}
 _BOOLEAN_FLAGS = {s.flag for s in SETTINGS if s.read is values.read_flag} | {"disable-compression"}
-#: The flags that are no settings.
+#: The flags that do not correspond to a setting.
 _OTHER_FLAGS = {
     "disable-compression": "send packets and streams uncompressed",
     "config-file": "read settings from a JSON file; repeatable",
@@ -241,7 +241,7 @@ def _flags(arguments: Sequence[str]) -> list[tuple[str, str]]:
 
 
 def _advice(word: str, found: list[tuple[str, str]]) -> str:
-    """Return a guess what was meant by a word that is not a flag."""
+    """Return a suggestion for a word that is not a flag."""
     if word[:1] in ("\u2010", "\u2011", "\u2012", "\u2013", "\u2014", "\u2212"):
         return f": its first character is not an ASCII hyphen; write -{word[1:]}"
     if found and found[-1][0] in _BOOLEAN_FLAGS:
@@ -291,7 +291,7 @@ def _read(where: str, read: values.Read, value: object) -> Any:
 
 
 def _check(options: Options) -> None:
-    """Refuse wrong values before anything is started."""
+    """Reject invalid values before anything is started."""
     for flag, read in (
         ("bind", lambda: options.bind_address),
         ("advertise", lambda: options.advertised),

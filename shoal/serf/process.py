@@ -166,7 +166,7 @@ class Process:
         return 1
 
     def _reload(self) -> None:
-        """Read the options again, and apply those that can change while we run."""
+        """Read the options again, and apply the options that can change at run time."""
         say("Reloading configuration...")
         try:
             options = parse(self._arguments)

@@ -36,7 +36,7 @@ Read: TypeAlias = Callable[[object, str], Any]
 
 
 def _typed(value: object, name: str, kind: type[_T]) -> _T:
-    """Return a value after checking its type; nothing is an empty one."""
+    """Return a value after checking its type; nil becomes the type's empty value."""
     if value is None:
         return kind()
     if type(value) is not kind:

@@ -72,7 +72,7 @@ class StoreKeys:
 
 @frozen
 class NotSent:
-    """An event: `memberlist` rejected to send a payload.
+    """An event: `memberlist` rejected an outgoing payload.
 
     Attributes:
         payload: The payload.
@@ -232,7 +232,7 @@ class Routing:
             self._numbers[number] = theirs
 
     def _fits(self, others: list[Node]) -> bool:
-        """Return whether we may be in one pool with these members."""
+        """Return whether this member may share a pool with these members."""
         reason = refusal(self.events.own.tags, others)
         if reason is not None:
             self._outputs.append(WrongPool(reason))

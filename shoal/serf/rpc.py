@@ -17,7 +17,7 @@ from shoal.serf.session import Asked, Session
 #: The maximum number of concurrent clients; further ones are disconnected.
 CLIENTS_MAX = 256
 
-#: Seconds for a client's handshake and key; so that unauthenticated clients free their slots.
+#: Timeout in seconds for the handshake and key, so that unauthenticated clients free their slots.
 HANDSHAKE_MAX = 10.0
 
 #: The maximum number of bytes that wait for a client that doesn't read; beyond them records are
@@ -124,7 +124,7 @@ class RpcServer:
         task.add_done_callback(self._done)
 
     def _done(self, task: asyncio.Task[None]) -> None:
-        """Forget a client's task; raise its error, which is a bug of ours."""
+        """Remove a client's task, and re-raise its error, which indicates a bug."""
         self._tasks.discard(task)
         if not task.cancelled():
             task.result()

@@ -1,6 +1,6 @@
 """`SerfAgent` on an event loop: its driver, its snapshot, and the calls that await outputs.
 
-Contains the code that the Serf agent and `shoal.Member` share.
+This module contains the code that the Serf agent and `shoal.Member` share.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from shoal.drivers.asyncio_driver import Driver
 from shoal.serf.agent import SerfAgent
 from shoal.serf.snapshots import SnapshotFile
 
-#: Seconds that a leave may take beyond the configured ones.
+#: Seconds that a leave may take in addition to the configured timeouts.
 LEAVE_MARGIN = 2.0
 
 _T = TypeVar("_T")
@@ -40,7 +40,7 @@ class Running:
         return self._driver
 
     async def _drive(self, make: Callable[[Address, float], SerfAgent], at: Address) -> None:
-        """Bind, and run a composite."""
+        """Bind the sockets and run the agent's state machine."""
         self._driver = await Driver.start(make, self._on_output, *at)
 
     def _call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
@@ -48,7 +48,7 @@ class Running:
         return self._running().call(method, *args, **options)
 
     async def _join(self, seeds: Sequence[Address], **options: bool) -> JoinFinished:
-        """Exchange states with some members, and return what came of it."""
+        """Exchange states with some members, and return the outcome."""
         number = self._call(self._running().machine.join, seeds, **options)
         self._joins[number] = asyncio.get_running_loop().create_future()
         try:
@@ -88,7 +88,7 @@ class Running:
     # --- outputs
 
     def _on_output(self, output: object) -> None:
-        """Handle an output later: the call that causes it has to return its number first."""
+        """Defer an output, so that the call that caused it can return its number first."""
         if not self._outputs:
             asyncio.get_running_loop().call_soon(self._handle_outputs)
         self._outputs.append(output)

@@ -1,7 +1,7 @@
 """The running agent: `SerfAgent` on the asyncio driver, with its files, scripts and clients.
 
-Owns the I/O that `SerfAgent` must not do (sockets, clock, files, processes), and passes each event
-to the calls that wait for it. `commands.py` builds the RPC on the coroutines here.
+This module owns the I/O that `SerfAgent` must not do (sockets, clock, files, processes), and passes
+each event to the calls that wait for it. `commands.py` builds the RPC on the coroutines here.
 
 Source: serf's cmd/serf/command/agent/agent.go.
 """

@@ -1,8 +1,8 @@
 """The sans-I/O state of one RPC connection: decodes requests and encodes responses.
 
-Owns the framing, the handshake and the authentication, and which streams, monitor and queries the
-client has open. The owner of the session executes the requests that `next_request` returns, one
-after the other, and responds using the request's number.
+This module owns the framing, the handshake and the authentication, and which streams, monitor and
+queries the client has open. The owner of the session executes the requests that `next_request`
+returns, one after the other, and responds using the request's number.
 
 A client may send anything. If Serf answers a request with an error, so does the session; if Serf
 disconnects the client, the session ends and `over` has the reason. A session never holds more than
@@ -90,8 +90,8 @@ class Session:
         self._out = bytearray()
         # Received bytes that are not decoded yet.
         self._buffer = bytearray()
-        # Finds where each value ends, and builds nothing: for an unfinished one msgpack would hold
-        # room for all the elements that its headers claim.
+        # Finds the end of each value without decoding it. For an incomplete value, the decoder
+        # would preallocate all the elements that its headers claim.
         self._scanner = msgpack.Unpacker(max_buffer_size=REQUEST_SIZE_MAX)
         self._scanned = 0  # where the last complete value ended, counted from the first byte
 
@@ -179,7 +179,7 @@ class Session:
         return None
 
     def _admit(self, asked: Asked) -> Asked | None:
-        """Answer the session's own requests, and those that are not allowed yet; return others."""
+        """Answer handshake, auth and unauthorised requests; return all other requests."""
         match asked.command:
             case "handshake":
                 if asked.fields["Version"] != RPC_VERSION:
@@ -261,6 +261,6 @@ def encoded(text: str) -> bytes:
 
 
 def pack(value: Mapping[str, Any]) -> bytes:
-    """Encode as the RPC does: unlike gossip with the msgpack types str8 and bin."""
+    """Encode a value for the RPC, which unlike gossip uses msgpack's str8 and bin types."""
     packed: bytes = msgpack.packb(value, use_bin_type=True, unicode_errors="surrogateescape")
     return packed

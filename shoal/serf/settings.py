@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 import memberlist
 import serfevents
 
-if TYPE_CHECKING:  # who needs only a profile starts sooner without the command line
+if TYPE_CHECKING:  # avoids loading the command line parser at run time
     from shoal.serf.options import Options
 
-#: Serf's local profile sends each message so few times that about one member of five misses it
-#: until the next full exchange (15 s); with the retransmit multiplier of the others no member does.
+#: With Serf's local profile, about one member in five misses a message until the next full exchange
+#: (15 s). With the other profiles' retransmit multiplier, no member misses it.
 PROFILES: dict[str, Callable[..., memberlist.Config]] = {
     "lan": memberlist.Config.lan,
     "local": partial(memberlist.Config.local, retransmit_mult=4),

@@ -117,7 +117,7 @@ def test_what_a_later_release_adds_is_passed_over_until_it_makes_a_new_version()
     fields = Memory(at(0.05)).to_json() | {"Losses": [["alice", 0.01]]}
     assert Memory.from_json(fields) == Memory(at(0.05))
 
-    with pytest.raises(DecodeError, match="version 2, and this release reads up to 1"):
+    with pytest.raises(DecodeError, match="version 2; this release reads up to 1"):
         Memory.from_json(fields | {"Version": 2})
 
 
