@@ -16,6 +16,7 @@ from kvstore.acl.access import Acl
 from kvstore.applying import administration, reading, session_commands, transactions
 from kvstore.applying.answers import within
 from kvstore.applying.draft import expiries
+from kvstore.applying.fields import selection
 from kvstore.applying.first_time import FirstTime
 from kvstore.applying.mistakes import (
     SUSPECT,
@@ -158,8 +159,8 @@ class Store:
             raise _index_error(index, state.applied)
         if actor is not None:
             check_actor(actor)
-        if answer_max is not None:
-            _check_answer_max(answer_max)
+        if answer_max is not None and (type(answer_max) is not int or answer_max < 0):
+            raise _answer_max_error(answer_max)
         if now is not None:
             if type(now) is not int or not 0 <= now <= TIME_MAX:
                 raise time_error(now)
@@ -244,9 +245,10 @@ class Store:
         handler = _HANDLERS.get(kind)
         if handler is None:
             raise _command_error(command)
-        check_actor(actor)
-        if answer_max is not None:
-            _check_answer_max(answer_max)
+        if actor is not None:
+            check_actor(actor)
+        if answer_max is not None and (type(answer_max) is not int or answer_max < 0):
+            raise _answer_max_error(answer_max)
         state = self._state
         state.actor = actor
         state.answer_max = answer_max
@@ -265,11 +267,13 @@ class Store:
             TypeError: `command` is not a command, or a field of it has the wrong type.
         """
         state = self._state
-        guarded, state.guarded = state.guarded, False
+        if not state.guarded:
+            return self.query(command)
+        state.guarded = False
         try:
             return self.query(command)
         finally:
-            state.guarded = guarded
+            state.guarded = True
 
     # --- direct reads, which bypass access control
 
@@ -346,6 +350,8 @@ class Store:
 
         Complexity: O(log n) at the current revision.
         """
+        if revision is None and type(bounds := selection(prefix, start, end)) is tuple:
+            return self._state.tree.keys.count(*bounds)
         return self._read(reading.count, Count(prefix, start, end, revision)).count
 
     def keys(
@@ -714,8 +720,7 @@ def _index_error(index: object, applied_index: int) -> Exception:
     return StaleIndex(index, applied_index)
 
 
-def _check_answer_max(answer_max: int) -> None:
+def _answer_max_error(answer_max: object) -> Exception:
     if type(answer_max) is not int:
-        raise TypeError(f"answer_max must be an int or None, not {type(answer_max).__name__}")
-    if answer_max < 0:
-        raise ValueError(f"answer_max must be 0 or more, not {answer_max}")
+        return TypeError(f"answer_max must be an int or None, not {type(answer_max).__name__}")
+    return ValueError(f"answer_max must be 0 or more, not {answer_max}")

@@ -37,9 +37,8 @@ _HEAD_SIZE: Final = 9
 _MESSAGE_SIZE: Final = 32
 
 
-# Returns the records that a result contains, by its type.
+# Returns the records that a result contains, by its type; `answer_size` handles `PutOk` itself.
 _RECORDS: Final[Mapping[type, Callable[[Any], Iterable[Record | None]]]] = {
-    PutOk: attrgetter("record", "previous_record"),
     DeleteOk: attrgetter("previous_records"),
     RangeOk: attrgetter("records"),
     **dict.fromkeys((GetOk, CheckOk, LockOk, UnlockOk), lambda result: (result.record,)),
@@ -52,18 +51,21 @@ def answer_size(result: Result, limit: int) -> int:
     Counting stops as soon as the size exceeds `limit`. A transaction's result counts as 0 here,
     because the transaction counts its results while it collects them.
     """
+    records: Iterable[Record | None]
+    if type(result) is PutOk:
+        records = (result.record, result.previous_record)
+    elif (records_of := _RECORDS.get(type(result))) is not None:
+        records = records_of(result)
+    else:
+        return sum(map(len, result.names)) if type(result) is KeysOk else 0
     size = 0
-    records = _RECORDS.get(type(result))
-    if records is not None:
-        for record in records(result):
-            if record is not None:
-                size += len(record[KEY]) + len(record[VALUE]) + _RECORD_SIZE
-                if size > limit:
-                    return size
-        if isinstance(result, RangeOk):
-            size += sum(len(key) for key, _ in chain(result.deleted, result.expiries))
-    elif isinstance(result, KeysOk):
-        size = sum(map(len, result.names))
+    for record in records:
+        if record is not None:
+            size += len(record[KEY]) + len(record[VALUE]) + _RECORD_SIZE
+            if size > limit:
+                return size
+    if type(result) is RangeOk and (result.deleted or result.expiries):
+        size += sum(len(key) for key, _ in chain(result.deleted, result.expiries))
     return size
 
 

@@ -14,7 +14,6 @@ from kvstore.applying.draft import Writer, entry_of
 from kvstore.applying.fields import (
     NAME_SIZE_MAX,
     choice_fault,
-    first_refusal,
     key_fault,
     selection,
     text_fault,
@@ -67,7 +66,9 @@ def check(writer: Writer, command: Check) -> CheckOk | Refusal:
     if command.prefix is not None or command.start is not None or command.end is not None:
         return Malformed("key", "excludes a selection")
     refusal = key_fault(command.key)
-    if refusal is not None or (refusal := state.denied("check", command.key)) is not None:
+    if refusal is None and state.guarded:
+        refusal = state.denied("check", command.key)
+    if refusal is not None:
         return refusal
     record = state.tree.records.get(command.key)
     if _passes(record, command):
@@ -76,10 +77,9 @@ def check(writer: Writer, command: Check) -> CheckOk | Refusal:
 
 
 def _comparison_fault(command: Check) -> Refusal | None:
-    refusal = first_refusal(
-        choice_fault("target", command.target, _OPERANDS),
-        choice_fault("operator", command.operator, _OPERATORS),
-    )
+    refusal = choice_fault("target", command.target, _OPERANDS)
+    if refusal is None:
+        refusal = choice_fault("operator", command.operator, _OPERATORS)
     if refusal is not None:
         return refusal
     wanted = _OPERANDS[command.target]

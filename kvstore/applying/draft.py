@@ -63,7 +63,8 @@ class Draft:
         version = old[VERSION] if old[MOD_REVISION] == index else old[VERSION] + 1
         key, created = old[KEY], old[CREATE_REVISION]
         new = (key, value, flags, created, index, version, lock_and_ttl, _NOT_YET, NO_DIRECTORY)
-        self._note(key, old, cause)
+        self._before.setdefault(key, old)
+        self._causes[key] = cause
         self.state.tree.records[key] = new
         return new
 
@@ -157,28 +158,31 @@ class Draft:
     def commit(self) -> Refusal | None:
         """Commit the draft; or, if it exceeds a limit, roll it back and return the refusal."""
         state = self.state
-        records = state.tree.records
+        tree = state.tree
+        records = tree.records
         net = []
+        # The changes that affect a session, a deadline or a quota.
+        moves: list[Move] = []
         for key, before in self._before.items():
             after = records.get(key)
+            if before is after:
+                continue
             if before is not None and after is not None and self._is_same(key, before, after):
                 records[key] = before
-            elif before is not after:
-                net.append((key, before, after))
-        refusal = state.over_limit(
-            [
-                (key, before, None, None)
-                if after is None
-                else (key, before, len(after[VALUE]), after[LOCK_AND_TTL])
-                for key, before, after in net
-            ]
-        )
-        if refusal is not None:
+                continue
+            lock_and_ttl = None if after is None else after[LOCK_AND_TTL]
+            has_effects = state.limited or lock_and_ttl is not (before and before[LOCK_AND_TTL])
+            net.append((key, before, after, has_effects))
+            if has_effects:
+                size = None if after is None else len(after[VALUE])
+                moves.append((key, before, size, lock_and_ttl))
+        if moves and (refusal := state.over_limit(moves)) is not None:
             self.roll_back()
             return refusal
-        for key, before, after in net:
-            state.tree.commit(state.index, key, after, before, self._causes[key])
-            state.follow(key, before, after)
+        for key, before, after, has_effects in net:
+            tree.commit(state.index, key, after, before, self._causes[key])
+            if has_effects:
+                state.follow(key, before, after)
         for key in self._rearmed:
             if (ttl := ttl_of(records.get(key))) is not None:
                 state.rearm(key, ttl)
@@ -228,5 +232,8 @@ def entry_of(writer: Writer, record: Record | None) -> Entry | None:
 
 def expiries(writer: Writer, records: Iterable[Record]) -> tuple[tuple[str, int], ...]:
     """Return the keys with a TTL, each with the time at which it will be deleted."""
-    found = ((one[KEY], writer.expires(one)) for one in records if one[LOCK_AND_TTL] is not None)
-    return tuple((key, expires) for key, expires in found if expires is not None)
+    found = []
+    for record in records:
+        if record[LOCK_AND_TTL] is not None and (expires := writer.expires(record)) is not None:
+            found.append((record[KEY], expires))  # noqa: PERF401 (a comprehension costs a call)
+    return tuple(found)

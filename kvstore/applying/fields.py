@@ -37,8 +37,10 @@ def text_fault(field: str, text: object, limit: int) -> Refusal | None:
     """Return why something is not a string of at most `limit` bytes, or None."""
     if type(text) is not str:
         return Malformed(field, f"must be text, not {type(text).__name__}")
+    if text.isascii() and len(text) <= limit:
+        return None
     try:
-        size = len(text) if text.isascii() else len(text.encode())
+        size = len(text.encode())
     except UnicodeEncodeError:
         return Malformed(field, "holds a lone surrogate")
     return TooLarge(field, size, limit) if size > limit else None
@@ -150,8 +152,8 @@ def selection(prefix: str | None, start: str | None, end: str | None) -> Bounds 
         return (prefix, prefix_end(prefix)) if fault is None else fault
     if start is None:
         return Malformed("start", "is missing: a selection is a prefix, or a start and an end")
-    for field, text in (("start", start), ("end", "" if end is None else end)):
-        # One more than for a key, as the smallest string above the longest key is a valid bound.
-        if (fault := text_fault(field, text, KEY_SIZE_LIMIT + 1)) is not None:
-            return fault
-    return start, end
+    # One more than for a key, as the smallest string above the longest key is a valid bound.
+    fault = text_fault("start", start, KEY_SIZE_LIMIT + 1)
+    if fault is None and end is not None:
+        fault = text_fault("end", end, KEY_SIZE_LIMIT + 1)
+    return (start, end) if fault is None else fault

@@ -73,7 +73,7 @@ _RANGE: Final = int(Cause.RANGE)
 def put(writer: Writer, command: Put) -> PutOk | Refusal:  # noqa: C901 (one path, in order)
     """Write a key."""
     state = writer.state
-    key, value, flags = command.key, command.value, command.flags
+    key, value, flags, force = command.key, command.value, command.flags, command.force
     old = state.tree.records.get(key) if type(key) is str else None
     config = state.config
     # Most writes cannot be refused, and this test takes less time than the checks below.
@@ -83,7 +83,7 @@ def put(writer: Writer, command: Put) -> PutOk | Refusal:  # noqa: C901 (one pat
         and type(flags) is int
         and 0 <= flags <= UNSIGNED_MAX
         and command.keep_value is command.want_previous is False
-        and (command.force is False or command.force is True)
+        and (force is False or force is True)
         and not state.guarded
         and (
             old is not None
@@ -101,8 +101,9 @@ def put(writer: Writer, command: Put) -> PutOk | Refusal:  # noqa: C901 (one pat
     if refusal is not None:
         return refusal
     before = lock_and_ttl = None if old is None else old[LOCK_AND_TTL]
-    if command.owner is not KEEP or command.ttl is not KEEP:
-        rebound = _rebound(state, before, command.owner, command.ttl)
+    owner = command.owner
+    if command.ttl is not KEEP or not (owner is KEEP or (owner is None and before is None)):
+        rebound = _rebound(state, before, owner, command.ttl)
         if isinstance(rebound, Refusal):
             return rebound
         lock_and_ttl = before if rebound == before else rebound
@@ -112,15 +113,15 @@ def put(writer: Writer, command: Put) -> PutOk | Refusal:  # noqa: C901 (one pat
         flags = 0 if old is None else old[FLAGS]
     if command.keep_value and old is not None:
         value = old[VALUE]
-    if command.force:
+    if force:
         writer.force(key)
     previous = old if command.want_previous else None
-    if lock_and_ttl is not None or before is not None or state.limited or command.force:
-        done = _write(writer, key, old, value, flags, lock_and_ttl, _COMMAND, force=command.force)
+    if lock_and_ttl is not None or before is not None or state.limited:
+        done = _write(writer, key, old, value, flags, lock_and_ttl, _COMMAND, force=force)
         return done if isinstance(done, Refusal) else PutOk(done[0], previous, old is None, done[1])
     if old is None:
         return PutOk(writer.create(key, value, flags, None, _COMMAND), None, True)
-    if value != old[VALUE] or flags != old[FLAGS]:
+    if force or value != old[VALUE] or flags != old[FLAGS]:
         old = writer.update(old, value, flags, None, _COMMAND)
     return PutOk(old, previous, False)
 
@@ -185,10 +186,9 @@ def delete_range(writer: Writer, command: DeleteRange) -> DeleteOk | Refusal:
     bounds = selection(command.prefix, command.start, command.end)
     if isinstance(bounds, Refusal):
         return bounds
-    refusal = first_refusal(
-        optional_fault("limit", command.limit, 1),
-        switch_fault("want_previous", command.want_previous),
-    )
+    refusal = optional_fault("limit", command.limit, 1)
+    if refusal is None:
+        refusal = switch_fault("want_previous", command.want_previous)
     if refusal is not None or (refusal := state.range_denied("delete_range", *bounds)) is not None:
         return refusal
     tree = state.tree
@@ -233,7 +233,9 @@ def lock(writer: Writer, command: Lock) -> LockOk | Refusal:  # noqa: PLR0911 (r
     """Acquire the lock on a key."""
     state = writer.state
     key, session = command.key, command.session
-    refusal = first_refusal(key_fault(key), text_fault("session", session, NAME_SIZE_MAX))
+    refusal = key_fault(key)
+    if refusal is None:
+        refusal = text_fault("session", session, NAME_SIZE_MAX)
     if refusal is not None or (refusal := state.denied("lock", key)) is not None:
         return refusal
     old = state.tree.records.get(key)

@@ -31,8 +31,8 @@ from kvstore.applying.fields import (
 )
 from kvstore.commands import Count, Get, Keys, Range
 from kvstore.config import KEY_SIZE_LIMIT
-from kvstore.entry import CREATE_REVISION, KEY, MOD_REVISION, VALUE, VERSION, Record
-from kvstore.keys import HIDDEN, prefix_end
+from kvstore.entry import CREATE_REVISION, KEY, LOCK_AND_TTL, MOD_REVISION, VALUE, VERSION, Record
+from kvstore.keys import HIDDEN, VISIBLE, prefix_end
 from kvstore.refusals import Compacted, Denied, Future, Malformed, Refusal
 from kvstore.results import CountOk, GetOk, KeysOk, RangeOk
 from kvstore.state.ordered import OrderedKeys
@@ -61,15 +61,17 @@ def get(writer: Writer, command: Get) -> GetOk | Refusal:
     state = writer.state
     key, revision = command.key, command.revision
     refusal = key_fault(key)
-    if refusal is not None or (refusal := revision_fault(state, revision)) is not None:
+    if refusal is None and revision is not None:
+        refusal = revision_fault(state, revision)
+    if refusal is not None:
         return refusal
     if state.guarded and (refusal := state.denied("get", key)) is not None:
         return refusal
+    record = state.tree.records.get(key)
     index = writer.index_to_wait(state.tree.index_of(key))
     if revision is not None and not writer.is_now(revision):
         return GetOk(writer.past(key, revision), None, index, revision)
-    record = state.tree.records.get(key)
-    expires = None if record is None else writer.expires(record)
+    expires = None if record is None or record[LOCK_AND_TTL] is None else writer.expires(record)
     return GetOk(record, expires, index, state.newest if revision is None else revision)
 
 
@@ -79,26 +81,32 @@ def range_(writer: Writer, command: Range) -> RangeOk | Refusal:
     if isinstance(source, Refusal):
         return source
     low, high = source.bounds
-    if command.after is not None:
-        low, high = _behind(command.after, low, high, command.descending)
-    if command.sort == "key" and not _has_filters(command):
-        limit = None if command.limit is None else command.limit + 1
-        found = source.between(low, high, limit, reverse=command.descending)
-    else:
-        found = _filter_and_sort(source.between(low, high), command)
-    found, more = _cut(found, command)
-    last = found[-1][KEY] if found else command.after
+    after, limit = command.after, command.limit
+    if after is not None:
+        low, high = _behind(after, low, high, command.descending)
+    is_in_key_order = command.sort == "key" and not _has_filters(command)
+    wanted = limit + 1 if is_in_key_order and limit is not None else None
+    found = source.between(low, high, wanted, reverse=is_in_key_order and command.descending)
+    is_whole = after is None and len(found) != wanted
+    total = len(found) if is_whole else source.keys.count(*source.bounds)
+    if not is_in_key_order:
+        found = _filter_and_sort(found, command)
+    more = False
+    if limit is not None or command.max_bytes is not None:
+        found, more = _cut(found, command)
+    last = found[-1][KEY] if found else after
     if command.keys_only:
         found = [(record[KEY], b"", *record[2:]) for record in found]
+    since = command.include_deleted_since
     return RangeOk(
         tuple(found),
-        source.keys.count(*source.bounds),
+        total,
         last if more and command.sort == "key" else None,
         more,
         source.index,
         source.revision,
         source.filtered,
-        _deleted(writer, source, command.include_deleted_since),
+        () if since is None else _deleted(writer, source, since),
         expiries(writer, found) if source.is_now else (),
     )
 
@@ -145,13 +153,25 @@ class _Source:
         is_now: Whether the current revision is read, rather than a past one.
     """
 
+    __slots__ = (
+        "_records",
+        "bounds",
+        "filtered",
+        "index",
+        "is_now",
+        "keys",
+        "readable",
+        "revision",
+    )
+
     def __init__(
         self, writer: Writer, bounds: Bounds, readable: Filter, revision: int | None
     ) -> None:
-        tree = writer.state.tree
+        state = writer.state
+        tree = state.tree
         self.bounds = bounds
         self.readable = readable
-        self.revision = writer.state.newest if revision is None else revision
+        self.revision = state.newest if revision is None else revision
         # The index of the lowest directory that holds the whole range: the last change in the range
         # is not above it, and every later one is.
         self.index = writer.index_to_wait(tree.index_below(tree.directories.enclosing(*bounds)))
@@ -168,7 +188,7 @@ class _Source:
             allowed = readable.filter_keys(chain.from_iterable(starmap(self.keys.between, parts)))
             # A client without a token must not learn that keys were left out (Consul's
             # agent/consul/rpc.go maskResultsFilteredByACLs).
-            known = writer.state.actor not in {None, ANONYMOUS}
+            known = state.actor not in {None, ANONYMOUS}
             self.filtered = known and len(allowed) < self.keys.count(*bounds)
             self.keys = OrderedKeys(allowed)
 
@@ -176,6 +196,11 @@ class _Source:
         self, low: str, high: str | None, limit: int | None = None, *, reverse: bool = False
     ) -> list[Record]:
         """Return the records of the keys in a range."""
+        if high == low + VISIBLE and low and self.readable is None:
+            # The range of a single key, as in most reads by etcd's clients: no other key is in it,
+            # because a key has no NUL after its first character.
+            record = self._records.get(low)
+            return [] if record is None else [record]
         found = self.keys.between(low, high, limit, reverse=reverse)
         return list(map(self._records.__getitem__, found))
 
@@ -198,7 +223,9 @@ def revision_fault(state: State, revision: int | None) -> Refusal | None:
 def _open(writer: Writer, command: Range | Count | Keys) -> _Source | Refusal:
     """Return the source that a command reads from, or why it is refused."""
     allowed = _allowed(writer.state, command)
-    return allowed if isinstance(allowed, Refusal) else _Source(writer, *allowed, command.revision)
+    if isinstance(allowed, Refusal):
+        return allowed
+    return _Source(writer, allowed[0], allowed[1], command.revision)
 
 
 def refusal_of(state: State, command: Range | Count | Keys) -> Refusal | None:
@@ -217,10 +244,12 @@ def _allowed(state: State, command: Range | Count | Keys) -> tuple[Bounds, Filte
         bounds = selection(command.prefix, command.start, command.end)
     if isinstance(bounds, Refusal):
         return bounds
-    refusal = revision_fault(state, command.revision)
+    refusal = None if command.revision is None else revision_fault(state, command.revision)
     if refusal is None and isinstance(command, Range):
         refusal = _range_fault(state, command)
-    readable = _readable(state, bounds) if refusal is None else refusal
+    if refusal is not None:
+        return refusal
+    readable = _readable(state, bounds) if state.guarded else None
     return readable if isinstance(readable, Refusal) else (bounds, readable)
 
 
@@ -237,6 +266,16 @@ def _names_fault(command: Keys) -> Refusal | None:
 def _range_fault(state: State, command: Range) -> Refusal | None:
     """Return why the options of a `Range` are invalid, or None."""
     after = command.after
+    if (
+        after is None
+        and command.max_bytes is command.include_deleted_since is None
+        and type(command.descending) is type(command.keys_only) is bool
+        and type(command.sort) is str
+        and command.sort in _TARGETS
+        and not _has_filters(command)
+    ):
+        # The usual case: of the checks below, only the first can fail.
+        return optional_fault("limit", command.limit)
     return first_refusal(
         optional_fault("limit", command.limit),
         optional_fault("max_bytes", command.max_bytes),
@@ -264,8 +303,6 @@ def _since_fault(state: State, command: Range) -> Refusal | None:
 
 def _readable(state: State, bounds: Bounds) -> Filter | Refusal:
     """Return a filter for the keys that the actor may read, or why it may not read any."""
-    if not state.guarded:
-        return None
     authorizer = state.acl.authorizer(state.actor, state.clock)
     if authorizer is None or bounds[0].startswith(HIDDEN):
         return state.denied("range", bounds[0])
@@ -327,10 +364,8 @@ def _cut(records: list[Record], command: Range) -> tuple[list[Record], bool]:
     return (records, False) if fit == len(records) else (records[:fit], True)
 
 
-def _deleted(writer: Writer, source: _Source, since: int | None) -> tuple[tuple[str, int], ...]:
+def _deleted(writer: Writer, source: _Source, since: int) -> tuple[tuple[str, int], ...]:
     """Return the keys of a range that were deleted after a revision, and when."""
-    if since is None:
-        return ()
     found = writer.deleted_between(*source.bounds, since)
     if source.readable is not None:
         allowed = set(source.readable.filter_keys(key for key, _ in found))

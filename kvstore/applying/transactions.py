@@ -12,8 +12,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, TypeAlias, cast
 
-import attrs
-
 from kvstore import commands
 from kvstore.applying import checks, operations, reading
 from kvstore.applying.answers import answer_size
@@ -35,6 +33,9 @@ from kvstore.results import AnswerTooLarge, Ok, Result, Success, TxnOk
 from kvstore.state.state import State
 
 Path: TypeAlias = tuple[str | int, ...]
+# A transaction whose branch is chosen: the branch's name ("then" or "otherwise"), and its
+# operations, with a plan in place of each nested transaction.
+_Plan: TypeAlias = tuple[str, Sequence[Any]]
 
 OPERATIONS: Final[Mapping[type, Callable[[Writer, Any], Result]]] = {
     commands.Put: operations.put,
@@ -64,23 +65,24 @@ MAY_CHANGE: Final = Malformed("command", "may change something")
 
 def transact(state: State, command: Txn) -> TxnOk | AnswerTooLarge | Refusal:
     """Run a transaction."""
-    refusal = _shape_fault(state, command)
-    return _run(state, command) if refusal is None else refusal
+    if _room_left(command, state.config.operations_max, state.config.depth_max) < 0:
+        return _shape_fault(state, command)
+    return _run(state, command)
 
 
 def query(state: State, command: Txn) -> TxnOk | AnswerTooLarge | Refusal:
     """Run a transaction that changes nothing, whatever branches it takes."""
-    if (refusal := _shape_fault(state, command)) is not None:
-        return refusal
+    if _room_left(command, state.config.operations_max, state.config.depth_max) < 0:
+        return _shape_fault(state, command)
     return _run(state, command) if _is_read_only(command) else MAY_CHANGE
 
 
 def _run(state: State, command: Txn) -> TxnOk | AnswerTooLarge | Refusal:
     run = _Run(state, command.stop_at_first)
-    plan = run.plan(command, ())
+    branch, planned = run.plan(command, ())
     if run.errors:
         return TxnFailed(tuple(run.errors))
-    result = run.execute(plan, ())
+    result = run.execute(branch, planned, ())
     if run.errors:
         run.draft.roll_back()
     elif (refusal := run.draft.commit()) is None:
@@ -93,19 +95,6 @@ def _run(state: State, command: Txn) -> TxnOk | AnswerTooLarge | Refusal:
 def _is_read_only(command: Txn) -> bool:
     operations = (*command.then, *command.otherwise)
     return all(_is_read_only(one) if type(one) is Txn else type(one) in READS for one in operations)
-
-
-@attrs.define
-class _Plan:
-    """A transaction whose branches are chosen.
-
-    Attributes:
-        branch: Its name: "then" or "otherwise".
-        operations: The branch's operations, with plans for the transactions among them.
-    """
-
-    branch: str
-    operations: Sequence[object]
 
 
 class _Run:
@@ -127,75 +116,109 @@ class _Run:
         self.room = INTEGER_MAX if state.answer_max is None else state.answer_max
 
     def plan(self, command: Txn, path: Path) -> _Plan:
-        """Choose the branches of a transaction and of those in its branch."""
-        branch = "then"
-        for place, condition in enumerate(command.when):
-            result = checks.check(self.draft.state, condition)
-            if isinstance(result, CheckFailed):
-                branch = "otherwise"
-            elif isinstance(result, Refusal):
-                self.errors.append(TxnError((*path, "when", place), result))
-        planned = [
-            self.plan(operation, (*path, branch, place)) if type(operation) is Txn else operation
-            for place, operation in enumerate(getattr(command, branch))
-        ]
-        return _Plan(branch, planned)
+        """Choose the branch of a transaction, and the branches of the transactions nested in it."""
+        branch, chosen = "then", command.then
+        if command.when:
+            state = self.draft.state
+            for position, condition in enumerate(command.when):
+                result = checks.check(state, condition)
+                if type(result) is CheckFailed:
+                    branch, chosen = "otherwise", command.otherwise
+                elif isinstance(result, Refusal):
+                    self.errors.append(TxnError((*path, "when", position), result))
+        planned: list[object] = []
+        for operation in chosen:
+            if type(operation) is Txn:
+                planned.append(self.plan(operation, (*path, branch, len(planned))))
+            else:
+                planned.append(operation)
+        return branch, planned
 
-    def execute(self, plan: _Plan, path: Path) -> TxnOk:
+    def execute(self, branch: str, planned: Sequence[Any], path: Path) -> TxnOk:
         """Run the operations of a plan, and collect their refusals."""
+        draft = self.draft
         results: list[Success] = []
-        for place, operation in enumerate(plan.operations):
-            if self.errors and self._stop_at_first:
+        result: Result
+        for position, operation in enumerate(planned):
+            if self._stop_at_first and self.errors:
                 break
-            here = (*path, plan.branch, place)
-            if isinstance(operation, _Plan):
-                results.append(self.execute(operation, here))
-                continue
-            result = self._execute_one(operation)
+            kind = type(operation)
+            if kind is tuple:
+                result = self.execute(operation[0], operation[1], (*path, branch, position))
+            elif self.room < 0 and kind in (Range, Keys):
+                # The result has no room left for what would be read, but a refusal must still undo
+                # the transaction.
+                refusal = reading.refusal_of(draft.state, operation)
+                result = _NOT_COLLECTED if refusal is None else refusal
+            else:
+                result = OPERATIONS[kind](draft, operation)
+                if draft.state.answer_max is not None:
+                    self.room -= answer_size(result, self.room)
             if isinstance(result, Refusal):
-                self.errors.append(TxnError(here, result))
+                self.errors.append(TxnError((*path, branch, position), result))
             else:
                 results.append(result)
-        return TxnOk(plan.branch == "then", tuple(results))
-
-    def _execute_one(self, operation: object) -> Result:
-        if self.room < 0 and isinstance(operation, Range | Keys):
-            # The result has no room left for what would be read, but a refusal must still undo the
-            # transaction.
-            refusal = reading.refusal_of(self.draft.state, operation)
-            return _NOT_COLLECTED if refusal is None else refusal
-        result = OPERATIONS[type(operation)](self.draft, operation)
-        if self.draft.state.answer_max is not None:
-            self.room -= answer_size(result, self.room)
-        return result
+        return TxnOk(branch == "then", tuple(results))
 
 
-def _shape_fault(state: State, command: Txn) -> Refusal | None:
-    """Return why a transaction cannot be run, None if it can be tried.
+def _shape_fault(state: State, command: Txn) -> Refusal:
+    """Return why a transaction that `_room_left` rejects cannot be run.
 
     Levels are checked breadth-first, up to the limits. A few transactions that each contain the
     next several times take little memory, but visiting every occurrence would take exponential
     time.
     """
-    limit, levels = state.config.operations_max, state.config.depth_max
+    config = state.config
+    limit, levels = config.operations_max, config.depth_max
     errors: list[TxnError] = []
     size = 0
     level: list[tuple[Path, Txn]] = [((), command)]
     while level:
         if not levels:
-            return TooDeep(state.config.depth_max)
+            return TooDeep(config.depth_max)
         levels -= 1
-        sound = []
+        valid = []
         for path, txn in level:
             if (refusal := _fields_fault(txn)) is not None:
                 errors.append(TxnError(path, refusal))
             else:
-                sound.append((path, txn))
+                valid.append((path, txn))
                 size += len(txn.when) + len(txn.then) + len(txn.otherwise)
         if size > limit:
             return TooManyOperations(limit, size)
-        level = [inner for path, txn in sound for inner in _look_into(path, txn, errors)]
-    return TxnFailed(tuple(errors)) if errors else None
+        level = [inner for path, txn in valid for inner in _look_into(path, txn, errors)]
+    assert errors
+    return TxnFailed(tuple(errors))
+
+
+def _room_left(command: Txn, room: int, levels: int) -> int:
+    """Return `room` minus the size of a transaction; negative if the transaction is invalid.
+
+    This check does not track positions, which makes it fast. `_shape_fault` builds the refusal.
+    """
+    when, then, otherwise = command.when, command.then, command.otherwise
+    if not (
+        levels
+        and type(when) is tuple
+        and type(then) is tuple
+        and type(otherwise) is tuple
+        and type(command.stop_at_first) is bool
+    ):
+        return -1
+    room -= len(when) + len(then) + len(otherwise)
+    if room < 0:
+        return -1
+    for condition in when:
+        if type(condition) is not Check:
+            return -1
+    for operation in then + otherwise:
+        if type(operation) is Txn:
+            room = _room_left(operation, room, levels - 1)
+            if room < 0:
+                return -1
+        elif type(operation) not in OPERATIONS:
+            return -1
+    return room
 
 
 def _look_into(path: Path, command: Txn, errors: list[TxnError]) -> Iterator[tuple[Path, Txn]]:

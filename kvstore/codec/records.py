@@ -3,25 +3,29 @@
 from __future__ import annotations
 
 from types import NoneType
-from typing import Any, Final, cast
+from typing import Any, Final
 
-from kvstore.entry import DIRECTORY, LOCK_AND_TTL, Record
+from kvstore.entry import DIRECTORY, Record
 from kvstore.errors import DecodeError
 from kvstore.state.directories import NO_DIRECTORY
 
-# The types of `LockAndTtl`, and of records without the local number of their directory.
+# The types of the fields of `LockAndTtl`.
 _LOCK_AND_TTL_SHAPES: Final = frozenset({(int, str, int, str, int), (int, str, int, str, NoneType)})
-_PLAIN_SHAPE: Final = (str, bytes, int, int, int, int, NoneType, int)
-_BOUND_SHAPE: Final = (str, bytes, int, int, int, int, tuple, int)
 
 
 def is_record(fields: object) -> bool:
     """Return whether `fields` is a record without its directory."""
-    if type(fields) is not tuple:
+    if type(fields) is not tuple or len(fields) != DIRECTORY:
         return False
-    shape = tuple(map(type, fields))
-    return shape == _PLAIN_SHAPE or (
-        shape == _BOUND_SHAPE and tuple(map(type, fields[LOCK_AND_TTL])) in _LOCK_AND_TTL_SHAPES
+    key, value, flags, created, modified, version, lock_and_ttl, sequence = fields
+    if not (
+        type(key) is str
+        and type(value) is bytes
+        and type(flags) is type(created) is type(modified) is type(version) is type(sequence) is int
+    ):
+        return False
+    return lock_and_ttl is None or (
+        type(lock_and_ttl) is tuple and tuple(map(type, lock_and_ttl)) in _LOCK_AND_TTL_SHAPES
     )
 
 
@@ -36,7 +40,7 @@ def write_record(record: Record, _: int = 0) -> tuple[object, ...]:
 
 def read_record(fields: tuple[Any, ...], _: int = 0) -> Record:
     """Return the record of some fields; its directory is not known."""
-    is_plain = type(fields) is tuple and tuple(map(type, fields)) == _PLAIN_SHAPE
-    if not is_plain and not is_record(fields):
+    if not is_record(fields):
         raise DecodeError("bad-field", "an array is not a record")
-    return cast("Record", (*fields, NO_DIRECTORY))
+    record: Record = fields + (NO_DIRECTORY,)  # noqa: RUF005 (faster than unpacking)
+    return record

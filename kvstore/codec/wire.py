@@ -155,13 +155,13 @@ class Form(Generic[Value]):
         if found is None:
             found = self._learn_readable(shape)
         conversions, left_out = found
-        values: Sequence[Any] = fields
+        values: Sequence[Any] = fields + left_out
         if conversions:
-            values = converted = list(fields)
+            values = converted = list(values)
             for position, read in conversions:
                 converted[position] = read(converted[position], depth)
         try:
-            return self.build(*values, *left_out)
+            return self.build(*values)
         except (ValueError, TypeError):
             # The message of the error is left out, as it may quote a value of any length.
             raise DecodeError("bad-field", f"the fields are not those of a {self._name}") from None

@@ -95,7 +95,7 @@ class Directories:
         """Return the deepest directory within `LEVELS_MAX` levels that contains a whole range."""
         if high is None:
             return ""
-        if prefix_end(low) == high:
+        if high.startswith(low) or prefix_end(low) == high:
             return self.indexed(low)
         return self.indexed(common_prefix(low, high))
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
+from sys import maxsize
 
 from sortedcontainers import SortedList
 
@@ -49,7 +50,7 @@ class OrderedKeys:
         if high is not None and high <= low:
             return []
         found = self._keys.irange(low, high, (True, False), reverse)
-        return list(found if limit is None else islice(found, min(limit, len(self))))
+        return list(found if limit is None or limit > maxsize else islice(found, limit))
 
     def has(self, low: str, high: str | None) -> bool:
         """Return whether there is a key from `low` up to but not including `high`."""
@@ -57,5 +58,9 @@ class OrderedKeys:
 
     def count(self, low: str, high: str | None) -> int:
         """Return how many keys there are from `low` up to but not including `high`."""
-        below = len(self._keys) if high is None else self._keys.bisect_left(high)
-        return max(0, int(below - self._keys.bisect_left(low or VISIBLE)))
+        keys = self._keys
+        low = low or VISIBLE
+        if high is not None and high <= low:
+            return 0
+        found: int = (len(keys) if high is None else keys.bisect_left(high)) - keys.bisect_left(low)
+        return found

@@ -153,9 +153,11 @@ class Sessions:
             self.delays.disarm(key)
 
 
-def _parties(lock_and_ttl: LockAndTtl | None) -> list[str]:
+def _parties(lock_and_ttl: LockAndTtl | None) -> tuple[str, ...]:
     """Return the sessions that hold or own a key, each once."""
     if lock_and_ttl is None:
-        return []
+        return ()
     holder, owner = lock_and_ttl[LOCK_SESSION], lock_and_ttl[OWNER]
-    return [session for session in (holder, owner if owner != holder else "") if session]
+    if not owner or owner == holder:
+        return (holder,) if holder else ()
+    return (holder, owner) if holder else (owner,)

@@ -126,15 +126,16 @@ class State:
 
     def over_limit(self, moves: Sequence[Move]) -> Refusal | None:
         """Return the limit of a session, or the quota, that changes would exceed, or None."""
-        gains = self.sessions.gains(
-            (None if old is None else old[LOCK_AND_TTL], lock_and_ttl)
-            for _, old, _, lock_and_ttl in moves
-        )
+        changes = []
+        for _, old, _, lock_and_ttl in moves:
+            changes.append((None if old is None else old[LOCK_AND_TTL], lock_and_ttl))
+        gains = self.sessions.gains(changes)
         limit = self.config.session_keys_max
-        for session, gain in sorted(gains.items()):
-            count = self.sessions.key_count(session) + gain
-            if gain > 0 and count > limit:
-                return TooLarge("session", count, limit)
+        for session in sorted(gains):
+            if (gain := gains[session]) > 0:
+                count = self.sessions.key_count(session) + gain
+                if count > limit:
+                    return TooLarge("session", count, limit)
         if not self.limited:
             return None
         return self.quotas.exceeded(_gain(key, old, size) for key, old, size, _ in moves)
@@ -235,7 +236,11 @@ class State:
     @property
     def newest(self) -> int:
         """The newest revision that can be read."""
-        return max(self.counted_from, self.tree.revision) if self.counted_from else self.applied
+        first = self.counted_from
+        if not first:
+            return self.applied
+        last = self.tree.revision
+        return last if last > first else first  # noqa: FURB136 (`max` takes three times as long)
 
     def next_revision(self) -> None:
         """Give the next change a new revision, if revisions are counted."""
@@ -247,8 +252,9 @@ class State:
         """Advance logical time to the proposer's; it never decreases."""
         clock = now + self.offset
         if clock > self.clock:
-            self.clock = min(clock, INTEGER_MAX)
-        self.tree.history.mark(self.clock)
+            self.clock = clock if clock < INTEGER_MAX else INTEGER_MAX  # noqa: FURB136
+        if self.config.history_age is not None:
+            self.tree.history.mark(self.clock)
 
     def next_deadline(self) -> int | None:
         """Return the first logical time at which a session or key expires, or None."""

@@ -143,8 +143,8 @@ class Tree:
             self.tombstones[key] = sequence
             self.deleted_keys.add(key)
         else:
-            directory = self.directories.number(key)
-            new = (*new[:SEQUENCE], sequence, directory)
+            directory = self.directories.number(key) if old is None else old[DIRECTORY]
+            new = new[:SEQUENCE] + (sequence, directory)  # noqa: RUF005 (faster than unpacking)
             self.records[key] = new
             if old is None and key in self.tombstones:
                 link = self.tombstones.pop(key)
@@ -226,6 +226,9 @@ class Tree:
         below the directory raise it.
         """
         floor = self.history.floor
+        index = self.directories.index(name)
+        if index is not None and floor < index <= self.revision:
+            return index
         bound = self.revision + 1
         hidden = name.startswith(HIDDEN)
         while name:
