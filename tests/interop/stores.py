@@ -74,9 +74,14 @@ class Rig:
 
 
 class EtcdRig(Rig):
-    def __init__(self, directory, program):
+    def __init__(self, directory, program, relays=None):
         self.addresses = {name: free_place() for name in NAMES}
-        peers = {name: f"http://{free_place()}" for name in NAMES}
+        listen = peers = {name: f"http://{free_place()}" for name in NAMES}
+        if relays is not None:
+            listen, peers = (
+                {name: f"http://{format_address(address)}" for name, address in each.items()}
+                for each in (relays.listen, relays.advertised)
+            )
         cluster = ",".join(f"{name}={url}" for name, url in peers.items())
         self.url = f"etcd://{','.join(self.addresses.values())}"
         self.servers = {}
@@ -86,7 +91,7 @@ class EtcdRig(Rig):
                 "data-dir": directory / name,
                 "listen-client-urls": f"http://{address}",
                 "advertise-client-urls": f"http://{address}",
-                "listen-peer-urls": peers[name],
+                "listen-peer-urls": listen[name],
                 "initial-advertise-peer-urls": peers[name],
                 "initial-cluster": cluster,
             }
