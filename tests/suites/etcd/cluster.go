@@ -223,11 +223,41 @@ func (m *member) Launch() error {
 	go func() { io.Copy(io.Discard, reader); launcher.Close(); close(exited) }()
 	// The bridge stops for good if it cannot reach the socket.
 	eventually(startTimeout, func() bool { _, err := os.Stat(m.socket); return err == nil || !m.isRunning() })
-	if m.grpcBridge, err = newBridge(m.socket); err != nil {
+	target := m.socket
+	if m.t.Name() == "TestWatchResumeInitRev" {
+		target = slowLink(m.t, m.socket)
+	}
+	if m.grpcBridge, err = newBridge(target); err != nil {
 		return err
 	}
 	m.grpcAddr = scheme("unix", m.cluster.cfg.ClientTLS) + m.grpcBridge.inaddr
 	return nil
+}
+
+// slowLink relays a socket, and delivers the server's bytes slowly. A test that cuts the connection
+// between two responses skips itself if both responses arrive together.
+func slowLink(t testing.TB, socket string) string {
+	listener, err := net.Listen("unix", socket+"1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			server, err := net.Dial("unix", socket)
+			if err != nil {
+				client.Close()
+				continue
+			}
+			go func(client net.Conn) { io.Copy(server, client); server.Close() }(client)
+			go func(client net.Conn) {
+				defer client.Close()
+				for _, err := io.CopyN(client, server, 1); err == nil; _, err = io.CopyN(client, server, 1) {
+					time.Sleep(time.Millisecond)
+				}
+			}(client)
+		}
+	}()
+	return socket + "1"
 }
 
 func (m *member) isRunning() bool {

@@ -23,9 +23,6 @@ PACKAGES = {"server.test": "integration", "client.test": "clientv3/integration"}
 #: Tests that run concurrently; most of a test's time is spent waiting.
 WORKERS = 6
 
-#: Not run: this test skips itself unless the server delays a watch's past events, as etcd does.
-RACES = {"TestWatchResumeInitRev"}
-
 #: Each server has its own group ID and address. `cut` holds the pairs that cannot communicate.
 FIREWALL = """
 table ip suite {
@@ -73,11 +70,7 @@ def main(programs: str, folder: str, side: str, pattern: str, firewall: str = ""
     tests = {}
     for program in (Path(programs) / name for name in PACKAGES):
         listed = subprocess.check_output([program, "-test.list", pattern], text=True)
-        tests |= {
-            f"{program.stem}.{name}": (program, work, name)
-            for name in listed.split()
-            if name not in RACES
-        }
+        tests |= {f"{program.stem}.{name}": (program, work, name) for name in listed.split()}
     command = [
         sys.executable,
         str(Path(__file__).with_name("launcher.py")),
