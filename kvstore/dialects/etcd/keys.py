@@ -11,7 +11,6 @@ import re
 from typing import Final
 
 _SESSION: Final = re.compile("[0-9a-f]{16}")
-_ESCAPE: Final = str.maketrans({"\0": "\x01\x01", "\x01": "\x01\x02"})
 
 #: The `range_end` that stands for "no end".
 NO_END: Final = b"\0"
@@ -23,7 +22,7 @@ def to_text(key: bytes) -> str:
     >>> to_text(b"a/\0")
     'a/\x01\x01'
     """
-    return key.decode("latin-1").translate(_ESCAPE)
+    return key.decode("latin-1").replace("\x01", "\x01\x02").replace("\0", "\x01\x01")
 
 
 def to_bytes(key: str) -> bytes:

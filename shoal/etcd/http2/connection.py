@@ -22,6 +22,7 @@ from shoal.etcd.http2.frames import (
     END_STREAM,
     GOAWAY,
     HAS_PRIORITY,
+    HEAD,
     HEAD_SIZE,
     HEADER_TABLE_SIZE,
     HEADERS,
@@ -91,6 +92,7 @@ class Connection:
         sender: Sends responses, and tracks the requests in flight.
         is_over: Whether the connection has to be closed.
         pings: The number of pings that the client has sent.
+        defers_ping: Whether the acknowledgement of one ping may wait for `acknowledge_ping`.
     """
 
     def __init__(
@@ -105,6 +107,8 @@ class Connection:
         self._streams_max = streams_max
         self._stream_window = stream_window
         self.pings = 0
+        self.defers_ping = False
+        self._deferred_ping: bytes | None = None
         self._owner = owner
         self.sender = Sender(write, wake)
         self._reader = HeaderReader()
@@ -166,6 +170,13 @@ class Connection:
         """Send a ping, which a live client acknowledges."""
         self.sender.put(frame(PING, 0, 0, bytes(8)))
 
+    def acknowledge_ping(self) -> None:
+        """Acknowledge the deferred ping, if there is one, and stop deferring."""
+        self.defers_ping = False
+        if self._deferred_ping is not None:
+            self.sender.put(frame(PING, ACK, 0, self._deferred_ping))
+            self._deferred_ping = None
+
     def reset(self, stream: Stream, code: Error) -> None:
         """Reset a stream immediately."""
         if stream.id in self.sender.streams:
@@ -183,25 +194,21 @@ class Connection:
 
     def _take_frames(self, buffer: bytes) -> bytes:
         """Process all complete frames; return the remaining bytes."""
-        at, end = 0, len(buffer)
+        at, end, handlers = 0, len(buffer), self._kinds
         while end - at >= HEAD_SIZE:
             start = at + HEAD_SIZE
-            head = int.from_bytes(buffer[at:start], "big")
-            size = head >> 48
-            if size > PAYLOAD_MAX:
+            high, size, kind, flags, number = HEAD.unpack_from(buffer, at)
+            if high or size > PAYLOAD_MAX:
                 raise ConnectionFailed(Error.FRAME_SIZE_ERROR, "a frame is too large")
             at = start + size
             if at > end:
                 return buffer[start - HEAD_SIZE :]
-            self._take(buffer[start - 6], buffer[start - 5], head & WINDOW_MAX, buffer[start:at])
+            number &= WINDOW_MAX
+            if self._heading is not None and (kind != CONTINUATION or number != self._heading[0]):
+                raise ConnectionFailed(Error.PROTOCOL_ERROR, "headers are incomplete")
+            if kind in handlers:  # frames of other types must be ignored
+                handlers[kind](flags, number, buffer[start:at])
         return buffer[at:]
-
-    def _take(self, kind: int, flags: int, number: int, payload: bytes) -> None:
-        if self._heading is not None and (kind != CONTINUATION or number != self._heading[0]):
-            raise ConnectionFailed(Error.PROTOCOL_ERROR, "headers are incomplete")
-        take = self._kinds.get(kind)
-        if take is not None:  # others are to be ignored
-            take(flags, number, payload)
 
     def _take_headers(self, flags: int, number: int, payload: bytes) -> None:
         if flags & PADDED:
@@ -224,7 +231,11 @@ class Connection:
             raise ConnectionFailed(Error.FRAME_SIZE_ERROR, "a ping has 8 bytes")
         if not flags & ACK:
             self.pings += 1
-            self._answer(frame(PING, ACK, 0, payload))
+            if self.defers_ping and self._deferred_ping is None:
+                self._deferred_ping = payload
+            else:
+                self.acknowledge_ping()
+                self._answer(frame(PING, ACK, 0, payload))
 
     def _take_reset(self, flags: int, number: int, payload: bytes) -> None:  # noqa: ARG002
         _number(payload)

@@ -30,6 +30,8 @@ HAS_PRIORITY: Final = 0x20
 #: The SETTINGS parameters that the server sends or obeys.
 HEADER_TABLE_SIZE, MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE = 1, 3, 4
 
+#: A frame header: the length (its high byte, then the other two), type, flags and stream ID.
+HEAD: Final = Struct(">BHBBI")
 NUMBER: Final = Struct(">I")
 SETTING: Final = Struct(">HI")
 
@@ -53,8 +55,8 @@ def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
     >>> frame(PING, ACK, 0, bytes(8))[:HEAD_SIZE].hex()
     '000008060100000000'
     """
-    head = len(payload) << 48 | kind << 40 | flags << 32 | stream
-    return head.to_bytes(HEAD_SIZE, "big") + payload
+    size = len(payload)
+    return HEAD.pack(size >> 16, size & 0xFFFF, kind, flags, stream) + payload
 
 
 def number_frame(kind: int, stream: int, number: int) -> bytes:

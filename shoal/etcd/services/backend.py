@@ -77,6 +77,8 @@ class Backend:
         self._by_certificate = settings.client_cert_auth
         # The common prefix of all response headers, and the member ID that it contains.
         self._identity = 0, b""
+        # The last encoded header, with its member ID, revision and term.
+        self._last_header = (0, 0, 0), b""
         self.member_id = self.number(node.raft.id)
 
     @property
@@ -255,14 +257,21 @@ class Backend:
         if isinstance(outcome, ShoalError):
             raise EtcdError(Code.UNAVAILABLE, "etcdserver: request timed out") from outcome
         revision, body = decode_answer(outcome)
-        self._acknowledged = max(self._acknowledged, revision)
+        fields = self.member_id, revision, self.node.raft.term
+        if fields != self._last_header[0]:
+            self._last_header = fields, self._encode_header(revision, fields[2])
+        if revision > self._acknowledged:  # noqa: PLR1730 - `max` is five times slower
+            self._acknowledged = revision
+        return self._last_header[1] + body
+
+    def _encode_header(self, revision: int, term: int) -> bytes:
         member, identity = self._identity
         if member != self.member_id:
             message = pb.ResponseHeader(cluster_id=self.cluster_id, member_id=self.member_id)
             identity = encoded(message)
             self._identity = self.member_id, identity
-        stamps = b"\x18" + varint(revision) + b"\x20" + varint(self.node.raft.term)
-        return field(_HEADER_TAG, identity + stamps) + body
+        stamps = b"\x18" + varint(revision) + b"\x20" + varint(term)
+        return field(_HEADER_TAG, identity + stamps)
 
 
 def parsed(kind: MessageClass, message: bytes) -> Any:

@@ -60,7 +60,6 @@ class EtcdReplica(FrontendReplica):
         """Run a request; return the response."""
         answer = self._answer(CHANGES, request, now)
         self.store = self.state.etcd.store  # which a restored snapshot replaces
-        self.state.usage.update()
         return answer
 
     def read(self, request: bytes) -> bytes:

@@ -32,10 +32,20 @@ class Usage:
         # For each sequence number from `_first` on: the bytes that earlier changes superseded.
         self._first = 0
         self._superseded = array("q")
+        # The store, applied index and history floor at which `_size` was computed.
+        self._version: tuple[Store, int, int] | None = None
+        self._size = 0
 
     @property
     def size(self) -> int:
         """The current size in bytes."""
+        store = self._etcd.store
+        version = store, store.applied_index, store.floor
+        if version != self._version:
+            self._version, self._size = version, self._compute()
+        return self._size
+
+    def _compute(self) -> int:
         self.update()
         state = self._etcd.store.state
         kept = state.tree.history.first_after(self._etcd.compacted_revision) - self._first

@@ -19,6 +19,11 @@ from shoal.etcd.web.keepalive import KeepaliveMonitor
 #: The grace period in seconds for connections to close when the server stops.
 FAREWELL: Final = 0.2
 
+#: Seconds after a client's ping during which the acknowledgement of the next ping is deferred.
+#: gRPC's Go client pings after every response to estimate the bandwidth, unless a ping is
+#: outstanding. Each of those pings costs both sides a read and a write.
+PING_INTERVAL: Final = 0.02
+
 
 class Port:
     """The connections of one or more listening ports.
@@ -73,6 +78,7 @@ class PortConnection(asyncio.Protocol):
         self._first = b""
         self._http2: Connection | None = None
         self._is_receiving = self._will_flush = False
+        self._ping_timer: asyncio.TimerHandle | None = None
         self._keepalive = KeepaliveMonitor(port.settings.keepalive, self._ping, self.abort)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -97,15 +103,16 @@ class PortConnection(asyncio.Protocol):
                 return
         self._is_receiving = True
         connection.receive(data)
-        if connection.pings and self._keepalive.is_flooding(connection):
-            connection.end(Error.ENHANCE_YOUR_CALM, "too_many_pings")
-            connection.sender.flush()
+        if connection.pings:
+            self._pinged(connection)
         self._is_receiving = False
         if connection.is_over:
             self.close()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
         """End all calls."""
+        if self._ping_timer is not None:
+            self._ping_timer.cancel()
         self._keepalive.stop()
         self._port.connections.discard(self)
         if self._http2 is not None:
@@ -155,6 +162,19 @@ class PortConnection(asyncio.Protocol):
             stream_window=max(STREAM_WINDOW, 2 * (message_max + PAYLOAD_MAX)),
         )
         return self._http2
+
+    def _pinged(self, connection: Connection) -> None:
+        if self._keepalive.is_flooding(connection):
+            connection.end(Error.ENHANCE_YOUR_CALM, "too_many_pings")
+            connection.sender.flush()
+        elif self._ping_timer is None:
+            connection.defers_ping = True
+            loop = asyncio.get_running_loop()
+            self._ping_timer = loop.call_later(PING_INTERVAL, self._acknowledge_ping, connection)
+
+    def _acknowledge_ping(self, connection: Connection) -> None:
+        self._ping_timer = None
+        connection.acknowledge_ping()
 
     def _ping(self) -> None:
         if self._http2 is not None:

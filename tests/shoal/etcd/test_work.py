@@ -1,0 +1,52 @@
+"""The work that frequent requests cause, counted instead of timed."""
+
+import asyncio
+from unittest import mock
+
+from shoal.etcd.http2.frames import ACK, PING, PREFACE, frame
+from shoal.etcd.messages import pb
+from shoal.etcd.settings import make_settings
+from shoal.etcd.state.replica import EtcdReplica
+from shoal.etcd.state.requests import encode_request
+from shoal.etcd.state.usage import Usage
+from shoal.etcd.web import port
+from shoal.etcd.web.calls import Telemetry
+
+
+def test_a_ping_soon_after_another_is_acknowledged_later_and_in_order(monkeypatch):
+    monkeypatch.setattr(port, "PING_INTERVAL", 0)
+    pings, acks = ([frame(PING, flags, 0, b"%8d" % n) for n in range(4)] for flags in (0, ACK))
+
+    async def writes():
+        written, flushed = [], asyncio.Queue()
+        connection = port.Port({}, None, Telemetry(), flushed.put_nowait, make_settings({}))()
+        connection.connection_made(mock.Mock(write=written.append, get_extra_info={}.get))
+        connection.data_received(PREFACE)
+        written.clear()
+        connection.data_received(pings[0])
+        connection.data_received(pings[1])
+        assert written == acks[:1]
+        while len(written) < 2:
+            (await asyncio.wait_for(flushed.get(), 10)).write_frames()
+        connection.data_received(pings[0])
+        connection.data_received(pings[2] + pings[3])
+        connection.connection_lost(None)
+        return written
+
+    assert asyncio.run(writes()) == [acks[0], acks[1], acks[0], acks[2] + acks[3]]
+
+
+def test_the_size_is_computed_once_for_a_batch_of_writes():
+    batched, stepwise = EtcdReplica(), EtcdReplica()
+    puts = [pb.PutRequest(key=b"%d" % (n % 3), value=bytes(n)) for n in range(10)]
+    requests = [encode_request("Put", "", put.SerializeToString())[1:] for put in puts]
+    sizes = []
+    for request in requests:
+        stepwise.run(request, 0)
+        sizes.append(stepwise.state.usage.size)
+    assert sizes == sorted(set(sizes))
+    with mock.patch.object(Usage, "update", autospec=True, side_effect=Usage.update) as update:
+        for request in requests:
+            batched.run(request, 0)
+        assert {batched.state.usage.size for _ in requests} == {sizes[-1]}
+    assert update.call_count == 1
