@@ -18,7 +18,15 @@ from kvstore.dialects.etcd.requests import GRPC_OVERHEAD
 from shoal.errors import CannotStart
 from shoal.etcd.gossip import agree_on_key, known_key
 from shoal.etcd.services.backend import Backend, EtcdNode
-from shoal.etcd.services.cluster import CLIENT_TAG, LEVEL, LEVEL_TAG, PEER_TAG, Cluster
+from shoal.etcd.services.cluster import (
+    CLIENT_TAG,
+    LEVEL,
+    LEVEL_TAG,
+    PEER_TAG,
+    WEB_TOKENS,
+    Cluster,
+    is_upgraded,
+)
 from shoal.etcd.services.compaction import compact_always
 from shoal.etcd.services.corruption import publish_checksums, verify_checksums
 from shoal.etcd.services.keys import Keys
@@ -28,6 +36,7 @@ from shoal.etcd.services.recipes import Recipes
 from shoal.etcd.services.reflection import Reflection
 from shoal.etcd.services.users import Auth
 from shoal.etcd.services.watches import Watching
+from shoal.etcd.services.web_tokens import SigningKey, WebTokens
 from shoal.etcd.settings import Settings, Url
 from shoal.etcd.snapshots.restoring import refuse_foreign, restore
 from shoal.etcd.web.calls import Method, Telemetry
@@ -92,8 +101,16 @@ class Server(FrontendServer):
         self.addresses = [bound.getsockname()[:2] for url, bound in clients if not url.path]
         is_encrypted = any(url.is_encrypted for url, _ in (*clients, *http_only, *pages_only))
         tls = tls_context(settings) if is_encrypted else None
+        key = None if settings.jwt is None else SigningKey(settings.jwt)
         self.node = await self._stack.enter_async_context(self._make_node(await self._key()))
         backend = Backend(self.node, settings)
+        if settings.jwt is not None and key is not None:
+            backend.tokens = WebTokens(
+                lambda: backend.users,
+                settings.jwt.ttl,
+                key,
+                lambda: is_upgraded(backend, WEB_TOKENS),
+            )
         backend.etcd.progress_interval = int(settings.progress_interval * 1000) or 1
         watching, telemetry = Watching(backend), Telemetry()
 

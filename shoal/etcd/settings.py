@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
 from attrs import frozen
 
+from shoal.etcd.configuration.auth_token import JwtOptions, read_auth_token
 from shoal.etcd.configuration.flags import ConfigurationError, effective
 from shoal.etcd.configuration.retention import Retention, read_retention
 from shoal.etcd.configuration.table import SETTINGS
@@ -74,7 +75,7 @@ class Settings:
             for unencrypted connections.
         is_new: Whether the servers bootstrap a new cluster, rather than this one joining
             one.
-        token_renews: Whether each use of a token restarts its `auth_token_ttl`.
+        jwt: The options of `--auth-token jwt`; None for simple tokens.
         corrupt_check_time: Seconds between two comparisons of the servers' keys; 0 for
             none.
         cors: The allowed origins of web pages; empty for all.
@@ -118,7 +119,7 @@ class Settings:
     corrupt_check_time: float
     warnings: tuple[str, ...]
     auth_token_ttl: float
-    token_renews: bool
+    jwt: JwtOptions | None
     bcrypt_cost: int
     learners_max: int
     progress_interval: float
@@ -154,28 +155,13 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
     """
     given, ignored = effective(given)
     texts = {name: setting.default for name, setting in SETTINGS.items()} | given
-    warnings = [f"--{name} has no effect: {reason}" for name, reason in ignored.items()]
     request_bytes = _number(texts, "max-request-bytes", 0)
-    if request_bytes > REQUEST_BYTES_MAX:
-        warnings.append(f"--max-request-bytes is reduced to its maximum of {REQUEST_BYTES_MAX}")
-    token_ttl = _jwt_ttl(texts["auth-token"])
-    if token_ttl:
-        warnings.append("--auth-token: only the ttl has an effect; tokens are not JSON Web Tokens")
+    jwt = read_auth_token(texts["auth-token"])
     name = texts["name"]
     advertised = read_urls("initial-advertise-peer-urls", texts["initial-advertise-peer-urls"])
     cluster = read_cluster(texts["initial-cluster"]) or {name: advertised}
-    if name not in cluster:
-        raise ConfigurationError(f"--initial-cluster has no server with our --name {name!r}")
-    state = texts["initial-cluster-state"]
-    if state not in ("new", "existing"):
-        raise ConfigurationError(f"--initial-cluster-state is new or existing, not {state!r}")
-    if "advertise-client-urls" not in given and "listen-client-urls" in given:
-        raise ConfigurationError(
-            "--advertise-client-urls is required when --listen-client-urls is set explicitly"
-        )
     listening = read_urls("listen-peer-urls", texts["listen-peer-urls"])
-    if len(listening) > 1:
-        raise ConfigurationError("--listen-peer-urls has one URL here: 0.0.0.0 is all addresses")
+    _check_membership(texts, given, cluster, listening)
     settings = Settings(
         name=name,
         data_dir=Path(texts["data-dir"] or f"{name}.etcd"),
@@ -188,7 +174,7 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
         initial_advertise_peer_urls=advertised,
         advertise_client_urls=read_urls("advertise-client-urls", texts["advertise-client-urls"]),
         initial_cluster=cluster,
-        is_new=state == "new",
+        is_new=texts["initial-cluster-state"] == "new",
         heartbeat_interval=_number(texts, "heartbeat-interval", 1),
         election_timeout=_number(texts, "election-timeout", 1),
         snapshot_count=_number(texts, "snapshot-count", 1),
@@ -217,9 +203,9 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
         host_whitelist=_allowed(texts["host-whitelist"]),
         strict_reconfig_check=_switch(texts, "strict-reconfig-check"),
         corrupt_check_time=_corrupt_check_time(texts),
-        warnings=tuple(warnings),
-        auth_token_ttl=token_ttl or _number(texts, "auth-token-ttl", 1),
-        token_renews=not token_ttl,
+        warnings=tuple(_warnings(ignored, request_bytes, jwt)),
+        auth_token_ttl=_number(texts, "auth-token-ttl", 1),
+        jwt=jwt,
         bcrypt_cost=min(_number(texts, "bcrypt-cost", 4), 31),
         learners_max=_number(texts, "max-learners", 1),
         progress_interval=_seconds(texts, "watch-progress-notify-interval") or 600,
@@ -228,6 +214,40 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
     )
     _check_together(settings)
     return settings
+
+
+def _check_membership(
+    texts: Mapping[str, str],
+    given: Mapping[str, str],
+    cluster: Mapping[str, object],
+    listening: Sequence[Url],
+) -> None:
+    """Check the settings that place this server in its cluster."""
+    name, state = texts["name"], texts["initial-cluster-state"]
+    if name not in cluster:
+        raise ConfigurationError(f"--initial-cluster has no entry for --name {name!r}")
+    if state not in ("new", "existing"):
+        raise ConfigurationError(f"--initial-cluster-state must be new or existing, not {state!r}")
+    if "advertise-client-urls" not in given and "listen-client-urls" in given:
+        raise ConfigurationError(
+            "--advertise-client-urls is required when --listen-client-urls is set explicitly"
+        )
+    if len(listening) > 1:
+        raise ConfigurationError(
+            "--listen-peer-urls takes only one URL; use 0.0.0.0 to listen on all addresses"
+        )
+
+
+def _warnings(
+    ignored: Mapping[str, str], request_bytes: int, jwt: JwtOptions | None
+) -> Iterator[str]:
+    """Yield a message for each setting that has no effect, or not its full effect."""
+    for name, reason in ignored.items():
+        yield f"--{name} has no effect: {reason}"
+    if request_bytes > REQUEST_BYTES_MAX:
+        yield f"--max-request-bytes is reduced to its maximum of {REQUEST_BYTES_MAX}"
+    for name in () if jwt is None else jwt.unknown:
+        yield f"--auth-token: the unknown option {name!r} has no effect"
 
 
 def _allowed(text: str) -> frozenset[str]:
@@ -241,19 +261,6 @@ def _corrupt_check_time(texts: Mapping[str, str]) -> float:
     if _switch(texts, "compact-hash-check-enabled"):
         intervals.append(_seconds(texts, "compact-hash-check-time") or 60)
     return min(filter(None, intervals), default=0)
-
-
-def _jwt_ttl(text: str) -> float:
-    """Return the lifetime of a token in seconds if `--auth-token` selects `jwt`; otherwise 0."""
-    kind, *pairs = text.split(",")
-    if kind in ("", "simple"):
-        return 0
-    if kind != "jwt":
-        raise ConfigurationError(f"--auth-token must be simple or jwt, not {kind!r}")
-    options = {name: value for name, _, value in (pair.partition("=") for pair in pairs)}
-    if "priv-key" not in options:
-        raise ConfigurationError("--auth-token: tokens of another issuer are not supported")
-    return _seconds({"auth-token": options.get("ttl", "5m")}, "auth-token") or 300
 
 
 def _log_level(text: str) -> str:

@@ -74,8 +74,8 @@ _WORKS: Final = {
     "for clients; servers always use TLS 1.3 with each other": (
         "cipher-suites tls-min-version=TLS1.2 tls-max-version"
     ),
-    "with `jwt`, tokens expire after `ttl` even if used, but are not JSON Web Tokens, and the keys "
-    "are not used; `jwt` without `priv-key` is refused": "auth-token=simple",
+    "`jwt` takes `sign-method`, `priv-key`, `pub-key` and `ttl`;"
+    " `jwt` without `priv-key` is refused": "auth-token=simple",
     "the servers compare a checksum of all keys at this interval, and a mismatch raises the alarm "
     "CORRUPT": "corrupt-check-time=0s compact-hash-check-enabled?=false compact-hash-check-time=1m",
     "each gate counts as the 3.5 flag that it replaces": "feature-gates",

@@ -71,9 +71,7 @@ class Backend:
         self.settings = settings
         self.quota = settings.quota_backend_bytes or QUOTA
         self._acknowledged = 0  # the highest revision in a response to a client
-        self.tokens = Tokens(
-            lambda: self.users, settings.auth_token_ttl, renews=settings.token_renews
-        )
+        self.tokens = Tokens(lambda: self.users, settings.auth_token_ttl)
         self._by_certificate = settings.client_cert_auth
         # The common prefix of all response headers, and the member ID that it contains.
         self._identity = 0, b""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -36,9 +37,12 @@ _NOT_IN_SYNC = "can only promote a learner member which is in sync with leader"
 #: The tags in which servers announce their URLs, separated by commas.
 CLIENT_TAG, PEER_TAG = "client", "peer"
 
-#: The tag with the version of the log entries that a server can apply, and this release's version.
-#: Servers without the tag cannot apply requests that exceed etcd's default limits.
-LEVEL_TAG, LEVEL = "entries", 1
+#: The feature levels from which a server applies requests that exceed etcd's default limits, and
+#: from which a server accepts JSON Web Tokens.
+LARGE_REQUESTS, WEB_TOKENS = 1, 2
+
+#: The tag with a server's feature level, and this release's level. Without the tag the level is 0.
+LEVEL_TAG, LEVEL = "entries", WEB_TOKENS
 
 
 @frozen
@@ -82,14 +86,14 @@ def _gossiped(backend: Backend) -> dict[str, Attributes]:
     found = {}
     for raft_id, known in machine.servers.items():
         if PEER_TAG in (own := tags.get(known.name, {})):
-            level = LEVEL if LEVEL_TAG in own else 0
+            level = int(text) if re.fullmatch("[0-9]{1,4}", text := own.get(LEVEL_TAG, "")) else 0
             found[raft_id] = Attributes(known.name, own.get(CLIENT_TAG, ""), own[PEER_TAG], level)
     return found
 
 
-def is_upgraded(backend: Backend) -> bool:
-    """Return whether all servers can apply this release's log entries."""
-    return all(server.level >= LEVEL for server in servers(backend))
+def is_upgraded(backend: Backend, level: int) -> bool:
+    """Return whether all servers have at least the given feature level."""
+    return all(server.level >= level for server in servers(backend))
 
 
 def servers(backend: Backend) -> list[Server]:

@@ -13,7 +13,7 @@ from shoal.errors import ShoalError
 from shoal.etcd.messages import pb
 from shoal.etcd.services import large_reads
 from shoal.etcd.services.backend import Backend, encoded, parsed
-from shoal.etcd.services.cluster import is_upgraded
+from shoal.etcd.services.cluster import LARGE_REQUESTS, is_upgraded
 from shoal.etcd.state.operations import LARGE
 from shoal.etcd.state.state import CORRUPT
 from shoal.etcd.state.users import refused
@@ -98,7 +98,7 @@ class Keys:
             raise refused("request is too large", Code.INVALID_ARGUMENT)
         is_large = operations > OPERATIONS_MAX or size > REQUEST_SIZE_MAX
         # A server of an earlier release would reject the entry that the others apply.
-        return LARGE + name if is_large and is_upgraded(self._backend) else name
+        return LARGE + name if is_large and is_upgraded(self._backend, LARGE_REQUESTS) else name
 
     async def _time_to_live(self, message: bytes, caller: Caller) -> bytes:
         """Describe a lease. A missing lease is reported even to an unauthenticated caller."""

@@ -25,7 +25,7 @@ class Attributes(NamedTuple):
         name: Its name.
         client_urls: Its URLs for clients, separated by commas.
         peer_urls: Its URLs for other servers, separated by commas.
-        level: The version of the log entries that the server can apply.
+        level: The server's feature level.
     """
 
     name: str = ""

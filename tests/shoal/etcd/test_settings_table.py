@@ -37,7 +37,7 @@ VALUES = {
     "auto-compaction-retention": "2",
     "compact-hash-check-enabled": "false",
     "feature-gates": "InitialCorruptCheck=true",
-    "auth-token": "jwt,priv-key=a,ttl=1m",
+    "auth-token": "jwt,sign-method=RS256,priv-key=a,ttl=1m",
     "log-level": "warn",
 }
 

@@ -1,0 +1,141 @@
+"""JSON Web Tokens, for `--auth-token jwt`.
+
+A token has etcd's claims `username`, `revision` and `exp`. etcd rejects a token after any change to
+users or roles. This server adds the claim `credential`, which is derived from the password hash, so
+a token stays valid until its own user's password changes. Tokens without the claim follow etcd's
+rule.
+
+Source: etcd server/auth/jwt.go.
+"""
+
+from __future__ import annotations
+
+import hmac
+import time
+from collections.abc import Callable
+from functools import lru_cache
+from math import ceil
+from pathlib import Path
+from typing import Any, Final
+
+import jwt
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+
+from kvstore.dialects.etcd.messages import Code
+from shoal.errors import CannotStart
+from shoal.etcd.configuration.auth_token import JwtOptions
+from shoal.etcd.services.tokens import Tokens
+from shoal.etcd.state.users import Users, refused
+
+#: The number of tokens whose verified claims are cached.
+_CACHED_MAX: Final = 10_000
+
+
+class SigningKey:
+    """Signs and verifies tokens with the configured key.
+
+    Raises:
+        CannotStart: A key file is unreadable, or does not match the method or the other key.
+    """
+
+    def __init__(self, options: JwtOptions) -> None:
+        self._method = method = options.sign_method
+        algorithm, is_symmetric = jwt.get_algorithm_by_name(method), method.startswith("HS")
+        option = f"priv-key={options.private_key}"
+        try:
+            self._private: Any = algorithm.prepare_key(Path(options.private_key).read_bytes())
+            probe = self.sign({"exp": 0})
+            self._public: Any = self._private if is_symmetric else self._private.public_key()
+            if options.public_key and not is_symmetric:
+                option = f"pub-key={options.public_key}"
+                data = Path(options.public_key).read_bytes()
+                if b"BEGIN CERTIFICATE" in data:
+                    self._public = x509.load_pem_x509_certificate(data).public_key()
+                else:
+                    self._public = algorithm.prepare_key(data)
+            self.verify(probe)
+        except OSError as error:
+            raise CannotStart(f"--auth-token: cannot read {option}: {error.strerror}") from error
+        except jwt.InvalidSignatureError as error:
+            raise CannotStart(f"--auth-token: {option} does not match priv-key") from error
+        except (
+            jwt.PyJWTError,
+            UnsupportedAlgorithm,
+            AttributeError,
+            TypeError,
+            ValueError,
+        ) as error:
+            raise CannotStart(f"--auth-token: {option} is not a valid {method} key") from error
+
+    def sign(self, claims: dict[str, Any]) -> str:
+        """Return a token with the given claims."""
+        return jwt.encode(claims, self._private, self._method)
+
+    def verify(self, token: str) -> dict[str, Any]:
+        """Return the claims of a token, whether or not the token has expired.
+
+        Raises:
+            jwt.PyJWTError: The token is malformed, or its signature is wrong.
+        """
+        return jwt.decode(token, self._public, [self._method], {"verify_exp": False})
+
+
+class WebTokens(Tokens):
+    """Issues and verifies JSON Web Tokens.
+
+    Args:
+        users: Returns the current users.
+        ttl: A token's lifetime in seconds.
+        key: The signing key.
+        is_upgraded: Returns whether all servers accept JSON Web Tokens. Until they do, this server
+            issues and accepts the simple tokens of release 0.2.
+        clock: Returns the Unix time.
+    """
+
+    def __init__(
+        self,
+        users: Callable[[], Users],
+        ttl: float,
+        key: SigningKey,
+        is_upgraded: Callable[[], bool],
+        clock: Callable[[], float] = time.time,
+    ) -> None:
+        super().__init__(users, ttl, clock, renews=False)
+        self._key = key
+        self._is_upgraded = is_upgraded
+        self._claims = lru_cache(_CACHED_MAX)(key.verify)
+
+    def make(self, name: str) -> str:
+        """Return a token for a user."""
+        if not self._is_upgraded():
+            return super().make(name)
+        claims = {"username": name, "revision": self._users().revision}
+        expiry = ceil(self._clock() + self._life)
+        return self._key.sign(claims | {"exp": expiry, "credential": self._credential(name)})
+
+    def user(self, token: str) -> str:
+        """Return the name of a token's user.
+
+        Raises:
+            EtcdError: The token is invalid or has expired.
+        """
+        claims: dict[str, Any] = {}
+        try:
+            claims = self._claims(token)
+        except jwt.PyJWTError:
+            if not self._is_upgraded():
+                return super().user(token)
+        users = self._users()
+        match claims:
+            case {"username": str(name), "revision": int(revision), "exp": int(expiry)} if (
+                name in users.users and self._clock() <= expiry
+            ):
+                if "credential" not in claims and revision < users.revision:
+                    raise refused("revision of auth store is old", Code.INVALID_ARGUMENT)
+                if "credential" not in claims or claims["credential"] == self._credential(name):
+                    return name
+        raise refused("invalid auth token", Code.UNAUTHENTICATED)
+
+    def _credential(self, name: str) -> str:
+        return hmac.digest(self._users().users[name].password, b"jwt", "sha256")[:16].hex()
