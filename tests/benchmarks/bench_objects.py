@@ -17,6 +17,7 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
@@ -88,9 +89,21 @@ async def provoke_stalls(node, shop, term):
     )
 
 
+def report_stalls(name):
+    """Print each new longest pause of the process, and the CPU time that it used meanwhile."""
+    longest = 0.05
+    while True:
+        began, used = time.monotonic(), time.process_time()
+        time.sleep(0.005)
+        if (pause := time.monotonic() - began) > longest:
+            longest, used = pause, time.process_time() - used
+            print(f"{name}: paused for {pause:.2f} s, {used:.2f} s of CPU time", file=sys.stderr)
+
+
 async def serve_shoal(task, name, address, *others):
     if task == "stalls":
         NodeCore.compact_every = 50  # an early snapshot
+        threading.Thread(target=report_stalls, args=(name,), daemon=True).start()
         logging.basicConfig(level=logging.INFO, format="%(relativeCreated)6d ms %(message)s")
     options = {"bind": address, "join": others, "expect": 3, "timeout": 120}
     async with shoal.Node(name, directory=name, replicated={"shop": Inventory}, **options) as node:
