@@ -100,8 +100,14 @@ class Ticket:
         if not self.is_written:
             self.session.remove_user()
             return None
-        result = await self.session.release(self.key, self.cleanup(), is_in_doubt=self.is_in_doubt)
+        result = await self.session.release(
+            self.key, self.cleanup(), is_in_doubt=self.is_in_doubt, preferred=self._handoff()
+        )
         return None if result is None else self._released(result)
+
+    def _handoff(self) -> Txn | None:
+        """Return a variant of `cleanup` that also grants the next hold, if there is one."""
+        return None
 
     def _released(self, result: TxnOk) -> bool:
         return result.branch
@@ -220,14 +226,22 @@ class Claim(Ticket):
             changed = await store.wait_for_change(
                 under(self.prefix), revision, self.recheck, lambda event: event.entry is None
             )
-        else:
-            changed = await store.wait_for_change(one_key(blocker.key), revision, self.recheck)
-        found = expect(await store.read(self._line(), stale=changed is not None), RangeOk)
+        else:  # only a semaphore's waiter wakes its successor by a write
+            changed = await store.wait_for_change(
+                one_key(blocker.key),
+                revision,
+                self.recheck,
+                lambda event: event.entry is None or self._permits > 1,
+            )
+        found = await self._read_line(stale=changed is not None)
         if changed is not None and found.revision < changed:
-            found = expect(await store.read(self._line()), RangeOk)
+            found = await self._read_line(stale=False)
         if self.key not in found.keys[:1]:
             raise TicketLost
         return found.entries[1:], found.revision
+
+    async def _read_line(self, *, stale: bool) -> RangeOk:
+        return expect(await self.store.read(self._line(), stale=stale), RangeOk)
 
     async def monitor(self) -> None:
         """Return when another client has deleted or taken the key that proves the hold."""

@@ -4,6 +4,9 @@ Those clients know nothing of the waiting line: they lock the key whenever it is
 of the line locks the key too. If the line is empty, the same write enters the line and locks the
 key.
 
+A holder that knows the next exclusive waiter locks the key for that waiter in the transaction that
+releases the lock. A handoff then takes one write instead of two consecutive writes.
+
 A key has only one lock session. Shared holders therefore lock it with a group session that each of
 them renews, and the last one to leave unlocks it.
 
@@ -19,6 +22,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
+from attrs import evolve
+
 from kvstore.commands import (
     Check,
     Delete,
@@ -33,7 +38,7 @@ from kvstore.commands import (
 )
 from kvstore.entry import Entry
 from kvstore.refusals import Delayed
-from kvstore.results import GetOk, PutOk, Result, TxnOk
+from kvstore.results import GetOk, PutOk, RangeOk, Result, TxnOk
 from shoal.coordination.claim import Claim, OnWait, TicketLost, is_only_key
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.coordination.session import RENEWALS, Session
@@ -51,6 +56,16 @@ _LINES: Final = "\0shoal/lock/"
 #: The value of an exclusive ticket at the head of the line. Contenders share sessions, so the
 #: key's lock session alone does not identify the holder.
 _FIRST: Final = b"first"
+
+#: Begins the value of a ticket that accepts a handoff. The value for the locked key follows.
+_NEXT: Final = b"next "
+
+#: Maximum size of a lock's value that its ticket carries.
+_NEXT_BYTES_MAX: Final = 1024
+
+#: Maximum consecutive handoffs, which the flags of the holder's ticket count. The key is then
+#: unlocked, so that the clients of version 0.1 do not starve.
+HANDOFFS_MAX: Final = 15
 
 #: The prefix of a group session's ID. The TTL in milliseconds follows.
 _GROUP: Final = "shoal readers "
@@ -113,6 +128,8 @@ class ExclusiveKeyLock(_KeyLock):
         self._key_value = value
         self._first_try: Entry | None = None
         self._displaced: bytes | None = None  # the stored value that `value` replaces
+        self._successor: Entry | None = None  # the next ticket, as last seen
+        self._handoffs = 0
 
     def _try_unseen(self) -> tuple[Operation, ...]:
         """Return the operations that lock the key in the usual cases, without reading it first."""
@@ -141,7 +158,9 @@ class ExclusiveKeyLock(_KeyLock):
 
     async def _enqueue(self) -> TxnOk:
         if_first = Txn((Check(prefix=self.prefix, operand=False),), self._try_unseen())
-        result = await self.create(b"", self._line(), if_first, Get(self._name))
+        value = self.store.name.encode() if self._key_value is None else self._key_value
+        ticket = _NEXT + value if len(value) <= _NEXT_BYTES_MAX else b""
+        result = await self.create(ticket, self._line(), if_first, Get(self._name))
         if _delay(result) is not None:
             return await super()._enqueue()
         done = expect(result, TxnOk)
@@ -151,6 +170,34 @@ class ExclusiveKeyLock(_KeyLock):
         if expect(done.results[2], TxnOk).branch:
             self._first_try = entry
         return done
+
+    async def _read_line(self, *, stale: bool) -> RangeOk:
+        """Read the line, the next ticket, and whether the last holder has handed the lock over."""
+        tickets = Range(self.prefix, sort="create", min_create_revision=self._created, limit=2)
+        read = Txn(then=(self._line(), tickets, Get(self._name)))
+        line, found, locked = expect(await self.store.read(read, stale=stale), TxnOk).results
+        entries = expect(found, RangeOk).entries
+        if entries and entries[0].key == self.key:
+            self._successor = entries[1] if len(entries) > 1 else None
+            if entries[0].value == _FIRST:
+                self._first_try, self._handoffs = expect(locked, GetOk).entry, entries[0].flags
+        return expect(line, RangeOk)
+
+    def _handoff(self) -> Txn | None:
+        name, successor = self._name, self._successor
+        if successor is None or not successor.value.startswith(_NEXT):
+            return None
+        if self._handoffs >= HANDOFFS_MAX:
+            return None
+        cleanup = self.cleanup()
+        is_possible = Check(successor.key), Check(name, "flags", "=", LOCK_ONLY)
+        grant = (
+            Unlock(name, self._locker, delete=True),
+            Lock(name, successor.owner, successor.value.removeprefix(_NEXT), LOCK_ONLY),
+            Put(successor.key, _FIRST, self._handoffs + 1),
+            Delete(self.key),
+        )
+        return evolve(cleanup, then=(Txn(is_possible, grant, cleanup.then),))
 
     async def _take(self, on_wait: OnWait) -> bool:
         entry = self._first_try

@@ -201,7 +201,9 @@ class Session:
         finally:
             del self._active[self]
 
-    async def release(self, key: str, cleanup: Txn, *, is_in_doubt: bool) -> TxnOk | None:
+    async def release(
+        self, key: str, cleanup: Txn, *, is_in_doubt: bool, preferred: Txn | None = None
+    ) -> TxnOk | None:
         """Remove the keys of one user, and end that use of the session.
 
         Args:
@@ -209,6 +211,7 @@ class Session:
             cleanup: A transaction that is safe to repeat. It is repeated until it is acknowledged
                 or the session has expired.
             is_in_doubt: Whether an unacknowledged write may still create `key`.
+            preferred: A transaction that replaces `cleanup`, unless the store rejects it.
 
         Returns:
             The result; None if there is none, or if an earlier attempt may have been applied.
@@ -218,10 +221,13 @@ class Session:
         try:
             while self.is_alive:
                 try:
-                    result = await self._store.write(cleanup)
+                    result = await self._store.write(preferred or cleanup)
                 except (NoAnswer, OutcomeUnknown):
                     is_repeated = True
                     await asyncio.sleep(RETRY_PAUSE)
+                    continue
+                if not isinstance(result, TxnOk) and preferred is not None:
+                    preferred = None
                     continue
                 if not isinstance(result, TxnOk):  # only its expiry can remove the keys now
                     self.lose(f"the store refused to remove a key of its session: {result}")

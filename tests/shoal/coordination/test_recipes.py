@@ -7,6 +7,7 @@ import time
 from collections import Counter
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import wraps
+from itertools import pairwise
 from types import SimpleNamespace
 
 import pytest
@@ -122,6 +123,65 @@ async def test_waiters_write_once_and_are_woken_singly_in_order(node):
         await asyncio.gather(*tasks)
         assert order == list(range(12))
     assert await all_keys(node) == []
+
+
+@simulated
+async def test_a_release_grants_the_lock_to_the_next_waiter_in_the_same_write(node):
+    seen = []
+
+    async def use(number):
+        async with node.lock("job", ttl=600, value=b"%d" % number) as hold:
+            entry = await node.get("job")
+            seen.append((hold.fencing, int(entry.value)))
+
+    async with node.lock("job", ttl=600):
+        tasks = [await started(use(number)) for number in range(20)]
+        before = log_length(node)
+    await asyncio.gather(*tasks)
+
+    # 21 releases. The first waiter locks the key itself, and so does the one after 15 handoffs.
+    assert log_length(node) - before == 21 + 2
+    assert [number for _, number in seen] == list(range(20))
+    assert all(earlier[0] < later[0] for earlier, later in pairwise(seen))
+    assert await all_keys(node) == []
+
+
+@simulated
+async def test_a_handoff_skips_a_waiter_that_has_left_and_keeps_a_stored_value(node):
+    for stored in (None, b"precious"):
+        locks = [node.lock("job", ttl=600) for _ in range(5)]
+        await locks[0].acquire()
+        waiters = [None, *[await started(lock.acquire()) for lock in locks[1:]]]
+        await locks[0].release()
+        await waiters[1]
+        waiters[2].cancel()
+        await asyncio.sleep(0.1)
+        await locks[1].release()
+        await waiters[3]
+        if stored:
+            await node.put("job", stored)
+        await locks[3].release()
+        await waiters[4]
+        assert (await node.get("job")).value == (stored or b"one")
+        await locks[4].release()
+        assert await all_keys(node) == (["job"] if stored else [])
+
+
+@simulated
+async def test_a_waiter_that_is_cancelled_during_a_handoff_frees_the_lock(node):
+    for steps in range(12):
+        locks = [node.lock("job", ttl=600) for _ in range(4)]
+        await locks[0].acquire()
+        waiters = [None, *[await started(lock.acquire()) for lock in locks[1:]]]
+        await locks[0].release()
+        await waiters[1]
+        release = asyncio.create_task(locks[1].release())
+        await asyncio.sleep(steps * 0.0005)
+        if not waiters[2].cancel():
+            await locks[2].release()
+        await asyncio.wait_for(asyncio.gather(release, waiters[3]), 1)
+        await locks[3].release()
+        assert await all_keys(node) == []
 
 
 @simulated
