@@ -94,7 +94,7 @@ class Resource:
         if is_block and self._is_exclusive and self.timeout is None:
             for each in tuple(self._holds):
                 if each.owner == owner and each.is_block and each.is_held:
-                    raise RuntimeError(f"{self.label} is not reentrant: this would wait forever")
+                    raise RuntimeError(f"{self.label} is not reentrant: the caller holds it")
         return Acquisition(self, owner, is_block=is_block)
 
     def add(self, acquisition: Acquisition) -> None:
@@ -121,12 +121,12 @@ class Resource:
         for each in self._candidates(owner):
             if each.is_block == is_block and self._holds.pop(each, False):
                 return each
-        how = "entered" if is_block else "acquired by `acquire`"
-        raise RuntimeError(f"{self.label} was not {how}, or is released already")
+        how = "a `with` block" if is_block else "`acquire`"
+        raise RuntimeError(f"{self.label} was not acquired by {how}, or was already released")
 
     def timed_out(self) -> LockTimeout:
         """Return the error of a `with` block that was not entered."""
-        return LockTimeout(f"{self.label}: nothing was granted within {self.timeout:g} s")
+        return LockTimeout(f"{self.label}: timed out after {self.timeout:g} s")
 
 
 class Acquisition:
@@ -170,8 +170,8 @@ class Acquisition:
 
         def on_wait(claim: Claim) -> None:
             if limit.start_waiting():
-                holder = f", which {claim.holder} holds" if claim.holder else ""
-                LOGGER.info("%s: waits for the %s%s", resource.store.name, resource.label, holder)
+                holder = f", held by {claim.holder}" if claim.holder else ""
+                LOGGER.info("%s: waiting for the %s%s", resource.store.name, resource.label, holder)
 
         try:
             async with limit.scope:

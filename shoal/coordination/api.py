@@ -62,7 +62,7 @@ class CoordinationAPI(KeyValueAPI):
         store = self._backend
         prefix = store.line_prefix("lock", check_name("lock", name))
         if value is not None and check_value(value) is not None and shared:
-            raise ValueError("a shared lock has several holders, so it takes no value")
+            raise ValueError("a shared lock has several holders, so it does not accept `value`")
 
         def make_claim(session: Session) -> Claim:
             if not store.has_key_locks:

@@ -87,7 +87,7 @@ class Ticket:
         for refusal in refusals(result):
             if isinstance(refusal, NoSession):
                 if refusal == NoSession(self.session.id):
-                    self.session.lose("its session has ended")
+                    self.session.lose("the session has expired or was closed")
                 raise TicketLost
         return result
 

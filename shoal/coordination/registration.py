@@ -166,14 +166,14 @@ class Registration(PublicObject):
         """
         keeper = self._keepers.get(None)
         if keeper is None:
-            raise RuntimeError(f"the registration of {self._key!r} is not entered")
+            raise RuntimeError(f"the registration of {self._key!r} is not active: use `with`")
         await self._store.run(keeper.write(check_value(value)))
         self._value = value
 
     async def __aenter__(self) -> Self:
         keeper = _Keeper(self._store, self._key, self._value, self._ttl)
         if self._keepers.setdefault(None, keeper) is not keeper:
-            raise RuntimeError(f"the registration of {self._key!r} is entered already")
+            raise RuntimeError(f"the registration of {self._key!r} is already active")
         try:
             await self._store.run(keeper.start())
         except BaseException:

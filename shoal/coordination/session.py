@@ -83,7 +83,7 @@ class Session:
         self.id = ""
         self.ttl = ttl
         self.lost = Latch()
-        self.reason = "its session could not be renewed in time"
+        self.reason = "the session could not be renewed within its TTL"
         self._store = store
         self._active = active
         self._loop = asyncio.get_running_loop()
@@ -120,7 +120,7 @@ class Session:
         """Renew the session once; return whether it still exists."""
         sent = self._loop.time(), boot_time()
         if not await self._store.renew_session(self.id):
-            self.lose("its session has ended")
+            self.lose("the session has expired or was closed")
             return False
         if self.is_alive or self._users == self._waiters:  # an expired hold must not come back
             self._expiry, self._boot_expiry = sent[0] + self.ttl, sent[1] + self.ttl
@@ -230,7 +230,7 @@ class Session:
                     preferred = None
                     continue
                 if not isinstance(result, TxnOk):  # only its expiry can remove the keys now
-                    self.lose(f"the store refused to remove a key of its session: {result}")
+                    self.lose(f"the store rejected the deletion of a session key: {result}")
                     break
                 if is_in_doubt:
                     self._store.spawn(self._remove_late_write(key, cleanup))

@@ -144,7 +144,7 @@ class Store(ABC):
     async def wait(self, command: Get | Range | Count | Keys, index: int, timeout: float) -> Result:
         """Execute a blocking query."""
         del command, index, timeout
-        raise Refused("this store has no blocking queries: use `watch`")
+        raise Refused("this store does not support blocking queries: use `watch`")
 
     async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
         """Run a coroutine on the event loop of the recipes."""

@@ -164,7 +164,9 @@ class Cache(Mapping[str, _T]):
         """Return the follower for a new block; the caller starts it."""
         with self._guard:
             if self._follower is not None and not self._follower.stopped.is_set:
-                raise RuntimeError(f"the view of {self._prefix!r} is entered already")
+                raise RuntimeError(
+                    f"the view of {self._prefix!r} is already in use by a `with` block"
+                )
             self._values, self._errors, self._snapshot = {}, {}, None
             self._follower = Follower(self._store, self._prefix)
             return self._follower
@@ -177,7 +179,9 @@ class Cache(Mapping[str, _T]):
         """Decode the unread changes. The caller holds the guard."""
         follower = self._follower
         if follower is None or not follower.revision:
-            raise RuntimeError(f"the view of {self._prefix!r} is not loaded: enter it first")
+            raise RuntimeError(
+                f"the view of {self._prefix!r} is not loaded: use it in a `with` block"
+            )
         changes, self._revision = follower.take_changes()
         if _RESET in changes:
             self._values, self._errors = {}, {}
@@ -192,7 +196,12 @@ class Cache(Mapping[str, _T]):
             except Exception as error:  # noqa: BLE001 - the application's decoder may raise anything
                 self._values.pop(key, None)
                 self._errors[key] = error
-                LOGGER.warning("%s: the view omits %r: %r", self._store.name, key, error)
+                LOGGER.warning(
+                    "%s: the view omits the key %r because `decode` raised %r",
+                    self._store.name,
+                    key,
+                    error,
+                )
         return follower
 
     def _next_change(self, after: int) -> Latch | None:

@@ -85,7 +85,7 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         claim = object()
         if self._claims.setdefault(None, claim) is not claim:
             backend.release_thread(engine)
-            raise RuntimeError(f"this {type(self).__name__} was started already")
+            raise RuntimeError(f"this {type(self).__name__} was already started")
         self._engine = engine
         try:
             self._run(original.start())

@@ -81,7 +81,7 @@ def test_a_call_outside_of_the_block_is_refused():
     with pytest.raises(RuntimeError, match="between `start` and `stop`"):
         toy.fail()
     toy.start()
-    with pytest.raises(RuntimeError, match="started already"):
+    with pytest.raises(RuntimeError, match="already started"):
         toy.start()
     toy.stop()
     toy.stop()

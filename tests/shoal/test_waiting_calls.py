@@ -47,8 +47,8 @@ def test_waiting_for_a_lock_or_for_members_is_logged(
 
     with caplog.at_level("INFO", logger="shoal"):
         play(story)
-    waits = [line for line in caplog.messages if "waits for" in line]
+    waits = [line for line in caplog.messages if "wait" in line]
     assert waits == [
-        "web: waits for the lock 'job', which n1 holds",
+        "web: waiting for the lock 'job', held by n1",
         "web: waits for 3 members; here: n1, web",
     ]

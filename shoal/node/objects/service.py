@@ -109,7 +109,7 @@ class ObjectService:
         if instances := self._replica.instances.values():
             diverged = sum(bool(each.diverged_at) for each in instances)
             blocked = sum(bool(each.problem or each.snapshot_problem) for each in instances)
-            yield gauge("shoal_objects_diverged", "Objects unlike the leader's copy.", diverged)
+            yield gauge("shoal_objects_diverged", "Objects that differ from the leader.", diverged)
             yield gauge("shoal_objects_blocked", "Objects that cannot run or be saved.", blocked)
 
     # --- threads
@@ -209,7 +209,7 @@ class ObjectService:
             return f"server {self._machine.name} does not accept the arguments: {error}"
         is_marked = call.name in self._replica.in_use
         if not is_marked and not self._propose(encode_command(Put(IN_USE + call.name, b""))):
-            return "the leader accepts no entries at the moment"
+            return "the leader is temporarily rejecting proposals"
         return ""
 
     def _obstacle(self, server: str, call: Body, *, writes: bool) -> str:
@@ -312,7 +312,7 @@ class ObjectService:
         """Report each problem of an object once."""
         subject = f"{self._machine.name}: the replicated object {name!r}"
         if self._is_new(name, "blocked", instance.problem):
-            text = "%s cannot run on this server, which keeps its commands for later: %s"
+            text = "%s cannot run on this server; its commands are queued until a restart: %s"
             LOGGER.error(text, subject, instance.problem)
         if self._is_new(name, "snapshot", instance.snapshot_problem):
             self.on_defect(

@@ -549,7 +549,7 @@ async def test_an_observer_sees_every_leader_even_if_it_reads_late(node):
 async def test_a_registration_returns_after_a_deletion_and_yields_to_a_successor(node):
     registration = node.register("web", b"1")
     async with registration, client(node) as other:
-        with pytest.raises(RuntimeError, match="entered already"):
+        with pytest.raises(RuntimeError, match="already active"):
             await registration.__aenter__()
         await registration.update(b"2")
         await node.delete("web")
@@ -572,7 +572,7 @@ async def test_a_view_survives_bad_values_outages_and_compaction(node):
         await node.put(key, value)
     async with client(node) as other:
         view = other.view("n/", decode=int)
-        with pytest.raises(RuntimeError, match="enter it first"):
+        with pytest.raises(RuntimeError, match="is not loaded"):
             len(view)
         async with view:
             assert (dict(view), list(view.errors)) == ({"n/a": 1, "n/gone": 3}, ["n/bad"])
