@@ -562,7 +562,7 @@ async def test_a_registration_returns_after_a_deletion_and_yields_to_a_successor
         await asyncio.sleep(0.1)
         assert registration.is_registered
     assert await all_keys(node) == []
-    with pytest.raises(RuntimeError, match="not entered"):
+    with pytest.raises(RuntimeError, match="not active"):
         await registration.update(b"3")
 
 
