@@ -156,16 +156,9 @@ class Draft:
 
     def _set_data(self, request: SetDataRequest) -> SetDataResult:
         node = self._versioned(request.path, request.version)
-        stat = attrs.evolve(
-            node.stat,
-            mzxid=self._zxid,
-            mtime=self._time,
-            version=node.stat.version + 1,
-            dataLength=len(request.data or b""),
-        )
-        self._after[request.path] = attrs.evolve(node, data=request.data, stat=stat)
+        self._after[request.path] = node = node.with_data(request.data, self._zxid, self._time)
         self._report(EventType.DATA_CHANGED, request.path)
-        return SetDataResult(stat)
+        return SetDataResult(node.stat)
 
     # --- shared helpers
 
@@ -192,7 +185,7 @@ class Draft:
             numChildren=parent.stat.numChildren + more,
             pzxid=self._zxid,
         )
-        self._after[path] = attrs.evolve(parent, stat=stat)
+        self._after[path] = Node(parent.data, stat, parent.lifetime, parent.writes)
 
     def _report(self, what: EventType, path: str) -> None:
         self.events.append(WatchedEvent(what, path))

@@ -31,7 +31,7 @@ import attrs
 
 from kvstore.commands import Delete, Operation, Put
 from kvstore.dialects.zookeeper.values import Stat
-from kvstore.entry import KEY
+from kvstore.entry import FLAGS, KEY, LOCK_AND_TTL, OWNER, VALUE
 from kvstore.keys import prefix_end
 from kvstore.store import Store
 
@@ -82,6 +82,25 @@ class Node:
     def creates(self) -> int:
         """Children that were ever created; `cversion` counts their deletions too."""
         return (self.stat.cversion + self.stat.numChildren) // 2
+
+    def with_data(self, data: bytes | None, zxid: int, time: int) -> Node:
+        """Return the node after a `setData` request."""
+        old = self.stat
+        # `attrs.evolve` takes three times as long.
+        stat = Stat(
+            old.czxid,
+            zxid,
+            old.ctime,
+            time,
+            old.version + 1,
+            old.cversion,
+            old.aversion,
+            old.ephemeralOwner,
+            len(data or b""),
+            old.numChildren,
+            old.pzxid,
+        )
+        return Node(data, stat, self.lifetime, self.writes)
 
 
 # --- paths
@@ -154,30 +173,34 @@ def read_node(store: Store, path: str) -> Node | None:
 
     Complexity: O(log n), however many children it has.
     """
-    entry = store.get(path) if is_path(path) else None
-    if entry is None:
+    tree = store.state.tree
+    records = tree.records
+    record = records.get(path) if is_path(path) else None
+    if record is None:
         return None
-    birth = store.get(_birth(path))
+    _, value, flags, czxid, mzxid, writes, _, _, _ = record
+    lock_and_ttl = record[LOCK_AND_TTL]
+    birth = records.get(_birth(path))
     prefix = children_prefix(path)
-    counter = store.get(prefix)
-    creates = 0 if counter is None else counter.flags
-    number = store.count(prefix) - (counter is not None)
-    ctime, lasts = read_birth(b"" if birth is None else birth.value)
-    data = None if entry.flags & 1 else entry.value
+    counter = records.get(prefix)
+    creates = 0 if counter is None else counter[FLAGS]
+    number = tree.keys.count(prefix, prefix_end(prefix)) - (counter is not None)
+    ctime, lasts = read_birth(b"" if birth is None else birth[VALUE])
+    data = None if flags & 1 else value
     stat = Stat(
-        entry.create_revision,
-        entry.mod_revision,
+        czxid,
+        mzxid,
         ctime,
-        entry.flags >> 20,
-        entry.version - 1 + (entry.flags >> 1 & _EXTRA_MAX),
+        flags >> 20,
+        writes - 1 + (flags >> 1 & _EXTRA_MAX),
         2 * creates - number,
         0,
-        session_number(entry.owner),
+        0 if lock_and_ttl is None else session_number(lock_and_ttl[OWNER]),
         len(data or b""),
         number,
-        entry.create_revision if counter is None else store.index_below(prefix),
+        czxid if counter is None else store.index_below(prefix),
     )
-    return Node(data, stat, lasts, entry.version)
+    return Node(data, stat, lasts, writes)
 
 
 def read_birth(value: bytes) -> tuple[int, int]:
@@ -206,8 +229,8 @@ def has_children(store: Store, path: str) -> bool:
 def children(store: Store, path: str) -> tuple[str, ...]:
     """Return the names of a node's children, in order."""
     prefix = children_prefix(path)
-    names = (key[len(prefix) :] for key in store.range(prefix).keys)
-    return tuple(name for name in names if name)
+    keys = store.state.tree.keys.between(prefix, prefix_end(prefix))
+    return tuple([key[len(prefix) :] for key in keys if key != prefix])
 
 
 def count_below(store: Store, path: str) -> int:
@@ -241,7 +264,7 @@ def changes(path: str, before: Node | None, after: Node | None, zxid: int) -> It
         return
     if after.writes:
         if after.stat.mzxid == zxid:
-            yield Put(path, after.data or b"", _flags(after), force=True)
+            yield data_update(path, after)
     else:
         owner = session_id(after.stat.ephemeralOwner) if after.stat.ephemeralOwner else None
         yield Put(path, after.data or b"", _flags(after), owner=owner)
@@ -250,6 +273,11 @@ def changes(path: str, before: Node | None, after: Node | None, zxid: int) -> It
             yield Put(EXPIRING + path)
     if after.creates and after.stat.pzxid == zxid:
         yield Put(children_prefix(path), flags=after.creates, force=True)
+
+
+def data_update(path: str, node: Node) -> Put:
+    """Return the operation that writes the new data of a stored node."""
+    return Put(path, node.data or b"", _flags(node), force=True)
 
 
 def stored_keys(path: str, node: Node) -> Iterator[tuple[str, bytes, int, int, int, int]]:

@@ -48,6 +48,8 @@ def read_limits(data: bytes) -> dict[str, int]:
 
 def shown(usage: Usage, path: str, node: Node) -> Node:
     """Return a node as clients see it: a `zookeeper_stats` node shows the current usage."""
+    if not path.startswith(QUOTAS):
+        return node
     limited = path.removeprefix(QUOTAS).removesuffix(_STATISTICS)
     if not limited or len(limited) != len(path) - len(QUOTAS) - len(_STATISTICS):
         return node

@@ -23,6 +23,7 @@ from kvstore.dialects.zookeeper.nodes import (
     Node,
     children,
     count_below,
+    data_update,
     ephemerals,
     is_path,
     read_node,
@@ -41,6 +42,7 @@ from kvstore.dialects.zookeeper.values import (
     CreateResult,
     DeleteRequest,
     ErrorResult,
+    EventType,
     GetChildrenResult,
     GetDataRequest,
     GetDataResult,
@@ -277,6 +279,33 @@ class Zookeeper:
         self._notice(applied)
         self.watches.fire(draft.events)
         return results
+
+    def try_set(
+        self, path: str, data: bytes | None, version: int, now: int | None, time: int
+    ) -> Stat | None:
+        """Set a node's data as `write` does for one `SetDataRequest`, without a transaction.
+
+        This is the fast path for the most frequent write. It checks neither the packet size nor
+        ZooKeeper's quotas.
+
+        Returns:
+            The new stat; or None, with nothing changed, if the node is absent or has another
+            version. In that case `write` produces the error.
+
+        Raises:
+            ZookeeperError: The data exceeds a limit of the store.
+        """
+        store = self.store
+        node = read_node(store, path)
+        if node is None or version not in (ANY_VERSION, node.stat.version):
+            return None
+        node = node.with_data(data, store.state.newest + 1, time)
+        applied = store.apply(data_update(path, node), now=now)
+        if isinstance(applied.result, Refusal):
+            raise _refused(applied.result)
+        self._notice(applied)
+        self.watches.fire((WatchedEvent(EventType.DATA_CHANGED, path),))
+        return node.stat
 
 
 class Session:

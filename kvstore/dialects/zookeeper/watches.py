@@ -58,6 +58,8 @@ class _Table:
     def trigger(self, event: WatchedEvent) -> dict[int, None]:
         """Return the sessions that watch for an event; remove their one-time watches."""
         sessions: dict[int, None] = {}
+        if not self._modes:
+            return sessions
         for session, mode in list(self._modes.get(event.path, {}).items()):
             if mode is not AddWatchMode.PERSISTENT_RECURSIVE:
                 sessions[session] = None

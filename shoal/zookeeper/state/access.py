@@ -149,6 +149,10 @@ class AccessLists:
             return OPEN, stat
         return stored.acl, evolve(stat, aversion=stored.version)
 
+    def is_default(self, path: str) -> bool:
+        """Return whether a node has the open ACL and an `aversion` of 0, or is absent."""
+        return path not in self._stored
+
     def version(self, path: str) -> int:
         """Return a node's `aversion`."""
         stored = self._stored.get(path)

@@ -297,19 +297,33 @@ class ZookeeperReplica(FrontendReplica):
     def _run_request(self, writer: _Writer, op: int, reader: Reader) -> bytes:
         if writer.session not in self.passwords:
             raise ZookeeperError(Code.SESSION_EXPIRED)
+        if op == Op.SET_DATA and writer.is_current and not writer.enforces_quotas:
+            return self._set_data(writer, reader)
         if op == Op.SET_ACL:
             path, acl, version = reader.text(), read_acl(reader), reader.int()
             self.store.apply(Noop(), now=writer.now)
             return pack_stat(self.lists.set(path, acl, version, writer.identities))
         if op != Op.MULTI:
-            change = read_change(op, reader)
-            (response,) = self._transact(writer, [change])
-            if isinstance(response, ErrorResult):
-                raise ZookeeperError(response.code, change.request.path)
-            return response
+            return self._run_change(writer, read_change(op, reader))
         changes = [read_change(part, reader) for part in read_parts(reader)]
         parts = zip(changes, self._transact(writer, changes), strict=True)
         return b"".join(pack_part(change.op, result) for change, result in parts) + LAST_PART
+
+    def _set_data(self, writer: _Writer, reader: Reader) -> bytes:
+        """Run `setData`; a node with the default ACL needs no permission check."""
+        is_small = reader.remaining < PACKET_SIZE_MAX
+        path, data, version = reader.text(), reader.buffer(), reader.int()
+        if is_small and self.lists.is_default(path):
+            stat = self.zookeeper.try_set(path, data, version, writer.now, writer.wall)
+            if stat is not None:
+                return pack_stat(stat)
+        return self._run_change(writer, Change(Op.SET_DATA, SetDataRequest(path, data, version)))
+
+    def _run_change(self, writer: _Writer, change: Change) -> bytes:
+        (response,) = self._transact(writer, [change])
+        if isinstance(response, ErrorResult):
+            raise ZookeeperError(response.code, change.request.path)
+        return response
 
     def _transact(self, writer: _Writer, changes: list[Change]) -> list[bytes | ErrorResult]:
         """Apply all changes or none; return the response to each."""

@@ -31,12 +31,13 @@ class Reader:
         self._at = at
 
     def _unpack(self, kind: struct.Struct) -> int:
+        value: int
         try:
             (value,) = kind.unpack_from(self._data, self._at)
         except struct.error as error:
             raise JuteError(str(error)) from None
         self._at += kind.size
-        return int(value)
+        return value
 
     def int(self) -> Any:
         """Read a 32-bit integer."""
@@ -129,7 +130,8 @@ def pack_stat(stat: Stat) -> bytes:
         stat.mzxid,
         stat.ctime,
         stat.mtime,
-        *((number + 2**31) % 2**32 - 2**31 for number in (stat.version, stat.cversion)),
+        (stat.version + 2**31) % 2**32 - 2**31,
+        (stat.cversion + 2**31) % 2**32 - 2**31,
         stat.aversion,
         stat.ephemeralOwner,
         stat.dataLength,

@@ -1,0 +1,74 @@
+"""The fast path of `setData` equals the general path, and does less work."""
+
+from __future__ import annotations
+
+import random
+from unittest.mock import Mock
+
+import pytest
+
+from kvstore.dialects.zookeeper import Zookeeper, draft, nodes, server
+from kvstore.dialects.zookeeper.values import AddWatchMode
+from kvstore.store import Store
+from shoal.zookeeper.state import replica as kinds
+from shoal.zookeeper.wire.jute import pack_buffer, pack_int, pack_text
+from shoal.zookeeper.wire.requests import Op
+from tests.shoal.zookeeper.raw import acl, create, delete, multi, set_acl, set_data
+from tests.shoal.zookeeper.test_replica import run, upgraded, write
+
+PATHS = ("/", "/a", "/a", "/a/b", "/c", "/c/", "/a//", "", "/zookeeper/config")
+
+
+def random_request(rng):
+    path, data = rng.choice(PATHS), rng.choice([None, b"", b"1", b"22", bytes(9000)])
+    access = acl((rng.choice([1, 17, 31, 31, 31]), "world", "anyone"))
+    versioned = pack_text(path) + pack_buffer(data) + pack_int(rng.randrange(-1, 3))
+    return rng.choice(
+        [
+            *[set_data(path, data)] * 4,
+            (Op.SET_DATA, versioned),
+            (Op.SET_DATA, versioned[:-1]),
+            *[create(path, data, access, rng.choice([0, 0, 1, 4]))] * 2,
+            delete(path),
+            multi(set_data(path, data), set_data(path, data)),
+            set_acl(path or "/c", access) if rng.random() < 0.2 else delete(path),
+        ]
+    )
+
+
+def replay(seed):
+    """Return all responses, events and usages of a random history, and the final snapshot."""
+    rng, history = random.Random(seed), []
+    replica, session, at = upgraded()
+    zookeeper = replica.zookeeper
+    zookeeper.watches.add(session, "/", AddWatchMode.PERSISTENT_RECURSIVE)
+    for wall in range(150):
+        history.append(run(replica, kinds.WRITE, wall, session, (), [random_request(rng)], 0, at))
+        history.append((list(iter(lambda: zookeeper.watches.poll(session), None)), wall))
+        history.append(zookeeper.usage.of("/a"))
+    replica.store.check_invariants()
+    return history, replica.digest, replica.snapshot()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", range(12))
+def test_the_fast_path_gives_the_same_responses_events_and_state(number, monkeypatch):
+    fast = replay(number)
+    monkeypatch.setattr(Zookeeper, "try_set", lambda *_: None)
+    assert fast == replay(number)
+
+
+def test_set_data_reads_one_node_and_applies_one_put(monkeypatch):
+    replica, session, at = upgraded()
+    write(replica, session, at, create("/a"))
+    reads, commands, apply = Mock(wraps=nodes.read_node), [], Store.apply
+
+    def record(store, command, **options):
+        commands.append(type(command).__name__)
+        return apply(store, command, **options)
+
+    monkeypatch.setattr(server, "read_node", reads)
+    monkeypatch.setattr(draft, "read_node", reads)
+    monkeypatch.setattr(Store, "apply", record)
+    assert write(replica, session, at, set_data("/a", b"1")) == [0]
+    assert (reads.call_count, commands) == (1, ["Put"])
