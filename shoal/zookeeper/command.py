@@ -25,7 +25,7 @@ _HELP: Final = """usage: {program} zoo.cfg
        {program} import [OPTIONS] DATADIR zoo.cfg
 
 Run a ZooKeeper-compatible server. It reads ZooKeeper's own zoo.cfg, and the file myid in dataDir.
-Settings without effect are logged, and unsupported ones stop the start.
+The server logs settings that have no effect, and refuses to start with unsupported ones.
 
 `import` creates a new server's data from the dataDir of a stopped Apache ZooKeeper; see
 `{program} import --help`."""

@@ -289,7 +289,7 @@ def _packet_size(values: Values) -> int:
 def _security(values: Values) -> Security:
     for key, provider in values.below("authProvider.").items():
         if provider and provider not in _AUTH_PROVIDERS:
-            raise ConfigurationError(f"{key} is not supported: there is no provider {provider}")
+            raise ConfigurationError(f"{key} is not supported: unknown provider {provider}")
     if values.text("ssl.authProvider") not in {"", "x509"}:
         raise ConfigurationError("ssl.authProvider must be x509")
     algorithm = values.text("DigestAuthenticationProvider.digestAlg").upper() or "SHA1"
@@ -299,7 +299,9 @@ def _security(values: Values) -> Security:
     schemes = frozenset(values.words("enforce.auth.schemes"))
     is_enforced = values.flag("enforce.auth.enabled")
     if is_enforced and not (schemes and schemes <= {"digest", "x509", "ip"}):
-        raise ConfigurationError("enforce.auth.schemes must list some of digest, x509 and ip")
+        raise ConfigurationError(
+            "enforce.auth.schemes must list one or more of digest, x509 and ip"
+        )
     skip = values.text("skipACL").lower()
     if skip not in {"", "yes", "no", "true", "false"}:
         raise ConfigurationError(f"skipACL must be yes or no, not {skip!r}")
@@ -327,7 +329,7 @@ def _metrics(values: Values) -> Address | None:
     address = values.text("metricsProvider.httpHost") or EVERYWHERE
     port = values.port("metricsProvider.httpPort", 7000)
     if provider not in {"", "DefaultMetricsProvider", "NullMetricsProvider", _PROMETHEUS}:
-        raise ConfigurationError(f"metricsProvider.className: there is no {provider}")
+        raise ConfigurationError(f"metricsProvider.className: unsupported class {provider}")
     return (address, port) if provider == _PROMETHEUS else None
 
 
@@ -369,7 +371,7 @@ def _member(key: str, text: str) -> Member:
         raise ConfigurationError(f"{key} must be HOST:PORT:PORT, not {text!r}")
     client = re.fullmatch(r"(?:(\[[^]]+\]|[^:]+):)?(\d+)", clients)
     if clients and client is None:
-        raise ConfigurationError(f"{key}: clients can't connect at {clients!r}")
+        raise ConfigurationError(f"{key}: invalid client address {clients!r}")
     ports = [int(each) for each in (match[2], match[3], client[2] if client else 0)]
     if max(ports) > PORT_MAX:
         raise ConfigurationError(f"{key}: a port must be {PORT_MAX} or less, not {max(ports)}")
@@ -385,7 +387,7 @@ def _own_number(directory: Path, members: Mapping[int, Member], *, is_standalone
     try:
         number = int(decode_text(path.read_bytes()).strip())
     except (OSError, ValueError) as error:
-        raise ConfigurationError(f"{path} must have this server's number: {error}") from error
+        raise ConfigurationError(f"{path} must contain this server's ID: {error}") from error
     if number not in members:
         raise ConfigurationError(f"myid is {number}, and there is no server.{number}")
     return number

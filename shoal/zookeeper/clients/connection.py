@@ -111,7 +111,9 @@ class Connection(asyncio.Protocol):
         if settings.keepalive:
             info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         if 0 < settings.per_host < sessions.hosts[host]:
-            self._reject("too many connections from it", f"maxClientCnxns={settings.per_host}")
+            self._reject(
+                "too many connections from this host", f"maxClientCnxns={settings.per_host}"
+            )
         elif 0 < settings.per_port < sessions.ports[self._port]:
             self._reject("too many connections", f"maxCnxns={settings.per_port}")
 

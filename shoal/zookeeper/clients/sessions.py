@@ -326,7 +326,7 @@ class Sessions:
         if not self._is_outnumbered and self.node.is_outnumbered(participants):
             self._is_outnumbered = True
             LOGGER.error(
-                "%s: stops serving: most servers of zoo.cfg have bootstrapped another ensemble. "
+                "%s: stops serving: a majority of the servers has bootstrapped another ensemble. "
                 "Stop all servers, empty the data directories of the ensemble that you do not "
                 "need, and start a server that has data first",
                 self.node.name,
@@ -374,7 +374,7 @@ class Sessions:
         self._quotas_checked_at = now
         found = set(exceeded(self.copy.store, self.copy.zookeeper.usage))
         for path in sorted(found - self._exceeded):
-            LOGGER.warning("%s: %s has more than its quota", self.node.name, printable(path))
+            LOGGER.warning("%s: %s exceeds its quota", self.node.name, printable(path))
         self._exceeded = found
 
 

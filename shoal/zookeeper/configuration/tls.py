@@ -110,7 +110,7 @@ def _versions(values: Values, suites: tuple[str, ...]) -> frozenset[ssl.TLSVersi
     if suites and not TLS13_SUITES.issubset(suites):
         versions -= {_TLS13}  # the only way to exclude one of its suites
         if not TLS13_SUITES.isdisjoint(suites):
-            values.warnings.append("TLS 1.3 is off: ssl.ciphersuites lacks one of its suites")
+            values.warnings.append("TLS 1.3 is off: ssl.ciphersuites omits a TLS 1.3 suite")
     if suites and TLS13_SUITES.issuperset(suites):
         versions -= {_TLS12}
     if not versions:
@@ -160,7 +160,7 @@ def _client_context(settings: ClientTls) -> ssl.SSLContext:
 def _load_key(context: ssl.SSLContext, store: KeyStore) -> None:
     key, certificates = store.read()
     if key is None or not certificates:
-        raise store.error("it needs a private key and its certificate")
+        raise store.error("the file must contain a private key and its certificate")
     # `ssl` reads keys only from files, so the key is written with a password that is never stored.
     password = secrets.token_hex().encode()
     encryption = serialization.BestAvailableEncryption(password)
@@ -177,7 +177,7 @@ def _load_key(context: ssl.SSLContext, store: KeyStore) -> None:
 def _load_trusted(context: ssl.SSLContext, store: KeyStore) -> None:
     _, certificates = store.read()
     if not certificates:
-        raise store.error("it has no certificate")
+        raise store.error("the file contains no certificate")
     context.load_verify_locations(
         cadata="".join(c.public_bytes(_PEM).decode() for c in certificates)
     )

@@ -146,7 +146,7 @@ def _load_snapshot(found: Recovered, snapshots: list[tuple[int, Path]]) -> bool:
 
 def _decompress(path: Path) -> bytes:
     if path.suffix == ".snappy":
-        raise NotReadable("snappy is not supported; have ZooKeeper write a snapshot without it")
+        raise NotReadable("snappy is not supported; use an uncompressed or gzip snapshot")
     data = path.read_bytes()
     return gzip.decompress(data) if path.suffix == ".gz" else data
 

@@ -244,7 +244,7 @@ def test_the_log_tells_when_a_soft_quota_is_exceeded(
     client.create("/soft")
     client.create("/zookeeper/quota/soft/zookeeper_limits", b"count=1,bytes=-1", makepath=True)
     client.create("/soft/more")
-    wait_for(lambda: "/soft has more than its quota" in caplog.text)
+    wait_for(lambda: "/soft exceeds its quota" in caplog.text)
 
 
 def page(port: int, path: str) -> str:
