@@ -18,7 +18,7 @@ _SIMULATOR = "shoal.testing."
 def aliases(modules: Iterable[object], fakes: Mapping[int, object]) -> Iterator[Change]:
     """Return the patches for the globals and default arguments that refer to patched objects.
 
-    In the standard library and in Shoal, only the aliases of clocks are replaced.
+    In the standard library and in Shoal, only the aliases of clocks and of `fsync` are replaced.
 
     Args:
         modules: The modules to search.
@@ -34,13 +34,18 @@ def aliases(modules: Iterable[object], fakes: Mapping[int, object]) -> Iterator[
             continue
         for function, name in _defaults(module, fakes):
             yield function, name, _replaced(getattr(function, name), fakes)
-        only_clocks, is_program = is_python(path) or is_shoal(path), is_program_file(path)
+        is_limited, is_program = is_python(path) or is_shoal(path), is_program_file(path)
         for name, value in list(names.items()):
             if id(value) in fakes:
-                if not only_clocks or getattr(value, "__module__", "") == "time":
+                if not is_limited or _is_clock_or_sync(value):
                     yield module, name, fakes[id(value)]
             elif is_program:
                 yield from locks(module, name, value)
+
+
+def _is_clock_or_sync(function: object) -> bool:
+    is_clock = getattr(function, "__module__", "") == "time"
+    return is_clock or getattr(function, "__name__", "") in ("fsync", "fdatasync")
 
 
 def _replaced(defaults: Any, fakes: Mapping[int, object]) -> object:

@@ -128,7 +128,7 @@ class Simulated(MemberCore):
         try:
             await self._drive(self._make, self._bind)
         except OSError as error:
-            raise CannotStart(f"can't listen on {self._bind}: {error.strerror}") from error
+            raise CannotStart(f"cannot listen on {self._bind}: {error.strerror}") from error
 
     async def _resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
         """Find the addresses of hosts by their names."""
@@ -207,7 +207,7 @@ class SimulatedService(StoreServer):
         """Handle one output."""
         if type(output) is SendMessage:
             self._network.send_raft(self._machine.name, output)
-        else:
+        elif type(output) is not EntriesCommitted:  # the store has applied them
             super().take(output)
 
     def servers_changed(self) -> None:
@@ -231,8 +231,10 @@ class SimulatedObjects(ObjectService):
         current().world.loop.fail(AssertionError(message))
 
 
-def _create(directory: Path) -> None:
+def _create(host: Host, directory: Path) -> None:
     """Create a node's directory for the program's own files, unless it is a permanent one."""
+    if host.process.is_test and not Path(directory).is_absolute():
+        return  # the test runs in the real working directory
     if Path(directory).resolve().is_relative_to(Path(gettempdir()).resolve()):
         Path(directory).mkdir(parents=True, exist_ok=True)
 
@@ -268,7 +270,7 @@ class SimulatedNode(NodeCore, Simulated):
         rare = max(own.heartbeat_interval, own.election_timeout / HEARTBEATS)
         self._consensus = evolve(own, heartbeat_interval=rare)
         host = current()
-        _create(directory)
+        _create(host, directory)
         kept: Any = host.log_directory(directory)
         self._disk, self._memory = kept, cast("BootstrapFile", _Memory(kept))
         self._listener = cast("socket.socket", _Listener((host.address, 8300)))
@@ -316,7 +318,7 @@ class SimulatedRequests(StoreClient):
         to = None if known is None else world.network.owner(known.name)
         is_running = self._name in world.members or self._name in world.network.clients
         if to is None or not is_running:  # a closing node ends its session late
-            raise Unsent("it can't be reached")
+            raise Unsent("the server is not running")
         answer: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
         request = world.request(self._name, to, kind, data, lambda found: resolve(answer, found))
         try:

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 import shoal
+from raft import Entries, HardState, Persist
 from shoal.disk import LogDirectory
 from shoal.testing.sim.fault_plan import Fault
 from tests.shoal.testing.support import simulate, story
@@ -186,3 +187,27 @@ def test_the_directory_of_a_node_exists_for_the_programs_own_files():
             print(Path("data/cursor").write_text("0"))
 
     assert simulate(program, seconds=5).printed == ["1"]
+
+
+@pytest.mark.slow
+def test_the_syncs_of_shoal_disk_survive_a_power_cut():
+    def program():
+        log = LogDirectory(Path("log"))
+        print(log.load().hard_state.term)
+        log.write([Persist(1, HardState(7), Entries.of([]))])
+        time.sleep(100)
+
+    for seed in range(4):
+        cluster = simulate(program, Fault(1, "power", "n1", 1), seed=seed, seconds=3)
+        assert cluster.printed == ["0", "7"]
+
+
+@pytest.mark.slow
+def test_a_node_of_the_test_leaves_the_working_directory_empty(tmp_path, monkeypatch):
+    async def start_node(_):
+        async with shoal.Node("own", directory="data", expect=1) as node:
+            await node.put("key", b"")
+
+    monkeypatch.chdir(tmp_path)
+    simulate(lambda: None, seconds=1, then=start_node)
+    assert list(tmp_path.iterdir()) == []
