@@ -8,9 +8,10 @@ import sys
 import sysconfig
 from collections.abc import Coroutine
 from functools import cache
+from inspect import signature
 from math import inf
 from pathlib import Path
-from types import CodeType, FrameType
+from types import CodeType, FrameType, FunctionType
 from typing import Any, Final
 
 from attrs import define
@@ -21,13 +22,37 @@ _SHOAL: Final = f"{Path(__file__).parent.parent.parent}{os.sep}"
 _PLUMBING: Final = tuple(f"{_SHOAL}{name}{os.sep}" for name in ("testing", "engine"))
 _PYTHON: Final = f"{sysconfig.get_path('stdlib')}{os.sep}"
 
-#: The methods that `async with` and `async for` call, and their names in a report.
-_SPECIAL: Final = {"__aenter__": "enter", "__aexit__": "exit", "__anext__": "next"}
+#: The methods that `with`, `for` and their async forms call, and their names in a report.
+_SPECIAL: Final = {
+    "__aenter__": "enter",
+    "__enter__": "enter",
+    "__aexit__": "exit",
+    "__exit__": "exit",
+    "__anext__": "next",
+    "__next__": "next",
+}
 
 #: Public methods that only pass a call on.
 _FORWARDING: Final = frozenset({"run_core", "run", "wait_core"})
 
-_SHORT: Final = reprlib.Repr()
+
+class _Short(reprlib.Repr):
+    """Abbreviates values, and leaves out the fields of a command that have their default."""
+
+    def repr_instance(self, x: Any, level: int) -> str:
+        if isinstance(x, FunctionType):
+            return x.__qualname__
+        if not type(x).__module__.startswith("kvstore.command"):
+            return super().repr_instance(x, level)
+        given = [
+            f"{name}={self.repr1(value, level - 1)}"
+            for name, parameter in signature(type(x)).parameters.items()
+            if (value := getattr(x, name, parameter.default)) != parameter.default
+        ]
+        return f"{type(x).__name__}({', '.join(given)})"
+
+
+_SHORT: Final = _Short()
 _SHORT.maxstring = _SHORT.maxother = 60
 
 
@@ -130,8 +155,9 @@ def current_call(work: Coroutine[Any, Any, Any]) -> Call:
     end = count + code.co_kwonlyargcount
     owner = values.get(names[0]) if count else None
     if code.co_name in _SPECIAL:
-        label = getattr(owner, "name", None)
-        name = f"{type(owner).__name__}.{_SPECIAL[code.co_name]}"
+        resource = getattr(owner, "_resource", None)  # of a lock, or of a queue's `take`
+        label, kind = getattr(resource or owner, "name", None), type(owner).__name__
+        name = f"{'take' if kind == 'Acquirable' else kind}.{_SPECIAL[code.co_name]}"
         return Call(name, [label] if isinstance(label, str) else [], {}, source)
     arguments = [values.get(name) for name in names[1:count]]
     if code.co_flags & 0x04:  # CO_VARARGS

@@ -127,3 +127,18 @@ def test_second_faults_strike_during_a_recovery_but_not_near_a_lost_disk():
             assert any(0 < fault.at - each.at - abs(each.seconds) < 5.1 for each in faults)
             assert all(abs(fault.at - each.at) > CATCH_UP for each in faults if each.kind == "disk")
     assert kinds == set(SECOND) - {"all"}
+
+
+def test_calls_name_their_queue_and_omit_default_fields():
+    async def program(name):
+        async with shoal.Node(name, directory=name, expect=1) as node:
+            await node.transact(shoal.txn.put("key", b"1"))
+            await node.queue("mail").put(b"")
+            async with node.queue("mail").take():
+                pass
+
+    calls = [event.text for event in simulate(program, seconds=5)._world.trace.of(Kind.CALL)]
+    assert any(
+        call.startswith("calls transact(Put(key='key', value=b'1', ttl=None))") for call in calls
+    )
+    assert any(call.startswith("calls take.exit('mail')") for call in calls)
