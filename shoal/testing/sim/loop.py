@@ -281,8 +281,9 @@ class Loop(BaseSelectorEventLoop):
 
     def _run_once(self) -> None:
         """Run all ready callbacks; if there are none, advance the time first."""
+        ready = self._ready
         self._turns += 1
-        if not self._ready:
+        if not ready:
             self._pass_time()
             self._turns = 0
         elif self._turns > TURNS:
@@ -291,11 +292,15 @@ class Loop(BaseSelectorEventLoop):
                 pass
         timers, now = self._timers, self._network.now
         while timers and timers[0][0] <= now:
-            self._ready.append(heappop(timers)[2])
-        batch = list(self._ready)
-        self._ready.clear()
-        if len(batch) > 1:
-            self._mix(batch)
+            ready.append(heappop(timers)[2])
+        if len(ready) == 1:  # the usual case
+            self._step(ready.popleft())
+            if self._failure is not None:
+                raise self._failure
+            return
+        batch = list(ready)
+        ready.clear()
+        self._mix(batch)
         for at, handle in enumerate(batch, 1):
             self._step(handle)
             if self._failure is not None:
