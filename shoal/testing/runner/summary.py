@@ -22,7 +22,8 @@ def sometimes(condition: object, name: str) -> None:
 
     Use it to prove that the test reaches the situation that it is meant to test. It can be called
     from the test or from the program; outside a simulation it does nothing. A call that is never
-    executed is not noticed, so put it where it always runs.
+    executed is not noticed. To require such a call, declare its name in the test with
+    `sometimes(False, name)`: all calls with one name count as one condition.
 
         shoal.testing.sometimes(cluster.found("retries"), "a write is retried")
 
