@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import struct
 import subprocess
 import sys
 import tempfile
@@ -17,7 +18,6 @@ from typing import Final
 
 from shoal.zookeeper.wire.jute import pack_buffer, pack_int
 from shoal.zookeeper.wire.requests import Op
-from tests.benchmarks.bench_zookeeper import GREETING
 from tests.shoal.ports import free_port
 from tests.shoal.zookeeper.packets import packed
 
@@ -28,6 +28,7 @@ PAUSE: Final = 10.0
 #: Sessions that begin at a time.
 TOGETHER: Final = 200
 
+CONNECT: Final = struct.pack(">iqiq", 0, 0, 30_000, 0) + pack_buffer(bytes(16)) + b"\0"
 PING: Final = pack_buffer(pack_int(-2) + pack_int(Op.PING))
 
 
@@ -42,7 +43,7 @@ class Client(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)
         self.transport = transport
-        transport.write(pack_buffer(GREETING))
+        transport.write(pack_buffer(CONNECT))
 
     def data_received(self, _: bytes) -> None:
         self.answers += 1
@@ -94,7 +95,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder) / "zoo.cfg"
         address = f"clientPort={port}\nclientPortAddress=127.0.0.1\n"
-        file.write_text(f"dataDir=data\nmaxClientCnxns=0\n{address}")
+        file.write_text(f"dataDir={folder}/data\nmaxClientCnxns=0\n{address}")
         line = [sys.executable, "-m", "shoal", "zookeeper", str(file)]
         process = subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         time.sleep(3)
