@@ -107,7 +107,7 @@ class Config:
             if getattr(self, name) is not None:
                 _check(name, getattr(self, name), 0, INTEGER_MAX)
         if self.session_ttl_max < self.session_ttl_min:
-            raise ValueError("session_ttl_max is below session_ttl_min")
+            raise ValueError("session_ttl_max must not be less than session_ttl_min")
         _check_separator(self.separator)
         if type(self.acl) is not AclMode:
             raise TypeError("acl must be an AclMode")
@@ -151,6 +151,6 @@ def _check(name: str, value: object, low: int, high: int) -> None:
 
 def _check_separator(separator: object) -> None:
     if type(separator) is not str:
-        raise TypeError("separator must be text")
+        raise TypeError("separator must be a string")
     if len(separator) != 1 or separator == "\0" or "\ud800" <= separator <= "\udfff":
         raise ValueError("separator must be one character, neither NUL nor a surrogate")

@@ -86,7 +86,7 @@ class TooManyWatches(KvstoreError):
     """
 
     def __init__(self, limit: int) -> None:
-        super().__init__(f"there are {limit} watches already")
+        super().__init__(f"the limit of {limit} watches is reached: cancel a watch first")
         self.limit = limit
 
 

@@ -25,7 +25,7 @@ _NAMES: Final = {NoneType: "None", Keep: "KEEP"}
 _ADVICE: Final[Mapping[tuple[type, type], str]] = {
     (str, bytes): ": encode it first",
     (list, tuple): ": write tuple(...) around it",
-    (str, tuple): ": write (text,) for a single one",
+    (str, tuple): ": write (text,) for a single string",
 }
 
 

@@ -346,7 +346,7 @@ class Watches:
             sequence >= history.freed and history.at(sequence) is not change
         ):
             raise ValueError(
-                "this was applied to another store than the one that is watched: "
+                "the command was applied to a store other than the watched store: "
                 "after a store was replaced, call reset(store) first"
             )
 

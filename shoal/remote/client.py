@@ -68,7 +68,7 @@ class Client(CoordinationAPI, PublicObject):
         if store.stopped == CLOSED:
             raise NotRunning(f"{CLOSED}: call `connect` again")
         if store.engine is not None:
-            raise RuntimeError("this client was started already")
+            raise RuntimeError("the client has already been started")
         store.engine = backend.acquire()
         before, store.stopped = store.stopped, ""
         try:

@@ -31,7 +31,7 @@ def unsupported(what: str) -> Refused:
 def encode_key(key: str) -> bytes:
     """Return a key in UTF-8. Surrogate escapes stand for the bytes of a binary key."""
     if not isinstance(key, str):
-        raise TypeError(f"a key must be text, not {type(key).__name__}")
+        raise TypeError(f"a key must be a string, not {type(key).__name__}")
     return key.encode(errors="surrogateescape")
 
 

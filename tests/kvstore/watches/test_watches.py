@@ -127,7 +127,7 @@ def test_what_another_store_answered_is_refused_until_the_hub_is_reset() -> None
             rig.hub.publish(new.apply(replaced))
     # Nor does it pass for one of its own once the old store has got as far.
     rig.do(*(Put(f"{number}") for number in range(9)))
-    with pytest.raises(ValueError, match="another store"):
+    with pytest.raises(ValueError, match="a store other than"):
         rig.hub.publish(new.apply(Put("a", b"newer")))
     rig.hub.reset(new)
     rig.hub.publish(new.apply(Put("a", b"new")))
