@@ -31,13 +31,12 @@ class Reader:
         self._at = at
 
     def _unpack(self, kind: struct.Struct) -> int:
-        value: int
         try:
             (value,) = kind.unpack_from(self._data, self._at)
         except struct.error as error:
             raise JuteError(str(error)) from None
         self._at += kind.size
-        return value
+        return int(value)
 
     def int(self) -> Any:
         """Read a 32-bit integer."""
