@@ -11,8 +11,8 @@ from enum import Enum
 class Rejection(Enum):
     """Why a sample from a peer was rejected; the counters in `Stats` have the same names."""
 
-    SPACE = "coordinate belongs to a different space"
-    DIMENSIONS = "coordinate has a different number of dimensions"
+    SPACE = "coordinate of another space"
+    DIMENSIONS = "coordinate of another number of dimensions"
     NOT_FINITE = "coordinate has a field that is not finite"
     VECTOR_RANGE = "vector is farther away than any accepted round trip"
     ERROR_RANGE = "claimed error is outside its range"
