@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from sys import maxsize
 
 from sortedcontainers import SortedList
 
@@ -50,7 +49,7 @@ class OrderedKeys:
         if high is not None and high <= low:
             return []
         found = self._keys.irange(low, high, (True, False), reverse)
-        return list(found if limit is None or limit > maxsize else islice(found, limit))
+        return list(found if limit is None else islice(found, min(limit, len(self._keys))))
 
     def has(self, low: str, high: str | None) -> bool:
         """Return whether there is a key from `low` up to but not including `high`."""
