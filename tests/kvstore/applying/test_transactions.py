@@ -377,3 +377,17 @@ def test_what_may_not_be_read_or_written_is_a_refusal_in_a_transaction() -> None
         (("then", 2), "denied"),
         (("then", 3), "denied"),
     ]
+
+
+@pytest.mark.parametrize("command", [Txn(when=(Put("a"),)), Txn(then=(Txn(then=(None,)),))])
+def test_an_invalid_transaction_is_refused_at_any_level(command):
+    assert isinstance(Store().apply(command, index=1).result, TxnFailed)
+
+
+def test_a_query_is_subject_to_the_limit_on_operations():
+    store = Store()
+    count = store.config.operations_max + 1
+
+    result = store.query(Txn(then=(Get("a"),) * count))
+
+    assert result == TooManyOperations(count - 1, count)
