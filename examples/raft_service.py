@@ -18,7 +18,6 @@ from random import Random
 from time import monotonic
 
 from raft.statemachine import InlineStateMachine, RequestCompleted, pump
-from raft.stored import SnapshotData
 from raft.wal import WalStorage
 
 PEER_PORT, CLIENT_PORT = 7000, 7001
@@ -66,7 +65,7 @@ class Directory:
             file.seek(begin)
             return file.read(size)
 
-    def append(self, name: str, data: SnapshotData) -> None:
+    def append(self, name: str, data: bytes | memoryview) -> None:
         """Append to a file."""
         with (self.path / name).open("ab") as file:
             file.write(data)

@@ -10,7 +10,7 @@ from random import random
 from uuid import uuid4
 
 import shoal
-from kvstore.commands import Put
+from kvstore import Put
 
 SEATS = 1000
 

@@ -1,5 +1,6 @@
 """The manual's site builds without warnings, and its API reference is complete."""
 
+import ast
 import inspect
 import re
 import runpy
@@ -37,6 +38,24 @@ def public_names(module):
 
 def test_every_module_with_pinned_exports_has_a_page():
     assert set(EXPORTS) <= set(BUILD["MODULES"])
+
+
+# These scripts only start a command of `shoal`, under the script's own name and flags.
+LAUNCHERS = {"cluster.py", "consul.py", "coordinates.py", "replicated_kv.py", "serf_agent.py"}
+
+
+def test_examples_import_only_documented_modules():
+    imported = set()
+    for path in (ROOT / "examples").glob("*.py"):
+        for node in () if path.name in LAUNCHERS else ast.walk(ast.parse(path.read_bytes())):
+            if isinstance(node, ast.ImportFrom):
+                imported.add(node.module)
+            elif isinstance(node, ast.Import):
+                imported.update(alias.name for alias in node.names)
+    ours = {name for name in imported if name.partition(".")[0] in {*PACKAGES, "shoal"}}
+
+    assert "shoal" in ours
+    assert ours <= set(BUILD["MODULES"])
 
 
 @pytest.mark.slow

@@ -33,6 +33,7 @@ MODULES = (
     "shoal.disk",
     "shoal.drivers.asyncio_driver",
     "shoal.drivers.selectors_driver",
+    "shoal.drivers.shared",
     "shoal.drivers.threads_driver",
     "shoal.consul.testing",
     "shoal.etcd.testing",
