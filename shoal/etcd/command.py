@@ -59,7 +59,7 @@ def run_command(arguments: Sequence[str], program: str) -> int:
         case ["restore", snapshot, *arguments] if not snapshot.startswith("-"):
             bump_revision, arguments = _restore_flags(arguments, program)
         case ["restore", *_]:
-            print(f"{program} restore: which snapshot?", file=sys.stderr)
+            print(f"{program} restore: the path of a snapshot file is required", file=sys.stderr)
             return 2
     try:
         settings = make_settings(read_settings(arguments, os.environ))
@@ -97,7 +97,7 @@ def _restore(snapshot: Path, directory: Path, bump_revision: int) -> int:
         found = prepare(snapshot, directory, bump_revision=bump_revision)
     except (OSError, ValueError) as error:
         raise CannotStart(f"can't restore {snapshot}: {error}") from error
-    print(f"{directory} has {found}: start the server on it")
+    print(f"{directory} contains {found}; start the server with this --data-dir")
     if not bump_revision:
         print("Later revisions will be issued again. If clients have seen any, restore with")
         print("--bump-revision 1000000000 --mark-compacted instead.")

@@ -53,7 +53,9 @@ def known_key(directory: Path) -> bytes | None:
     try:
         return read_keyring(directory / NAME)[0]
     except FileError as error:
-        raise CannotStart(f"{error}; without the file, the other servers tell the key") from error
+        raise CannotStart(
+            f"{error}; delete the file to fetch the key from the other servers"
+        ) from error
 
 
 async def agree_on_key(settings: Settings, own: socket.socket) -> bytes:
@@ -111,7 +113,7 @@ class _Asking:
                     return await self._ask(address)
             except (OSError, EOFError) as error:  # includes `TimeoutError` and `SSLError`
                 where = format_address(address)
-                text = f"waits for {where}, to encrypt the gossip: {error or 'no answer'}"
+                text = f"waiting for the gossip key from {where}: {error or 'no response'}"
                 if text not in self._reported:
                     self._reported.add(text)
                     LOGGER.info("%s: %s", self._name, text)
@@ -168,7 +170,7 @@ class KeyDriver(Driver[Any]):
             session.receive(data)
         except ssl.SSLError as error:
             if not was_ready:
-                LOGGER.info("refuses to tell the key of the gossip: %s", error)
+                LOGGER.info("rejected a request for the gossip key: %s", error)
             self._write(stream, session.take(), eof=False)
             self._finish(stream)
             return

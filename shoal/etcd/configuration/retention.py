@@ -29,7 +29,9 @@ def read_retention(mode: str, text: str) -> Retention:
     (Retention(revisions=0, seconds=300.0), Retention(revisions=1000, seconds=0.0))
     """
     if mode not in ("periodic", "revision"):
-        raise ConfigurationError(f"--auto-compaction-mode is periodic or revision, not {mode!r}")
+        raise ConfigurationError(
+            f"--auto-compaction-mode must be periodic or revision, not {mode!r}"
+        )
     try:
         if mode == "revision":
             return Retention(revisions=int(text))

@@ -228,7 +228,7 @@ class Connection:
 
     def _take_ping(self, flags: int, number: int, payload: bytes) -> None:  # noqa: ARG002
         if len(payload) != 8:
-            raise ConnectionFailed(Error.FRAME_SIZE_ERROR, "a ping has 8 bytes")
+            raise ConnectionFailed(Error.FRAME_SIZE_ERROR, "a PING payload must be 8 bytes")
         if not flags & ACK:
             self.pings += 1
             if self.defers_ping and self._deferred_ping is None:
@@ -244,7 +244,7 @@ class Connection:
             self._owner.was_reset(stream)
 
     def _take_push(self, flags: int, number: int, payload: bytes) -> None:  # noqa: ARG002
-        raise ConnectionFailed(Error.PROTOCOL_ERROR, "a client does not push")
+        raise ConnectionFailed(Error.PROTOCOL_ERROR, "PUSH_PROMISE from a client")
 
     def _take_data(self, flags: int, number: int, payload: bytes) -> None:
         size = len(payload)
@@ -261,7 +261,7 @@ class Connection:
             raise ConnectionFailed(Error.PROTOCOL_ERROR, "data after the end of a request")
         stream.unconfirmed += size
         if stream.unconfirmed > self._stream_window:
-            raise ConnectionFailed(Error.FLOW_CONTROL_ERROR, "more data than was allowed")
+            raise ConnectionFailed(Error.FLOW_CONTROL_ERROR, "flow-control window exceeded")
         stream.has_ended = bool(flags & END_STREAM)
         self._owner.received(stream, _unpadded(payload) if flags & PADDED else payload)
 
@@ -283,7 +283,7 @@ class Connection:
             self._owner.received(stream, b"")
             return
         if number <= self._last or not number % 2:
-            raise ConnectionFailed(Error.PROTOCOL_ERROR, "a stream's number was used")
+            raise ConnectionFailed(Error.PROTOCOL_ERROR, "invalid or reused stream ID")
         self._last = number
         if len(self.sender.streams) >= self._streams_max:
             self._answer(number_frame(RST_STREAM, number, Error.REFUSED_STREAM))
@@ -326,7 +326,9 @@ class Connection:
         if not self.sender.has_room:
             self._unread += 1
             if self._unread > UNREAD_MAX:
-                raise ConnectionFailed(Error.ENHANCE_YOUR_CALM, "answers are not read")
+                raise ConnectionFailed(
+                    Error.ENHANCE_YOUR_CALM, "the client does not read responses"
+                )
 
 
 def _unpadded(payload: bytes) -> bytes:
@@ -337,5 +339,5 @@ def _unpadded(payload: bytes) -> bytes:
 
 def _number(payload: bytes) -> int:
     if len(payload) != NUMBER.size:
-        raise ConnectionFailed(Error.FRAME_SIZE_ERROR, "a number has 4 bytes")
+        raise ConnectionFailed(Error.FRAME_SIZE_ERROR, "the frame payload must be 4 bytes")
     return int(NUMBER.unpack(payload)[0])

@@ -165,11 +165,11 @@ class Cluster:
         backend.member_id = backend.number(raft_id)
         await self._publish(only_own=True)
         if backend.member_id in state.learners:
-            LOGGER.info("%s: has no vote before it is promoted", backend.node.name)
-        elif state.learners and raft_id not in backend.node.raft.configuration.voters:
-            text = (
-                "%s: may be a learner that was added with other URLs than %s: it gets no vote yet"
+            LOGGER.info(
+                "%s: is a learner, and does not vote until it is promoted", backend.node.name
             )
+        elif state.learners and raft_id not in backend.node.raft.configuration.voters:
+            text = "%s: does not vote yet: it may be a learner added with peer URLs other than %s"
             LOGGER.warning(text, backend.node.name, ",".join(urls))
 
     async def member_add(self, message: bytes, caller: Caller) -> bytes:

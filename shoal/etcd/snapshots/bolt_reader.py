@@ -47,7 +47,7 @@ class BoltReader:
         self._data = data
         found = [meta for at in (0, *_PAGE_SIZES) if (meta := self._meta(at)) is not None]
         if not found:
-            raise NotBolt("it is damaged, or not a snapshot of etcd")
+            raise NotBolt("the file is damaged, or not an etcd snapshot")
         _, self._page_size, self._root = max(found)
 
     def _meta(self, at: int) -> tuple[int, int, int] | None:
@@ -98,7 +98,7 @@ class BoltReader:
             start = place + distance
             end = start + key_size + value_size
             if end > len(self._data):
-                raise NotBolt("it ends too early")
+                raise NotBolt("the file is truncated")
             yield self._data[start : start + key_size], self._data[start + key_size : end], kind
 
 

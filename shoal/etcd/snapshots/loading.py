@@ -43,7 +43,7 @@ def read_database(data: bytes) -> State:
     if len(data) % _BLOCK == sha256().digest_size:
         data, found = data[:-32], data[-32:]
         if sha256(data).digest() != found:
-            raise NotASnapshot("its checksum is wrong: it is damaged")
+            raise NotASnapshot("the checksum does not match: the file is damaged")
     try:
         reader = BoltReader(data)
         state = State()

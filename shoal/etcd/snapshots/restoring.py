@@ -42,8 +42,8 @@ def refuse_foreign(directory: Path) -> None:
     """
     if (directory / "member").exists():
         raise CannotStart(
-            f"{directory} has the data of a real etcd. When that has stopped, take them over by "
-            f"`shoal etcd restore {directory}/member/snap/db --data-dir` and another directory"
+            f"{directory} has the data of a real etcd. Stop etcd, and import the data with "
+            f"`shoal etcd restore {directory}/member/snap/db --data-dir NEW_DIRECTORY`"
         )
 
 
@@ -104,7 +104,7 @@ async def restore(backend: Backend, directory: Path, report: Callable[[str], Non
     exported = await asyncio.to_thread(read_prepared, directory)
     await backend.catch_up()
     if _is_new(backend):
-        report("restores a snapshot")
+        report("restoring a snapshot")
     while _is_new(backend):
         if backend.node.leads:
             await _import(backend, exported)

@@ -94,4 +94,4 @@ class EtcdReplica(FrontendReplica):
         try:
             self.state.restore(data[_LENGTH:behind], self.store)
         except (ValueError, TypeError, KeyError) as error:
-            raise CannotRestore(f"the snapshot is not an etcd's: {error}") from error
+            raise CannotRestore(f"the snapshot was not written by `shoal etcd`: {error}") from error

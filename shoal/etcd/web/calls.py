@@ -141,7 +141,7 @@ class Call:
         else:
             self._take_parts(data)
         if len(self._messages) > UNREAD_MAX:
-            raise EtcdError(Code.RESOURCE_EXHAUSTED, "too many requests are unread")
+            raise EtcdError(Code.RESOURCE_EXHAUSTED, "too many unread messages on this stream")
         if self._arrived is not None:
             self._arrived.set()
 

@@ -42,16 +42,18 @@ def metrics(backend: Backend, watching: Watching, telemetry: Telemetry) -> str:
 
 def _calls(telemetry: Telemetry) -> Iterator[Family]:
     started = [Sample(count, _labels(path)) for path, count in telemetry.started.items()]
-    yield Family("grpc_server_started_total", "counter", "Calls that began.", started)
+    yield Family("grpc_server_started_total", "counter", "gRPC calls started.", started)
     handled = [
         Sample(count, (*_labels(path), ("grpc_code", _name(code))))
         for (path, code), count in telemetry.handled.items()
     ]
-    yield Family("grpc_server_handled_total", "counter", "Calls that ended.", handled)
+    yield Family("grpc_server_handled_total", "counter", "gRPC calls completed.", handled)
     failed = sum(
         count for (_, code), count in telemetry.handled.items() if code == Code.UNAVAILABLE
     )
-    yield counter("etcd_server_proposals_failed_total", "Calls that no majority heard.", failed)
+    yield counter(
+        "etcd_server_proposals_failed_total", "Calls that failed without a quorum.", failed
+    )
     prefix = "etcd_network_client_grpc"
     yield counter(f"{prefix}_received_bytes_total", "Bytes from clients.", telemetry.received)
     yield counter(f"{prefix}_sent_bytes_total", "Bytes to clients.", telemetry.sent)
@@ -89,33 +91,44 @@ def _state(backend: Backend) -> Iterator[Family]:
     node, raft, etcd = backend.node, backend.node.raft, backend.etcd
     size = backend.size
     server = "etcd_server"
-    yield gauge(f"{server}_has_leader", "Whether it knows a leader.", int(bool(raft.leader)))
-    yield gauge(f"{server}_is_leader", "Whether it leads.", int(node.leads))
+    yield gauge(f"{server}_has_leader", "Whether a leader is known.", int(bool(raft.leader)))
+    yield gauge(f"{server}_is_leader", "Whether this server is the leader.", int(node.leads))
     is_learner = backend.member_id in backend.copy.state.learners
-    yield gauge(f"{server}_is_learner", "Whether it has no vote.", int(is_learner))
+    yield gauge(f"{server}_is_learner", "Whether this server is a learner.", int(is_learner))
     changes = node.timings.elections
     name = f"{server}_leader_changes_seen_total"
-    yield counter(name, "Changes of the leader.", changes.count)
+    yield counter(name, "Leader changes.", changes.count)
     name = f"{server}_proposals_committed_total"
     yield gauge(name, "The last committed entry.", raft.commit_index)
     yield gauge(f"{server}_proposals_applied_total", "The last applied entry.", backend.copy.index)
     pending = raft.last_index - backend.copy.index
     yield gauge(f"{server}_proposals_pending", "Entries that are not applied.", pending)
     yield gauge(f"{server}_quota_backend_bytes", "The quota.", backend.quota)
-    yield gauge(f"{server}_version", "1 for its version.", {VERSION: 1}, "server_version")
-    yield gauge(f"{server}_id", "1 for the member ID.", {f"{backend.member_id:x}": 1}, "server_id")
-    yield gauge("etcd_cluster_version", "1 for the version.", {"3.5": 1}, "cluster_version")
     yield gauge(
-        "etcd_debugging_mvcc_compact_revision", "The last compaction.", etcd.compacted_revision
+        f"{server}_version", "1, labelled with the version.", {VERSION: 1}, "server_version"
     )
-    yield gauge("etcd_mvcc_db_total_size_in_bytes", "Bytes of the state.", size)
+    yield gauge(
+        f"{server}_id",
+        "1, labelled with the member ID.",
+        {f"{backend.member_id:x}": 1},
+        "server_id",
+    )
+    yield gauge(
+        "etcd_cluster_version", "1, labelled with the version.", {"3.5": 1}, "cluster_version"
+    )
+    yield gauge(
+        "etcd_debugging_mvcc_compact_revision",
+        "The last compacted revision.",
+        etcd.compacted_revision,
+    )
+    yield gauge("etcd_mvcc_db_total_size_in_bytes", "Database size in bytes.", size)
     yield gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same.", size)
     yield gauge("etcd_debugging_mvcc_keys_total", "Keys.", backend.copy.store.count(""))
     yield gauge("etcd_debugging_mvcc_current_revision", "The revision.", etcd.revision)
     leases = len(etcd.lease_leases().leases)
     yield gauge("etcd_debugging_lease_total", "Leases.", leases)
     for name, what, times in (
-        ("etcd_disk_wal_fsync_duration_seconds", "Syncs of the log.", node.timings.syncs),
+        ("etcd_disk_wal_fsync_duration_seconds", "Latency of log fsyncs.", node.timings.syncs),
         ("etcd_disk_backend_commit_duration_seconds", "Writes.", node.timings.commits),
     ):
         yield Family(name, "histogram", what, tuple(times.histogram()))
@@ -124,8 +137,8 @@ def _state(backend: Backend) -> Iterator[Family]:
 def _process() -> Iterator[Family]:
     usage = resource.getrusage(resource.RUSAGE_SELF)
     seconds = usage.ru_utime + usage.ru_stime
-    yield counter("process_cpu_seconds_total", "Seconds of processors.", seconds)
-    yield gauge("process_start_time_seconds", "When it began.", _STARTED)
+    yield counter("process_cpu_seconds_total", "CPU time in seconds.", seconds)
+    yield gauge("process_start_time_seconds", "Process start time.", _STARTED)
     resident = usage.ru_maxrss * (1 if sys.platform == "darwin" else 1024)
     status = Path("/proc/self/statm")
     if status.exists():
@@ -134,4 +147,4 @@ def _process() -> Iterator[Family]:
         yield gauge("process_open_fds", "Open files.", files)
     yield gauge("process_resident_memory_bytes", "Memory.", resident)
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    yield gauge("process_max_fds", "Files that may be open.", limit)
+    yield gauge("process_max_fds", "File descriptor limit.", limit)

@@ -134,7 +134,7 @@ class PortConnection(asyncio.Protocol):
     def end(self) -> None:
         """Notify the client that the server is stopping, so that it fails over to another."""
         if self._http2 is not None:
-            self._http2.end(Error.NO_ERROR, "the server stops")
+            self._http2.end(Error.NO_ERROR, "the server is stopping")
             self._http2.sender.flush()
         self.close()
 
