@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Callable, Sequence
+from itertools import count
 from random import Random
 from typing import Final
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from shoal.testing.patches.exits import deliver
 from shoal.testing.sim.host import AFTER, BEFORE, SYNCING, Host
@@ -25,6 +26,9 @@ CALM: Final = (10.0, 30.0)
 #: After a disk loss, no fault starts for this many seconds, so that the host can catch up.
 CATCH_UP: Final = 10.0
 
+#: How many calls or sends a fault that waits for a program lets pass.
+SKIPS: Final = (0, 0, 1, 1, 2, 3)
+
 
 @frozen
 class Fault:
@@ -35,15 +39,18 @@ class Fault:
         kind: The name of the kind, such as "pause" or "power".
         host: The name of the affected host. Some kinds ignore it.
         seconds: The duration; for the kind "clock", the offset of the clock.
+        skip: For a kind that waits for a program, how many opportunities it lets pass.
     """
 
     at: float
     kind: str
     host: str
     seconds: float
+    skip: int = 0
 
     def __str__(self) -> str:
-        return KINDS[self.kind].text.format(self.seconds, host=self.host)
+        text = KINDS[self.kind].text.format(self.seconds, host=self.host)
+        return f"{text} (skipping the first {self.skip})" if self.skip else text
 
     def happen(self, world: World, start: Start) -> None:
         """Inject the fault, and schedule its end."""
@@ -55,12 +62,16 @@ class Fault:
             _inject(self.kind, world, host, self.seconds, start)
             return
 
+        point, opportunities = kind.point, count()
+
         def strike(victim: Host, where: str) -> None:
-            if (left := min(self.seconds, world.calm - world.network.now)) > 0 and victim.runs:
+            if next(opportunities) < self.skip:
+                world.ambushes.setdefault(point, strike)
+            elif (left := min(self.seconds, world.calm - world.network.now)) > 0 and victim.runs:
                 world.record(victim.name, Kind.HIT, where)
                 _inject(self.kind, world, victim, left, start)
 
-        world.ambushes[kind.point] = strike
+        world.ambushes[point] = strike
 
 
 def _inject(kind: str, world: World, host: Host, seconds: float, start: Start) -> None:
@@ -77,6 +88,13 @@ def plan(rng: Random, names: Sequence[str], seconds: float) -> list[Fault]:
     """Return the faults for a run that lasts `seconds`, in order of time."""
     first = _first_faults(rng, names, seconds)
     faults = first + _second_faults(rng, names, first, seconds - CALM[1])
+    # Most faults start while a program sleeps, and would always hit its first call after the sleep.
+    faults = [
+        evolve(fault, skip=rng.choice(SKIPS))
+        if fault.at > CALM[0] and KINDS[fault.kind].point in (BEFORE, AFTER)
+        else fault
+        for fault in faults
+    ]
     return sorted(faults, key=lambda fault: fault.at)
 
 

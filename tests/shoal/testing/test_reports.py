@@ -142,3 +142,16 @@ def test_calls_name_their_queue_and_omit_default_fields():
         call.startswith("calls transact(Put(key='key', value=b'1', ttl=None))") for call in calls
     )
     assert any(call.startswith("calls take.exit('mail')") for call in calls)
+
+
+@pytest.mark.parametrize("skip", [0, 1, 2])
+def test_a_late_fault_can_strike_each_call_of_a_sequence(skip):
+    async def program(name):
+        async with shoal.Node(name, directory=name, expect=1) as node:
+            await asyncio.sleep(5)
+            for number in range(3):
+                await node.put(f"step/{number}", b"")
+
+    lines = story(simulate(program, Fault(4, "late process", "n1", 1, skip), seconds=40))
+    (hit,) = [line for line in lines if "is hit" in line]
+    assert f"put('step/{skip}'" in hit
