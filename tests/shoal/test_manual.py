@@ -194,3 +194,13 @@ def test_every_file_that_is_named_exists():
 
     assert named
     assert [name for name in named if not (ROOT / name).exists()] == []
+
+
+def test_every_quoted_log_message_is_in_the_source():
+    section = page("operations/monitoring.md").partition("## Warnings in the log")[2]
+    first_column = " ".join(re.findall(r"^\| (.*?) \|", section, re.MULTILINE))
+    quoted = set(re.findall(r"`(.*?)`", first_column)) - {"INFO", "ERROR", "CRITICAL"}
+    source = "".join(path.read_text(encoding="utf-8") for path in ROOT.glob("shoal/**/*.py"))
+
+    assert quoted
+    assert [text for text in quoted if text not in source] == []
