@@ -1,8 +1,9 @@
-"""Many Raft groups in one process: one frame per peer, one write for all groups, no idle traffic.
+"""Runs many Raft groups in one process, with batched messages and writes and no idle traffic.
 
-`Groups` is a state machine under the same contract as `Raft`. It owns the timers of its groups and
-combines their effects; `raft.wal.GroupStorage` is its storage. The groups themselves know nothing
-of each other, and the cost of an input does not depend on the number of idle groups.
+`Groups` is a state machine with the same sans-I/O interface as `Raft`. It runs the timers of its
+groups, and combines their outputs into one frame per peer and one write for all groups. Its storage
+is `raft.wal.GroupStorage`. The groups are independent of each other, and the cost of an input does
+not depend on the number of idle groups.
 
 Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats and quiescence.
 """
@@ -55,9 +56,9 @@ class GroupOutput:
 
 @frozen
 class UnknownGroup:
-    """The server `source` sent a message for a group that was not added here; it was dropped.
+    """A message from the server `source` was dropped, because its group was not added here.
 
-    A leader repeats its messages, so add the group now if this server is meant to join it.
+    A leader retransmits its messages, so add the group now if this server should join the group.
     """
 
     group: str
@@ -106,7 +107,7 @@ _M = TypeVar("_M", bound=Machine)
 
 
 class _Group(Generic[_M]):
-    """One group.
+    """The scheduling state of one group.
 
     Attributes:
         due: The deadline under which the group is in the heap, or None.
@@ -128,11 +129,11 @@ class Groups(Generic[_M]):
     """The Raft groups of one process. All of them use the same server ID.
 
     Args:
-        idle_timeout: A leader puts its group to sleep after this many seconds without proposals
-            or reads. None keeps all groups awake.
+        idle_timeout: A leader quiesces its group (stops its heartbeats) after this many seconds
+            without proposals or reads. None disables quiescence.
         grain: Timeouts are rounded up to multiples of this many seconds, so that the heartbeats of
             many groups share a frame. Use a fraction of the heartbeat interval.
-        frame_size_max: The maximum size of a frame; a single larger message is sent alone.
+        frame_size_max: The maximum size of a frame. A larger message is sent in a separate frame.
     """
 
     def __init__(
@@ -153,19 +154,19 @@ class Groups(Generic[_M]):
         self._id = ""
         self._groups: dict[str, _Group[_M]] = {}
         self._down: dict[str, None] = {}
-        # Groups that have had an input since they were polled empty, and since they were armed.
+        # Groups that have had an input since `poll`, and since `next_timeout`, last visited them.
         self._unpolled: OrderedDict[str, _Group[_M]] = OrderedDict()
         self._unarmed: dict[str, _Group[_M]] = {}
         # A heap of deadlines. An entry is outdated unless it equals its group's `due`.
         self._deadlines: list[tuple[float, str]] = []
         self._outputs: deque[Output] = deque()
-        # The effects that are gathered until every group has been polled.
+        # The messages and writes that are collected until every group has been polled.
         self._messages: dict[str, list[tuple[str, Message]]] = {}
         self._persists: list[tuple[str, Persist]] = []
         self._removed: list[str] = []
         # Removed groups whose deletion is not durable yet, with the `seq` that deletes each.
         self._deleting: dict[str, int] = {}
-        # Each unreported `PersistGroups`: its number, and the last `seq` of each of its groups.
+        # For each unreported `PersistGroups`: its `seq`, and the last `seq` of each group in it.
         self._seq = 0
         self._writes: deque[tuple[int, dict[_Group[_M], int]]] = deque()
 
@@ -181,19 +182,19 @@ class Groups(Generic[_M]):
         return group in self._groups
 
     def __getitem__(self, group: str) -> _M:
-        """Return a group's state machine, for queries and requests; the next `poll` polls it.
+        """Return a group's state machine for queries and requests, and schedule it for polling.
 
-        Look the machine up for each request instead of keeping it: an input that bypasses this
-        method goes unnoticed. Never call the machine's `poll`.
+        Look up the state machine for each request instead of storing a reference, because `Groups`
+        does not notice an input that bypasses this method. Never call the state machine's `poll`.
         """
         return self._touch(self._groups[group])
 
     def add(self, group: str, machine: _M, now: float) -> None:
-        """Add a group, whose machine was created from `GroupStorage.stored(group)`.
+        """Add a group, whose state machine was created from `GroupStorage.stored(group)`.
 
         Raises:
-            ValueError: The name is taken or invalid, the machine's server ID differs from the other
-                groups' server ID, or the machine cannot sleep although `idle_timeout` is set.
+            ValueError: The name is in use or invalid, the server ID differs from the other groups'
+                server ID, or `idle_timeout` is set and the group's `Config.quiescence` is false.
         """
         check_id(group)
         raft: Any = getattr(machine, "raft", machine)
@@ -215,8 +216,8 @@ class Groups(Generic[_M]):
     def remove(self, group: str, now: float) -> None:
         """Stop a group, and delete its log and snapshot with the next `PersistGroups`.
 
-        First remove this server from the group's configuration, unless the whole group ends.
-        The group's pending requests get no outcome.
+        First remove this server from the group's configuration, unless the whole group is being
+        deleted. The group's pending requests neither complete nor fail.
 
         Raises:
             KeyError: There is no such group.
@@ -241,7 +242,7 @@ class Groups(Generic[_M]):
     # --- outputs
 
     def poll(self) -> Output | None:
-        """Return the next output, or None. Frames and writes follow the outputs of all groups."""
+        """Return the next output, or None. Frames and writes come after all other outputs."""
         if self._outputs:
             return self._outputs.popleft()
         while self._unpolled:
@@ -253,14 +254,15 @@ class Groups(Generic[_M]):
                 elif type(output) is Persist:
                     self._persists.append((group.name, output))
                 else:
-                    # Not queued: `Raft.applied_index` must not run ahead of the application.
+                    # Return it directly, so that `Raft.applied_index` is not ahead of the
+                    # application.
                     return GroupOutput(group.name, output)
             del self._unpolled[group.name]
         self._combine()
         return self._outputs.popleft() if self._outputs else None
 
     def _combine(self) -> None:
-        """Queue the gathered effects; frames go first, so that all disks work concurrently."""
+        """Queue the collected frames, then the write, so that all servers write concurrently."""
         for to, messages in self._messages.items():
             frames = encode_batches(messages, self._frame_size_max)
             self._outputs.extend(SendFrame(to, frame) for frame in frames)
@@ -276,7 +278,7 @@ class Groups(Generic[_M]):
     # --- time
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` is due, or None if all groups sleep."""
+        """Return when `handle_timeout` is due, or None if all groups are quiescent."""
         for group in self._unarmed.values():
             due = group.machine.next_timeout()
             if due is not None:
@@ -296,7 +298,7 @@ class Groups(Generic[_M]):
         return group if group is not None and group.due == due else None
 
     def handle_timeout(self, now: float) -> None:
-        """Handle the timeouts of all groups that are due, and put idle groups to sleep."""
+        """Handle the timeouts of all groups that are due, and quiesce idle groups."""
         now = self._clock(now)
         while (due := self.next_timeout()) is not None and due <= now:
             group = self._groups[heappop(self._deadlines)[1]]
@@ -317,7 +319,7 @@ class Groups(Generic[_M]):
     # --- inputs from the network and the disk
 
     def receive(self, data: bytes, now: float) -> None:
-        """Handle a frame from a peer; bytes that are not a frame lead to `FrameRejected`."""
+        """Handle a frame from a peer. Invalid data produces a `FrameRejected` event."""
         check_type(data, bytes, "data")
         now = self._clock(now)
         try:
@@ -352,11 +354,11 @@ class Groups(Generic[_M]):
                     self._touch(group).persisted(group_seq, now)
 
     def unreachable(self, peer: str, now: float) -> None:
-        """Report that a server is down: its groups elect new leaders, and sleep without it.
+        """Report that a server is down, so that its groups elect new leaders and can quiesce.
 
-        Sleeping groups send no heartbeats, so this is the only way in which they notice a failure.
-        Any later frame from `peer` cancels the report, even a delayed one. Repeat the report while
-        the server stays down; a repetition costs nothing.
+        Quiescent groups send no heartbeats, so they detect a failure only through this call. Any
+        later frame from `peer`, even a delayed frame, cancels the report. Repeat the report while
+        the server stays down; a repeated report is cheap.
         """
         check_id(peer)
         now = self._clock(now)
@@ -366,7 +368,7 @@ class Groups(Generic[_M]):
                 self._touch(group).unreachable(peer, now)
 
     def reachable(self, peer: str, now: float) -> None:
-        """Report that a server is back: its groups wake to bring it up to date."""
+        """Report that a server is reachable again, so that its groups wake up and update it."""
         now = self._clock(now)
         if peer in self._down:
             del self._down[peer]

@@ -1,9 +1,10 @@
 """A replicated state machine on top of `Raft`: the recommended way to build a service.
 
 The user supplies an application with `apply`, `snapshot` and `restore`, a transport for bytes, and
-storage. This package restores the state at startup, takes snapshots and compacts the log, forwards
-commands to the leader, executes a retried command once, matches results to requests, serves
-linearizable queries, and adds, promotes and removes servers. `raft/README.md` is its manual.
+storage. This package restores the state at startup, takes snapshots and compacts the log. It
+forwards commands to the leader, deduplicates retried commands, and matches results to requests. It
+also serves linearizable queries, and adds, promotes and removes servers. See `raft/README.md` for
+the manual.
 
 >>> from random import Random
 >>> class Total:

@@ -15,14 +15,14 @@ from raft.wal.streaming import SnapshotFiles
 
 
 class Application(Protocol):
-    """The user's state. The same commands must produce the same state and results everywhere.
+    """The user's state. The same commands must produce the same state and results on every server.
 
     Optional methods:
 
     - `query(query: bytes) -> Any` evaluates a query and must not change the state.
     - `save_checkpoint(checkpoint: bytes) -> None` and `load_checkpoint() -> bytes | None` are
       required if the state survives a restart. `save_checkpoint` commits the checkpoint in one
-      transaction with all changes since its previous call. `load_checkpoint` returns the last
+      transaction with all changes since the previous checkpoint. `load_checkpoint` returns the last
       committed checkpoint, or None.
     - `snapshot_chunks() -> Iterable[bytes]` and `restore_chunks(chunks: Iterator[bytes]) -> None`
       replace `snapshot` and `restore` for a state that is larger than memory. Chunk boundaries are
@@ -30,26 +30,26 @@ class Application(Protocol):
     """
 
     def apply(self, index: int, command: bytes, /) -> bytes | None:
-        """Execute a command and return its result; None stands for `b""`."""
+        """Execute a command and return its result. None is equivalent to `b""`."""
 
     def snapshot(self) -> bytes:
         """Return the whole state."""
 
     def restore(self, data: bytes, /) -> None:
-        """Replace the whole state with one that `snapshot` returned."""
+        """Replace the whole state with a snapshot that `snapshot` returned."""
 
 
 class ChunkedApplication(Protocol):
     """An `Application` that produces and restores its snapshots in chunks."""
 
     def apply(self, index: int, command: bytes, /) -> bytes | None:
-        """Execute a command and return its result; None stands for `b""`."""
+        """Execute a command and return its result. None is equivalent to `b""`."""
 
     def snapshot_chunks(self) -> Iterable[bytes]:
         """Yield the whole state."""
 
     def restore_chunks(self, chunks: Iterator[bytes], /) -> None:
-        """Replace the whole state with one that `snapshot_chunks` yielded."""
+        """Replace the whole state with a snapshot that `snapshot_chunks` yielded."""
 
 
 class Applier(SessionState):
@@ -59,7 +59,7 @@ class Applier(SessionState):
     It also satisfies `raft.testing.Application`.
 
     Args:
-        application: The state: empty, unless it has `load_checkpoint`.
+        application: The application. Its state must be empty, unless it has `load_checkpoint`.
         snapshots: The files of a `raft.wal.StreamingStorage`, if the server uses one.
 
     Raises:
@@ -83,7 +83,7 @@ class Applier(SessionState):
         for name in ("apply", *copying, *(durable if self._is_durable else ())):
             if not callable(getattr(application, name, None)):
                 raise TypeError(f"{type(application).__name__} must have a method `{name}`")
-        self.application = cast("Any", application)  # It may have the optional methods.
+        self.application = cast("Any", application)  # The optional methods are not typed.
         if self._is_durable and (checkpoint := self.application.load_checkpoint()):
             self.index, self.sessions, _ = read_header(checkpoint)
 
@@ -95,8 +95,8 @@ class Applier(SessionState):
     def run(self, task: Task) -> Any:
         """Run a task and return the result to pass to `finished`.
 
-        An exception of the application's `query` is returned, and fails that request. Any other
-        exception propagates; the state is then undefined, and the server must stop.
+        If the application's `query` raises, the exception is returned and that request fails. Any
+        other exception propagates; the state is then undefined, and the server must stop.
 
         Raises:
             ValueError: An earlier task was skipped or has failed.
@@ -123,8 +123,8 @@ class Applier(SessionState):
         """Apply one entry.
 
         Returns:
-            The result of a command, whether executed now or earlier; the outcome of any other
-            request of `raft.sessions`; None for an internal entry.
+            For a command, its result, whether it was executed now or earlier. For any other request
+            of `raft.sessions`, the outcome. For an internal entry, None.
         """
         outcome = self.begin(index, entry)
         if type(outcome) is Execute:
@@ -171,7 +171,7 @@ class Applier(SessionState):
         header, rest = split_header(chunks)
         index, sessions, _ = read_header(header)
         self._restore_application(chain([rest] if rest else [], chunks))
-        for _ in chunks:  # Verifies the checksum if the application has stopped early.
+        for _ in chunks:  # Verify the checksum even if the application stopped reading early.
             pass
         self.index, self.sessions = index, sessions
 

@@ -1,8 +1,8 @@
 """The commands submitted at one server, from submission to result.
 
 The server is a client of `raft.sessions`: it registers one session and sends every command in that
-session, so retries are executed once. It learns each result from its own replica, by recognizing
-the entry's bytes, so the leader sends no responses.
+session, so a retried command is executed once. The server obtains each result from its own replica,
+where it recognizes the entry by its bytes. The leader therefore sends no responses.
 
 Source: Raft dissertation 6.2 (routing requests to the leader) and 6.3 (sessions).
 """
@@ -30,9 +30,9 @@ class _Command:
     """One pending command.
 
     Attributes:
-        session: The session in which it was sent; None while it is queued.
-        maybe_skipped: Whether a snapshot replaced entries since it was sent. Otherwise this server
-            has seen every committed copy of the entry.
+        session: The session in which the command was sent; None while the command is queued.
+        maybe_skipped: Whether a snapshot replaced entries since the command was sent. Otherwise
+            this server has seen every committed copy of the entry.
     """
 
     number: int
@@ -70,7 +70,7 @@ class Commands:
 
     @property
     def due(self) -> float:
-        """When the oldest command times out; infinite if there is none."""
+        """The time at which the oldest command times out; infinite if no command is pending."""
         return next(iter(self.pending.values())).deadline if self.pending else inf
 
     def submit(self, number: int, payload: bytes, context: Any, deadline: float) -> None:
@@ -98,7 +98,7 @@ class Commands:
             self._outbox.add(command.entry, now)
 
     def on_applied(self, entry: bytes, result: object) -> None:
-        """Handle the result of an entry, if the entry is one of this server's."""
+        """Handle the result of an entry, if this server submitted the entry."""
         command = self._sent.get(entry)
         if command is None:
             if entry == self._registration and isinstance(result, SessionRegistered):

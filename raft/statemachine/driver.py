@@ -1,4 +1,4 @@
-"""A driver step that needs only a function that sends bytes, and a storage."""
+"""A minimal driver, which needs only a storage and a function that sends bytes."""
 
 from __future__ import annotations
 
@@ -26,16 +26,18 @@ def pump(
     *,
     handle: Callable[[Output], object] | None = None,
 ) -> list[RequestCompleted | RequestFailed]:
-    """Fire the server's due timers and carry out all of its outputs.
+    """Fire the server's due timers and process all of its outputs.
 
-    Call it after every input or batch of inputs, and at `server.next_timeout()`. It blocks while
-    the storage writes. If it raises, stop the server and restart it from its storage.
+    Call `pump` after every input or batch of inputs, and at `server.next_timeout()`. The call
+    blocks while the storage writes. If the call raises, stop the server and restart it from its
+    storage.
 
     Args:
         server: The server.
         now: The current time.
-        send: Called with a server id and the bytes for that server's `receive`. It may drop them.
-        storage: The log. With None nothing is stored, so the server must never restart under the
+        send: Called with a server id and the bytes for that server's `receive`. Delivery may be
+            unreliable.
+        storage: The log. If None, nothing is stored, so the server must never restart under the
             same id.
         handle: Called with every other output: the events of Raft and, unless `server` is an
             `InlineStateMachine`, the tasks.

@@ -16,18 +16,19 @@ _TASKS = frozenset({Apply, Query, TakeSnapshot, Restore})
 class InlineStateMachine(ReplicatedStateMachine):
     """A `ReplicatedStateMachine` whose `poll` runs every task, so the driver never sees one.
 
-    Use it if commands and snapshots take much less time than an election timeout. Because `poll`
-    calls the application, it raises what the application raises, and it can move `next_timeout`.
+    Use this class if commands and snapshots take much less time than an election timeout. `poll`
+    calls the application, so `poll` propagates the application's exceptions and can change
+    `next_timeout`.
 
     Args:
-        application: The state; see `Application`.
+        application: The application; see `Application`.
         arguments: The positional arguments of `ReplicatedStateMachine`.
-        snapshots: The files of a `raft.wal.StreamingStorage`, if `stored` comes from one. `poll`
-            then also reads the chunks that followers need.
+        snapshots: The files of a `raft.wal.StreamingStorage`, if `stored` comes from such a
+            storage. `poll` then also reads the chunks that followers need.
         options: The keyword arguments of `ReplicatedStateMachine`.
 
     Attributes:
-        applier: Runs the tasks; `applier.application` is the state.
+        applier: Runs the tasks; `applier.application` is the application.
     """
 
     def __init__(
@@ -48,7 +49,7 @@ class InlineStateMachine(ReplicatedStateMachine):
         super().__init__(*arguments, **options)
 
     def poll(self) -> Output | None:
-        """Run the pending tasks, and return the oldest other output, or None."""
+        """Run the pending tasks. Return the oldest output that is not a task, or None."""
         while True:
             output: Any = super().poll()
             if type(output) in _TASKS:

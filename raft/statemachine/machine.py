@@ -1,7 +1,7 @@
-"""The replicated state machine: `Raft`, plus everything between its log and an application.
+"""The replicated state machine, which connects the log of a `Raft` to an application.
 
-It orders the application's tasks, applies the snapshot policy, and matches requests to results. It
-never calls the application, and has no sockets, clock, threads or disk.
+The state machine orders the application's tasks, applies the snapshot policy, and matches requests
+to results. It never calls the application, and has no sockets, clock, threads or disk.
 
 Source: Raft dissertation 5.1 (snapshots), 6.3 (sessions) and 6.4 (read-only queries).
 """
@@ -72,29 +72,29 @@ _WITNESS: Final = "a witness has no application state: send the request to anoth
 
 
 class ReplicatedStateMachine:
-    """One server of a replicated service, under the same contract as `Raft`.
+    """One server of a replicated service, with the same sans-I/O interface as `Raft`.
 
-    The driver sends each `SendMessage`, writes each `Persist` and reports it with `persisted`, and
-    runs each `Task` in order and reports it with `finished`. Every accepted request ends with one
+    The driver sends each `SendMessage`. It writes each `Persist` and then calls `persisted`. It
+    runs each `Task` in order and then calls `finished`. Every accepted request ends with one
     `RequestCompleted` or `RequestFailed`. The events of `Raft` are passed on for information.
 
     Args:
-        id: The server's id. A server that lost its disk must use a new one.
+        id: The server's id. A server that lost its disk must use a new id.
         config: The settings of Raft.
         rng: The only source of randomness: `Random()` in production.
         now: The current time, in seconds on a monotonic clock.
         stored: The log and the snapshot, as the storage loaded them.
         settings: The snapshot policy, timeouts and limits.
         initial: The voters of a new cluster, a mapping from their ids to their addresses, or the
-            whole configuration. It is used only if `stored` is empty, so pass it at every start of
-            an initial server. Leave it empty for a server that joins later.
+            whole configuration. The argument is ignored unless `stored` is empty, so an initial
+            server can pass it at every start. Leave it empty for a server that joins later.
         snapshot_due: A pure predicate that replaces `Settings.is_snapshot_due`.
 
     Attributes:
         raft: The server's `Raft`, for queries such as `leader` and `status()`. Never call its
             `poll`, `propose`, `forward`, `read` or `compact`.
         settings: The settings.
-        now: The latest time that any input has passed.
+        now: The latest `now` argument of any input.
     """
 
     def __init__(
@@ -118,11 +118,12 @@ class ReplicatedStateMachine:
         self.now = now
         self._outputs: deque[Output] = deque()
         self._snapshot_due = snapshot_due or settings.is_snapshot_due
-        # Starts above the numbers of an earlier process, if that process used the same clock.
+        # Request numbers start above an earlier process's numbers, if it used the same clock.
         self._number = milliseconds(now) << 20
         # The number and the context of `execute` requests, by term and index.
         self._proposals: dict[tuple[int, int], tuple[int, Any]] = {}
-        # Queries that wait for a read index, by Raft's read number; and those handed to the driver.
+        # Queries that wait for a read index, by Raft's read number, and queries that the driver has
+        # received.
         self._reads: dict[int, Query] = {}
         self._queries: set[int] = set()
         # The last index covered by a queued task, and by a finished task.
@@ -130,8 +131,8 @@ class ReplicatedStateMachine:
         self._snapshot_task: TakeSnapshot | None = None
         self._size_since_snapshot = 0
         self._is_witness = id in raft.configuration.witnesses
-        # The seed includes the log's position: an entry that an earlier process of this server
-        # applied has changed that position, so its nonce is not generated again.
+        # The seed includes the last log position. If an earlier process of this server applied an
+        # entry, the position has changed, so that entry's nonce is not generated again.
         position = (raft.term, raft.last_index, raft.term_at(raft.last_index))
         nonces = Random(f"{rng.getrandbits(64)} {id} {now} {position}")
         emit, self._outbox = self._outputs.append, Outbox(raft)
@@ -204,7 +205,7 @@ class ReplicatedStateMachine:
                 self._outputs.append(MessageRejected("", "bytes", error.reason))
                 return
         if type(message) in _WITH_ENTRIES and self._is_overloaded:
-            return  # The sender repeats the message, as it does after a loss.
+            return  # The sender retransmits, as after a lost message.
         self.raft.receive(message, now)
         self._follow_leader()
 
@@ -219,11 +220,11 @@ class ReplicatedStateMachine:
         self._follow_leader()
 
     def reachable(self, peer: str, now: float) -> None:
-        """Report that a peer is back; optional, see `Raft.reachable`."""
+        """Report that a peer is reachable again; optional, see `Raft.reachable`."""
         self.raft.reachable(peer, self._clock(now))
 
     def quiesce(self, now: float) -> bool:
-        """Put the group to sleep if it is idle; see `Raft.quiesce`."""
+        """Quiesce the group if it is idle; see `Raft.quiesce`."""
         now = self._clock(now)
         return self._membership.due == inf and not self._commands.pending and self.raft.quiesce(now)
 
@@ -238,7 +239,7 @@ class ReplicatedStateMachine:
 
         Args:
             task: The task, as `poll` returned it.
-            result: What `Applier.run` returned for the task.
+            result: The value that `Applier.run` returned for the task.
             now: The current time.
 
         Raises:
@@ -276,7 +277,7 @@ class ReplicatedStateMachine:
         Args:
             command: The argument of the application's `apply`.
             now: The current time.
-            context: Any value; the event that ends the request carries it.
+            context: Any value. It is returned in `RequestCompleted` or `RequestFailed`.
 
         Returns:
             The request number.
@@ -304,7 +305,7 @@ class ReplicatedStateMachine:
         Args:
             query: The argument of the application's `query`.
             now: The current time.
-            context: Any value; the event that ends the request carries it.
+            context: Any value. It is returned in `RequestCompleted` or `RequestFailed`.
             lease: Whether the leader may rely on its lease; see `Raft.read`.
 
         Returns:
@@ -322,18 +323,18 @@ class ReplicatedStateMachine:
         return number
 
     def execute(self, request: bytes, now: float, *, context: Any = None) -> int:
-        """Propose a request of a client that has its own `raft.sessions.Session`; leader only.
+        """Propose, at the leader, a request from a client with its own `raft.sessions.Session`.
 
-        The server neither forwards nor retries the request. The client may repeat it at any later
-        leader, and the command is still executed once.
+        The server neither forwards nor retries the request. The client may resend the request at
+        any later leader, and the command is still executed once.
 
         Args:
             request: The request, as `raft.sessions` encodes it.
             now: The current time.
-            context: Any value; the event that ends the request carries it.
+            context: Any value. It is returned in `RequestCompleted` or `RequestFailed`.
 
         Returns:
-            The request number. The result is what `Applier.apply` returns.
+            The request number. The request's result is the return value of `Applier.apply`.
 
         Raises:
             ProposalDropped: This server is not the leader (`NotLeader`), or rejects the entry.
@@ -348,7 +349,7 @@ class ReplicatedStateMachine:
         return number
 
     def propose_internal(self, command: bytes, now: float) -> LogId:
-        """Propose a command of the leader itself, such as a clock tick, without retry or result.
+        """Propose a leader's internal command, such as a clock tick, without retry or result.
 
         Raises:
             ProposalDropped: This server is not the leader (`NotLeader`), or rejects the entry.
@@ -376,7 +377,7 @@ class ReplicatedStateMachine:
             now: The current time.
             address: Stored in `Configuration.addresses`; None keeps the current address.
             metadata: Stored in `Configuration.metadata`; None keeps the current metadata.
-            context: Any value; the event that ends the request carries it.
+            context: Any value. It is returned in `RequestCompleted` or `RequestFailed`.
 
         Returns:
             The request number.
@@ -387,13 +388,13 @@ class ReplicatedStateMachine:
         return self._request_membership(Goal(server, True, address, metadata), context, now)
 
     def remove_server(self, server: str, now: float, *, context: Any = None) -> int:
-        """Remove a server from the cluster; otherwise like `add_server`."""
+        """Remove a server from the cluster. The request is handled as in `add_server`."""
         return self._request_membership(Goal(server, False), context, now)
 
     # --- inputs from operators; see the methods of `Raft`
 
     def bootstrap(self, configuration: Configuration, now: float) -> None:
-        """Bootstrap a new cluster; the alternative to the constructor's `initial`."""
+        """Bootstrap a new cluster. This is an alternative to the constructor's `initial`."""
         self.raft.bootstrap(configuration, self._clock(now))
         self._follow_leader()
 
@@ -404,7 +405,7 @@ class ReplicatedStateMachine:
         *,
         expected_index: int | None = None,
     ) -> LogId:
-        """Propose any configuration change; leader only."""
+        """Propose any configuration change. Only the leader accepts this call."""
         log_id = self.raft.change(change, self._clock(now), expected_index=expected_index)
         self._follow_leader()
         return log_id
@@ -442,7 +443,7 @@ class ReplicatedStateMachine:
         return self.now
 
     def _follow_leader(self) -> None:
-        """Follow up on an input to Raft, which may have changed the leader."""
+        """Resend the pending entries if the last input to Raft has changed the leader."""
         if self._commands.pending or self._membership.pending:
             self._outbox.follow_leader(self.now)
 
@@ -558,7 +559,7 @@ class ReplicatedStateMachine:
     def _on_snapshot(
         self, task: TakeSnapshot, data: SnapshotData | SnapshotFile | None, now: float
     ) -> None:
-        """Compact the log, unless a leader's snapshot has overtaken this one."""
+        """Compact the log, unless a newer snapshot from the leader has been installed."""
         _check_open(task == self._snapshot_task, task)
         latest = self.raft.snapshot
         if data is not None and (latest is None or latest.index < task.index):

@@ -1,8 +1,8 @@
 """Adds and removes servers on request, at any server and across leader changes.
 
-A request travels to the leader as a log entry. The leader of that entry's term then makes the
+A request is sent to the leader as a log entry. The leader of that entry's term then makes the
 configuration changes: it adds a new server as a learner, and promotes the learner once it has
-caught up. The requesting server repeats the entry until its own configuration shows the result.
+caught up. The requesting server resends the entry until its own configuration contains the change.
 
 Source: Raft dissertation 4.2.1.
 """
@@ -84,11 +84,11 @@ class Goal:
 
 @define
 class _Request:
-    """A request of this server.
+    """A membership request that was submitted at this server.
 
     Attributes:
-        is_committed: Whether its entry was applied here. Until then the local configuration may be
-            older than the request.
+        is_committed: Whether the request's entry was applied here. Until then the local
+            configuration may be older than the request.
     """
 
     number: int
@@ -100,7 +100,7 @@ class _Request:
 
 @define
 class _Assignment:
-    """A goal that this server pursues as the leader of `term`."""
+    """A goal that this server works towards as the leader of `term`."""
 
     goal: Goal
     term: int
@@ -109,7 +109,7 @@ class _Assignment:
 
 
 class Membership:
-    """The membership requests of one server, and the requests that it carries out as the leader.
+    """The membership requests that one server has submitted, or executes as the leader.
 
     Args:
         raft: The server's Raft.
@@ -159,7 +159,7 @@ class Membership:
             self.due = min(self.due, now + raft.config.heartbeat_interval)
 
     def handle_timeout(self, now: float) -> None:
-        """Advance the leader's assignments, and report the requests that have ended."""
+        """Advance the changes that this server executes as the leader; report finished requests."""
         if now < self.due:
             return
         for server, assignment in list(self._assignments.items()):

@@ -1,4 +1,4 @@
-"""Delivers entries to the leader's log at least once, through leader changes and message loss."""
+"""Delivers entries to the leader's log at least once, despite leader changes and message loss."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from raft.raft import Raft
 
 
 class Outbox:
-    """The entries that this server proposes or forwards repeatedly, until they are discarded.
+    """The entries that this server proposes or forwards, and retries until they are discarded.
 
     Attributes:
         due: When `handle_timeout` must be called next; infinite if no retry is scheduled.
@@ -23,7 +23,7 @@ class Outbox:
         self.due = inf
 
     def add(self, entry: bytes, now: float) -> None:
-        """Send an entry now if a leader is known, and again until it is discarded."""
+        """Send an entry now if a leader is known, and retry until it is discarded."""
         self.follow_leader(now)
         self._send(entry, now)
 

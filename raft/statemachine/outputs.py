@@ -1,6 +1,6 @@
 """The outputs that a replicated state machine adds to the outputs of `Raft`.
 
-Tasks are effects for the application. The driver runs them in order, on any thread, and reports
+A task is work for the application. The driver runs the tasks in order, on any thread, and reports
 each with `finished`. Events report the outcome of requests. The classes on hot paths are not
 frozen; treat them as immutable.
 """
@@ -103,6 +103,6 @@ class RequestFailed:
 
 
 Task: TypeAlias = Apply | Query | TakeSnapshot | Restore
-"""Work for the application; `isinstance(output, Task)` selects it."""
+"""Work for the application. Use `isinstance(output, Task)` to recognize a task."""
 
 Output: TypeAlias = RaftOutput | Task | RequestCompleted | RequestFailed

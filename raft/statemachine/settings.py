@@ -6,12 +6,12 @@ from typing import Any
 
 from attrs import Attribute, field, frozen
 
-#: A snapshot by entry count waits until the new entries have 1/4 of the last snapshot's size.
+#: The entry count triggers a snapshot only if the new entries have 1/4 of the last one's size.
 _GROWTH_DIVISOR = 4
 
 
 def _positive(_: object, attribute: Attribute[Any], value: Any) -> None:
-    """Validate a positive, finite number; it must be an integer if its default is one."""
+    """Validate a positive, finite number, which must be an integer if the default is an integer."""
     is_whole = type(attribute.default) is int
     if type(value) is not int and (is_whole or type(value) is not float):
         expected = "an integer" if is_whole else "a number"
@@ -32,8 +32,8 @@ class Settings:
     Servers of one cluster may use different settings.
 
     Attributes:
-        snapshot_entries: Take a snapshot after this many entries, once their total size is also
-            a quarter of the last snapshot's size. The second condition keeps the cost of
+        snapshot_entries: Take a snapshot after this many entries, provided that their total size is
+            at least a quarter of the last snapshot's size. The second condition keeps the cost of
             snapshots proportional to the cost of the writes.
         snapshot_bytes: Take a snapshot after this many bytes of entries, regardless of their
             number. This bounds the log in memory.
@@ -43,7 +43,7 @@ class Settings:
         requests_max: Maximum number of pending requests of each kind: commands, queries and
             membership changes.
         unapplied_max: Maximum number of committed entries that may wait for a slow application.
-            Beyond it, the server accepts no new entries until the application has caught up.
+            Above this limit, the server accepts no new entries until the application has caught up.
         forwarding: Whether followers forward requests to the leader. If true, this overrides
             `Config.forwarding`. If false, only the leader accepts commands and membership changes.
     """

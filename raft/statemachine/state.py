@@ -1,4 +1,4 @@
-"""The replicated state that surrounds every application's state, and the formats of both.
+"""The session state that is replicated with every application, and the entry and snapshot formats.
 
     entry      kind (1 byte), followed by
                REQUEST     the proposer's time in milliseconds (8 bytes, big-endian) and a request
@@ -73,7 +73,7 @@ def split_header(chunks: Iterator[bytes]) -> tuple[bytes, bytes]:
 
 
 class SessionState:
-    """The base of every replica: decides which entries the application must execute.
+    """The base class of every replica, which decides which entries the application must execute.
 
     Attributes:
         index: The index of the last applied entry.
@@ -87,12 +87,12 @@ class SessionState:
         self.sessions = Sessions()
 
     def begin(self, index: int, entry: bytes) -> Outcome | bytes:
-        """Begin to apply an entry. A malformed entry has an outcome too, the same everywhere.
+        """Begin to apply an entry. Even a malformed entry has the same outcome on every server.
 
         Returns:
-            `Execute` for a new command: execute its payload and pass the result to
-            `sessions.executed`. The command itself for an internal entry, which has no result.
-            Any other outcome needs no execution.
+            For a new command, `Execute`: the caller must execute its payload and pass the result to
+            `sessions.executed`. For an internal entry, the command itself, which has no result. Any
+            other outcome needs no execution.
         """
         self.index = index
         kind = entry[:1]

@@ -1,14 +1,14 @@
 """A deterministic Raft simulator, with fault injection and invariant checks after every step.
 
 `Cluster` runs servers (`n1`, `n2`, ...) against a simulated network, disks and clocks. The same
-seed reproduces the same run. It can run any state machine that follows the contract, including one
-that wraps a `Raft` (`make=`, `view=`).
+seed reproduces the same run. The cluster can run any state machine with the sans-I/O interface of
+`Raft`, including a state machine that wraps a `Raft` (`make=`, `view=`).
 
-    start(3) / add("n4")            servers, of a new cluster or of none yet
-    elect() / elect("n2")           a leader
-    propose(b"x", b"y")             commands at the leader; `read(name)`, `change(...)`
-    call(name, "transfer", "n3")    any input of a machine by its name
-    crash / crash_after / restart   at any seam between two outputs
+    start(3) / add("n4")            start a new cluster, or add a server without a cluster
+    elect() / elect("n2")           run until a leader is elected
+    propose(b"x", b"y")             propose at the leader; also `read(name)`, `change(...)`
+    call(name, "transfer", "n3")    call any input method of a server
+    crash / crash_after / restart   crash now or between two outputs; restart from disk
     cut / partition / heal / slow / pause / resume / conditions(loss=, duplication=, ...)
     set_clock(name, 1.05) / set_sync(name, (0.1, 0.2)) / compact(name) / checkpoint(name)
     run(seconds) / run_until(condition, within)

@@ -10,7 +10,7 @@ from typing import Any
 
 
 class Answers:
-    """The results of `Application.apply` by index, of the first server that applied each entry.
+    """The result of `Application.apply` for each index, from the first server that applied it.
 
     Results are compared with `==`. Instances of a class without `__eq__` are not compared.
     """

@@ -41,7 +41,7 @@ from raft.testing.mixes import Mix, draw_config
 from raft.testing.progress import check_agreement, check_rest, standing
 from raft.testing.wal_disk import WalDisk
 
-#: Operations of a client at a server; the results are recorded.
+#: A function that runs client operations at a server. Its result is recorded.
 Use: TypeAlias = Callable[[Cluster, str, Random], object]
 #: Options that may change while a server runs.
 RELOADED = (
@@ -56,7 +56,7 @@ RELOADED = (
     "snapshot_chunk_size",
     "snapshot_chunks_max",
 )
-#: Lines at the end of a failing run's trace that are shown.
+#: Number of lines that are shown from the end of a failed run's trace.
 TOLD = 60
 
 
@@ -67,7 +67,7 @@ class Chaos:
         seed: The seed that determines the whole run.
         mix: The parameters generated from the seed.
         cluster: The cluster under test.
-        told: The last steps and their results, and events if `tell` is true.
+        told: The last steps and their results. Events are included if `tell` is true.
     """
 
     def __init__(
@@ -88,16 +88,16 @@ class Chaos:
         Args:
             seed: The seed that determines the whole run.
             steps: Number of state machine inputs after which fault injection stops.
-            theme: A theme of `raft.testing.mixes.THEMES`; any if None.
+            theme: A theme of `raft.testing.mixes.THEMES`; a random theme if None.
             make: Creates one server's state machine. Inputs of `Raft` that the state machine lacks
                 are not called.
             view: Returns the `Raft` inside a custom state machine.
             application: Creates the application of each server.
             use: A client operation to run instead of random proposals. It is called with the
                 cluster, the name of a running server, and a `Random`. A `RaftError` that it raises
-                counts as a result.
-            on_output: Called with a name and each output, as by `Cluster`.
-            tell: Whether to keep events in `told`.
+                is recorded as its result.
+            on_output: Called with the server's name and each output, as in `Cluster`.
+            tell: Whether to record events in `told`.
         """
         self.seed = seed
         self._use = use
@@ -107,7 +107,7 @@ class Chaos:
         mix = Mix.draw(rng, theme)
         if use is not None:  # Clients read at any server but a witness, which has no state.
             mix = evolve(mix, witness=False)
-        # Most runs add removed servers again, which makes more changes possible.
+        # Most runs may add a removed server again, which allows more configuration changes.
         mix = evolve(mix, config=evolve(mix.config, reuse_ids=seed % 4 != 3))
         self.mix = mix
         self.told: deque[str] = deque(maxlen=TOLD)
@@ -150,10 +150,10 @@ class Chaos:
         self._check_liveness()
 
     def scenario(self) -> str:
-        """Return the mix, and the last steps and events, as text."""
+        """Return the run's parameters and its last steps and events, as a string."""
         return "\n".join((f"seed {self.seed}: {self.mix}", *self.told))
 
-    # --- the beginning
+    # --- setup
 
     def _start(self) -> None:
         mix, rng, cluster = self.mix, self._rng, self.cluster
@@ -166,13 +166,13 @@ class Chaos:
         voters = names[: mix.voters]
         witnesses = voters[-1:] if mix.witness else []
         cluster.found(voters, witnesses=witnesses)
-        # If an initial voter crashes before that is durable, it belongs to no cluster.
+        # An initial voter that crashes before its bootstrap is durable belongs to no cluster.
         cluster.run_until(lambda: all(cluster.disks[name].last_index for name in voters), 10.0)
 
     # --- steps
 
     def _do(self, verb: str) -> None:
-        """Do one step, if that is possible now; a refusal is a result too."""
+        """Perform one step if it is possible now. A `RaftError` is recorded as the result."""
         try:
             done = getattr(self, f"_{verb}")()
         except RaftError as refusal:
@@ -195,12 +195,12 @@ class Chaos:
             self._forwards.discard((name, life, output.request))
 
     def _any(self) -> str | None:
-        """Return a server that runs and is not paused."""
+        """Return a random running server that is not paused."""
         names = [name for name in self.cluster.machines if not self.cluster.is_paused(name)]
         return self._rng.choice(names) if names else None
 
     def _victim(self) -> str | None:
-        """Return a server that runs: the leader as often as the mix wants."""
+        """Return a random running server, preferring the leader with probability `mix.aim`."""
         cluster = self.cluster
         if self._rng.random() < self.mix.aim and cluster.leader is not None:
             return cluster.leader
@@ -238,7 +238,7 @@ class Chaos:
             for server in self.cluster.machines
             if self.cluster.machine(server).leader == server and not self.cluster.is_paused(server)
         ]
-        # Leaders of earlier terms count too: they must not serve stale reads.
+        # Include leaders of earlier terms, to check that they serve no stale reads.
         if leaders and self._rng.random() < 0.5:
             name = self._rng.choice(leaders)
         return f"{self.cluster.read(name, lease=lease)} at {name}"
@@ -326,7 +326,7 @@ class Chaos:
         return self._order(self._awake_leader(), "quiesce")
 
     def _reload(self) -> str | None:
-        """Reload a server with other random limits; after a restart it has the old ones."""
+        """Reload a server with new random limits. A restart restores the old limits."""
         name = self._any()
         if name is not None and self.cluster.has_input(name, "reload"):
             self._load(name, draw_config(self._rng, tiny=False, leases=False))
@@ -419,10 +419,10 @@ class Chaos:
             self.cluster.set_sync(name, slow)
         return name
 
-    # --- the end
+    # --- recovery
 
     def _heal_all(self) -> None:
-        """End all faults; but servers beyond a quorum may stay down."""
+        """Stop all faults. Servers that are not needed for a quorum may stay down."""
         cluster = self.cluster
         self._tell("heal everything")
         cluster.heal()
@@ -460,7 +460,7 @@ class Chaos:
         return [name for name in self.cluster.names if name not in members]
 
     def _dead(self) -> set[str]:
-        """Return servers that are down and stay so; the others must be able to elect a leader."""
+        """Choose crashed servers to leave down, such that the others can still elect a leader."""
         dead: set[str] = set()
         if self._rng.random() < 0.5:
             for name in self.cluster.names:
@@ -469,28 +469,28 @@ class Chaos:
         return dead
 
     def _can_spare(self, names: set[str]) -> bool:
-        """Return whether every configuration that may be in force has a quorum without these."""
+        """Return whether every configuration that may be in effect has a quorum without `names`."""
         invariants = self.cluster.invariants
         assert invariants is not None
         for configuration in invariants.configurations() + invariants.in_force():
             for half in (configuration.voters, configuration.voters_outgoing):
                 rest = [name for name in half if name not in names]
-                # A witness can have a longer log than every voter that is left; then none of them
-                # can be elected.
+                # A witness can have a longer log than every remaining voter, and then no voter can
+                # be elected.
                 if half and (2 * len(rest) <= len(half) or configuration.witnesses):
                     return False
         return True
 
     def _check_liveness(self) -> None:
-        """Check that the healed cluster works, and that every request has its outcome."""
+        """Check that the healed cluster works, and that every request completes or fails."""
         cluster, config = self.cluster, self.mix.config
-        # A driver reports this when a connection breaks and comes back.
+        # A real driver calls `wake` when a broken connection is re-established.
         for name in cluster.machines:
             self._order(name, "wake")
             if name in self._reloaded:
                 self._load(name, config)
         check_agreement(cluster, self._is_settled)
-        self._shut_down({*self._removed()})  # a change may have been completed
+        self._shut_down({*self._removed()})  # A configuration change may have completed.
         last = self._use_once_more()
         for name in cluster.machines:
             if cluster.has_input(name, "read"):
@@ -503,7 +503,7 @@ class Chaos:
             raise InvariantBroken("liveness", f"no outcome: {stuck}")
 
     def _use_once_more(self) -> LogId | None:
-        """Use the healed cluster once, and return the entry that has to be committed, if known."""
+        """Submit one last request; return the entry that must be committed, if it is known."""
         cluster = self.cluster
         if self._use is None:
             return cluster.propose(b"last")[0]
@@ -512,7 +512,7 @@ class Chaos:
         return None
 
     def _is_settled(self) -> bool:
-        """Return whether all agree, and their leader accepts proposals."""
+        """Return whether all servers have converged and the leader accepts proposals."""
         cluster = self.cluster
         return cluster.agreed() and all(
             cluster.machine(name).status().transferee is None for name in cluster.machines

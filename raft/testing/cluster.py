@@ -1,7 +1,7 @@
-"""A Raft cluster in virtual time: network, disks, clocks, crashes; checked after every step.
+"""A simulated Raft cluster in virtual time, whose invariants are checked after every step.
 
-This module simulates the processes of a cluster and their faults; `raft.testing.chaos` chooses
-faults at random.
+This module simulates the processes, network, disks and clocks of a cluster, and their faults.
+`raft.testing.chaos` chooses faults at random.
 """
 
 from __future__ import annotations
@@ -45,20 +45,20 @@ from raft.wal.streaming import SnapshotFiles
 
 
 def make_raft(birth: Birth) -> Raft:
-    """Return a plain server: the default factory of `Cluster`."""
+    """Return a plain `Raft`. This is the default factory of `Cluster`."""
     return Raft(birth.name, birth.config, rng=birth.rng, now=birth.now, stored=birth.stored)
 
 
 class Cluster(Network):
-    """Servers in virtual time, named `n1` and so on, all driven from one seed.
+    """Simulated servers in virtual time, named `n1`, `n2` and so on. One seed determines the run.
 
     Attributes:
         config: The default settings of the servers.
-        disks: Each server's disk; it outlives crashes.
+        disks: Each server's disk, which survives crashes.
         trace: Each event as (time, name, output), if `trace` is on.
         steps: Number of inputs that the state machines have handled.
         messages: The number of messages that were sent, lost ones included.
-        invariants: The checks, or None.
+        invariants: The invariant checker, or None if `check` is false.
     """
 
     def __init__(
@@ -86,8 +86,8 @@ class Cluster(Network):
         """Prepare an empty cluster.
 
         Args:
-            make: Creates one server's state machine: any object that follows the contract and
-                outputs `Persist` and `SendMessage`.
+            make: Creates one server's state machine: any object that has the sans-I/O interface of
+                `Raft` and outputs `Persist` and `SendMessage`.
             seed: The seed for all randomness.
             config: The default settings of the servers.
             latency: Minimum and maximum message latency, in seconds.
@@ -97,22 +97,23 @@ class Cluster(Network):
             fifo: Whether messages between two servers never overtake each other, as over TCP.
             buffer: Maximum number of inputs that are queued for a paused server; the rest are lost.
             wire: Whether messages pass through the codec.
-            trace: Whether to keep events.
+            trace: Whether to record events in `trace`.
             check: Whether to check invariants after every step.
             check_every: Number of a server's steps between expensive checks; 0 disables them.
             application: Creates the application at each start of each server.
             make_disk: Creates a server's disk from a random number generator; `Disk` if None.
             view: Returns the `Raft` inside a custom state machine.
-            on_output: Called with a name and each output before the output is carried out.
-            on_input: Called with a name, a method and its arguments before each input except
-                timeouts.
+            on_output: Called with the server's name and each output, before the output is
+                processed.
+            on_input: Called with the server's name, the method name and the arguments before each
+                input except timeouts.
             streaming: Whether snapshots are streamed through files (`Birth.snapshots`).
         """
         super().__init__(seed, latency=latency, buffer=buffer)
         self.config = config or Config()
         self.view = view
         self.disks: dict[str, Disk] = {}
-        # Servers that were ever witnesses: they lack the commands, also once they are removed.
+        # Servers that were ever witnesses. They lack the commands, even after their removal.
         self._witnesses: set[str] = set()
         self.trace: list[tuple[float, str, Any]] = []
         self.steps = self.messages = 0
@@ -154,7 +155,7 @@ class Cluster(Network):
         return self._configs[name]
 
     def has_input(self, name: str, method: str) -> bool:
-        """Return whether a server's state machine has an input; a custom one may lack it."""
+        """Return whether a server's state machine has the input method named `method`."""
         self.expect(name, running=True)
         return callable(getattr(self.machines[name].machine, method, None))
 
@@ -174,9 +175,10 @@ class Cluster(Network):
         return max(leading)[1] if leading else None
 
     def leads(self, name: str) -> bool:
-        """Return whether a server is a leader that has committed in its term and is followed.
+        """Return whether a server is an established leader, which has committed in its term.
 
-        Every member must follow it, except those that are down, paused or partitioned from it.
+        Every member must recognize the server as the leader, except members that are down, paused
+        or partitioned from the server.
         """
         host = self.machines.get(name)
         if host is None:
@@ -194,7 +196,7 @@ class Cluster(Network):
         )
 
     def committed(self, log_id: LogId) -> bool:
-        """Return whether an entry is known to be committed anywhere; needs invariants."""
+        """Return whether any server has committed an entry. Requires `check=True`."""
         assert self.invariants is not None
         if not isinstance(log_id, LogId):
             raise TypeError(f"log_id must be one of those that `propose` returned, not {log_id!r}")
@@ -244,7 +246,7 @@ class Cluster(Network):
         Args:
             count: The number of servers.
             learners: Names of the servers that are learners.
-            witnesses: Names of the voters that keep no payloads.
+            witnesses: Names of the voters that are witnesses, which store no payloads.
             configs: Settings of individual servers, by name.
         """
         names = [f"n{number}" for number in range(1, count + 1)]
@@ -276,7 +278,7 @@ class Cluster(Network):
         Args:
             name: The server's ID.
             config: The server's settings, instead of the default.
-            origin: The time that its clock shows at the start of the simulation.
+            origin: The time that the server's clock shows at the start of the simulation.
         """
         assert name not in self.disks, f"{name} was there already"
         self.disks[name] = self._make_disk(Random(self.rng.getrandbits(64)))
@@ -296,12 +298,12 @@ class Cluster(Network):
         self.disks[name].crash(self.rng)
 
     def crash_after(self, name: str, outputs: int) -> None:
-        """Schedule a server to crash after `outputs` more outputs have been carried out."""
+        """Schedule a server to crash after `outputs` more outputs have been processed."""
         self.expect(name, running=True)
         self.machines[name].fuse = outputs
 
     def restart(self, name: str, *, config: Config | None = None) -> None:
-        """Start a server again from its disk, crashing it if it runs."""
+        """Restart a server from its disk. A running server is crashed first."""
         self.expect(name)
         if name in self.machines:
             self.crash(name)
@@ -327,10 +329,10 @@ class Cluster(Network):
             check_span(sync, "sync")
             self._syncs[name] = sync
 
-    # --- what users do
+    # --- client and operator calls
 
     def call(self, name: str, method: str, *args: Any, **options: Any) -> Any:
-        """Call a server's input by name, adding the time argument; return the result.
+        """Call a server's input method with the current time appended; return the result.
 
         A paused server receives the input when it resumes, and the result is None.
 
@@ -346,7 +348,7 @@ class Cluster(Network):
         """Run until there is a leader, or until `name` is the leader; return the leader's name.
 
         Raises:
-            InvariantBroken: There was no such leader in time.
+            InvariantBroken: No such leader was elected in `within` seconds.
         """
         if not self.names:
             raise ValueError("there are no servers yet: call `start(3)`")
@@ -382,7 +384,7 @@ class Cluster(Network):
         return found
 
     def change(self, *changes: SingleChange, **options: Any) -> LogId:
-        """Propose a change of the membership at the leader."""
+        """Propose a membership change at the leader."""
         change = options.pop("change", None) or Change(changes, **options)
         found: LogId = self.call(self._lead(), "change", change)
         return found
@@ -412,7 +414,7 @@ class Cluster(Network):
         assert leader is not None, "nobody leads: call `elect()` first"
         return leader
 
-    # --- lives
+    # --- process startup
 
     def _begin(self, name: str) -> None:
         """Start a new process of a server from its disk."""
@@ -455,7 +457,7 @@ class Cluster(Network):
         return super().give(name, method, args, **options)
 
     def _give_read(self, name: str, args: tuple[Any, ...], options: dict[str, Any]) -> Any:
-        """Begin a read, and note the least index that it may return; a paused server ignores it."""
+        """Begin a read and record the minimum index it may return. A paused server ignores it."""
         host = self.machines.get(name)
         if host is None or name in self._held:
             return None
@@ -488,7 +490,7 @@ class Cluster(Network):
         super().pump(name)
 
     def route(self, name: str, output: Any) -> None:
-        """Carry out an effect, or apply, check and record an event."""
+        """Perform an I/O request, or apply, check and record an event."""
         host = self.machines[name]
         if self._on_output is not None:
             self._on_output(name, output)
@@ -531,7 +533,7 @@ class Cluster(Network):
     # --- disks
 
     def _begin_sync(self, host: Host) -> None:
-        """Sync all pending `Persist`s, which takes a while."""
+        """Start a sync of all pending `Persist`s, which completes after a random delay."""
         low, high = self._syncs.get(host.name, self.sync)
         host.is_writing = True
         count = len(self.disks[host.name].pending)
@@ -539,7 +541,7 @@ class Cluster(Network):
         self.at(self.now + seconds, self._synced, host.name, host, count)
 
     def _synced(self, name: str, host: Host, count: int) -> None:
-        """Report the `Persist`s that are durable now, and sync those that came meanwhile."""
+        """Report the `Persist`s that are durable now, and sync any that arrived meanwhile."""
         if host.is_over:
             return
         disk = self.disks[name]
@@ -618,7 +620,7 @@ class Cluster(Network):
             raise InvariantBroken("state-machine-safety", difference)
 
     def _compare(self, host: Host) -> None:
-        """Compare an application's digest, if it has one, with the others'."""
+        """Compare an application's digest, if it has one, with the other servers' digests."""
         digest = getattr(host.application, "digest", None)
         if self.invariants and digest is not None and host.name not in self._witnesses:
             self.invariants.digested(host.name, host.applied, digest)

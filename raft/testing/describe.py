@@ -1,4 +1,4 @@
-"""Outputs and messages as single lines, for transcripts, digests and failures.
+"""Formats outputs and messages as single lines, for transcripts, digests and failure reports.
 
 Only the simulator uses this module.
 """
@@ -16,11 +16,11 @@ from raft.messages import Message
 from raft.outputs import EntriesCommitted, Persist, SendMessage
 from raft.stored import HardState, Snapshot
 
-#: Bytes of a payload that are shown as they are, and entries that are shown one by one.
+#: Maximum number of payload bytes, and of entries, that are shown in full.
 _BYTES_SHOWN = 24
 _ENTRIES_SHOWN = 6
 
-#: Values at which a field is left out.
+#: A field is omitted if it has the value listed here.
 _DEFAULTS: dict[str, object] = {
     "hint_index": 0,
     "hint_term": 0,
@@ -76,7 +76,7 @@ def _persist(persist: Persist) -> str:
 
 
 def _entries(entries: Entries) -> str:
-    """Return entries as term/index and payload; of many the first and the last."""
+    """Format entries as term/index and payload. A long sequence is abbreviated."""
     shown = []
     for entry in entries[:_ENTRIES_SHOWN]:
         place = f"{entry.term}/{entry.index}"

@@ -19,14 +19,14 @@ class Disk:
     """The disk of one server.
 
     Args:
-        trailing: Number of entries covered by the snapshot to keep.
+        trailing: Number of entries covered by the snapshot that are retained in the log.
 
     Attributes:
         hard_state: The durable term, vote and commit index.
         snapshot: The durable snapshot, or None.
         pending: `Persist`s that were written and are not durable yet, oldest first.
         applied: Index up to which the application's own state is durable.
-        is_liar: Whether it ever lost durable entries (`lose`).
+        is_liar: Whether the disk ever lost durable entries (`lose`).
         state: The application's own state; None if it was never saved.
         snapshots: The files of streamed snapshots; None if the server does not stream.
     """
@@ -45,7 +45,7 @@ class Disk:
 
     @property
     def first_index(self) -> int:
-        """Index of the first durable entry, or of where it would be."""
+        """Index of the first durable entry, or of the next entry if the log is empty."""
         return self._base + 1
 
     @property
@@ -54,7 +54,7 @@ class Disk:
         return self._base + len(self._entries)
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of a durable entry; None if it is not here."""
+        """Return the term of a durable entry; None if the disk lacks the entry."""
         if self._base < index <= self._base + len(self._entries):
             return self._entries[index - self._base - 1].term
         if self.snapshot is not None and index == self.snapshot.index:

@@ -1,6 +1,6 @@
 """One process of a simulated server: its state machine, its clock and its application.
 
-`Host` plays the role of the driver between the network and the state machine.
+`Host` acts as the driver between the network and the state machine.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ class Birth:
         config: The server's settings.
         rng: The server's random number generator.
         now: The current time on the server's clock.
-        stored: The state on its disk.
-        snapshots: Its snapshot files, if the cluster streams snapshots.
+        stored: The state on the server's disk.
+        snapshots: The server's snapshot files, if the cluster streams snapshots.
     """
 
     name: str
@@ -40,9 +40,9 @@ class Birth:
 class Application(Protocol):
     """The application that committed entries are applied to; it must be deterministic.
 
-    The simulator compares the results of `apply` between servers, and after each batch of entries
-    an attribute `digest`, if there is one. An application whose `apply` returns nothing should have
-    `digest`; otherwise an incomplete snapshot goes unnoticed.
+    The simulator compares the results of `apply` between servers. After each batch of entries, it
+    also compares the application's `digest` attribute, if there is one. An application whose
+    `apply` returns nothing should have `digest`; otherwise an incomplete snapshot goes unnoticed.
     """
 
     def apply(self, index: int, payload: bytes) -> object:
@@ -52,18 +52,18 @@ class Application(Protocol):
         """Return the whole state."""
 
     def restore(self, data: bytes) -> None:
-        """Replace the state by one that `snapshot` returned."""
+        """Replace the state with a snapshot that `snapshot` returned."""
 
 
 class Journal:
-    """The default application of a cluster: it remembers the commands that it applied.
+    """The default application of a cluster, which records the commands that it applies.
 
     A custom state machine applies entries and takes snapshots itself. A journal cannot read those
     snapshots, so it has no checksum after restoring one.
 
     Attributes:
-        count: How many commands it has seen.
-        digest: A checksum of all of them, in order; None if it has not seen all.
+        count: Number of commands applied.
+        digest: A checksum of all commands, in order; None if the journal has missed some.
         recent: The commands since the last restore.
     """
 
@@ -75,7 +75,7 @@ class Journal:
         self.recent: list[bytes] = []
 
     def apply(self, _: int, payload: bytes) -> None:
-        """Remember a command."""
+        """Record a command."""
         self.count += 1
         if self.digest is not None:
             self.digest = crc32(payload, self.digest)
@@ -85,8 +85,7 @@ class Journal:
         """Return the state: 12 bytes, plus one byte per command up to 500.
 
         Raises:
-            ValueError: The journal does not know the state, because a custom state machine holds
-                it.
+            ValueError: The journal lacks the state, because a custom state machine holds the state.
         """
         if self.digest is None:
             raise ValueError(
@@ -96,7 +95,7 @@ class Journal:
         return head + bytes(min(self.count, 500))
 
     def restore(self, data: bytes) -> None:
-        """Restore a state; a custom state machine's snapshot leaves no checksum."""
+        """Restore a snapshot. After a custom state machine's snapshot, `digest` is None."""
         self.recent = []
         count = int.from_bytes(data[:8], "big")
         if data[12:] == bytes(min(count, 500)) and len(data) >= 12:
@@ -107,7 +106,7 @@ class Journal:
 
 
 class Clock:
-    """A server's monotonic clock: it may run fast or slow, but never back.
+    """A server's monotonic clock, which may run fast or slow, but never backwards.
 
     Attributes:
         rate: Clock seconds per simulated second.
@@ -140,12 +139,12 @@ class Host:
         name: The server's id.
         life: The sequence number of this start, counted across all servers.
         machine: The state machine that the factory created.
-        application: The application that its entries are applied to.
+        application: The application that committed entries are applied to.
         applied: The last index that the application has applied.
-        restored: Index of the stored snapshot, until the state machine has reported it; else 0.
+        restored: Index of the stored snapshot until the state machine has reported it, then 0.
         clock: The server's clock, which survives restarts.
         is_over: Whether the process has crashed, and so produces no more outputs.
-        is_busy: Whether polling of its outputs is delayed.
+        is_busy: Whether polling of the outputs is delayed.
         is_writing: Whether a disk sync is in progress.
         is_late: Whether the state machine's timeout was still due after `handle_timeout`.
         fuse: The number of outputs after which the process crashes; 0 disables the crash.
@@ -177,7 +176,7 @@ class Host:
         local = self.clock.local(now)
         due = self.machine.next_timeout()
         if due is not None and due > local and self.clock.shared(due) <= now:
-            local = due  # The conversion to the shared time and back was rounded.
+            local = due  # Correct the rounding error of the conversion to simulation time and back.
         self.machine.handle_timeout(local)
         due = self.machine.next_timeout()
         self.is_late = due is not None and due <= local

@@ -1,7 +1,7 @@
 """The invariants of a cluster of Raft servers.
 
-The simulator runs these checks after every step. They are incremental, so a step costs the same
-after a million entries.
+The simulator runs these checks after every step. The checks are incremental, so their cost does not
+grow with the log.
 
 The checks are exact but cheap because of one table, which maps each (index, term) to the entry and
 the term of the preceding entry. If every log agrees with the table, then by induction two logs that
@@ -27,17 +27,17 @@ from raft.stored import Snapshot
 from raft.testing.describe import describe
 from raft.testing.disk import Disk
 
-#: Outputs that one drain may have, in addition to one for each entry delivered and each member.
+#: Maximum number of messages and writes that a server may output in one step.
 OUTPUTS_MAX = 4096
 #: Sampling interval for the check that sent messages are not modified, and its batch size.
 WATCH_EVERY = 16
 WATCHED_MAX = 64
-#: Number of steps between checks of each server's internal invariants and of leaders' views.
+#: Number of steps between checks of each server's internal invariants and of follower progress.
 EVERY = 8
 
 
-#: For each entry: the term before it, its payload and kind unless only witnesses have it, its
-#: configuration.
+#: For each entry: the preceding entry's term, the payload, the kind and the configuration. The
+#: payload and the kind are None if only witnesses have the entry.
 _Known: TypeAlias = tuple[int, bytes | None, EntryKind | None, Configuration | None]
 
 
@@ -45,7 +45,7 @@ class InvariantBroken(AssertionError):
     """A cluster broke an invariant.
 
     Attributes:
-        rule: A short stable word, listed at `Invariants`.
+        rule: The name of the broken rule; `Invariants` lists the names.
     """
 
     def __init__(self, rule: str, why: str) -> None:
@@ -69,9 +69,9 @@ class _Life:
         self.outputs = 0
         # The minimum index that each read may return.
         self.floors: dict[int, int] = {}
-        # The configuration in force after the last step.
+        # The configuration in effect after the last step.
         self.configuration = Configuration()
-        # Terms by index as `Persist` had them: what the disk has once all is synced.
+        # The term at each index according to the `Persist`s, including those not yet synced.
         self.log: dict[int, int] = {}
 
 
@@ -81,9 +81,9 @@ class Invariants:
     | rule | what it means |
     |---|---|
     | `election-safety` | a term has at most one leader, ever |
-    | `one-vote` | a server votes for at most one candidate in a term, crashes or not |
-    | `leader-append-only` | a leader's log never shrinks, nor is any of it replaced |
-    | `log-matching` | logs with the same term at an index are the same up to there |
+    | `one-vote` | a server votes for at most one candidate in a term, even across crashes |
+    | `leader-append-only` | a leader's log is never truncated or overwritten |
+    | `log-matching` | logs with the same term at an index are identical up to that index |
     | `leader-completeness` | a new leader has every entry that was ever committed |
     | `state-machine-safety` | every server applies the same entries, each once, without gaps |
     | `monotonic` | term, commit and applied index never decrease; a crash keeps the term |
@@ -106,7 +106,7 @@ class Invariants:
         #: The highest index that is committed anywhere, and the terms of all committed entries.
         self.commit = 0
         self.committed: dict[int, int] = {}
-        # Committed entries by the term of the leader that committed them.
+        # The highest index that the leader of each term has committed.
         self._commits: dict[int, int] = {}
         self._votes: dict[tuple[str, int], str] = {}
         self._entries: dict[tuple[int, int], _Known] = {}
@@ -118,12 +118,12 @@ class Invariants:
         self._lives: dict[str, _Life] = {}
         self._witnesses: set[str] = set()
         self._intersecting: dict[tuple[Configuration, Configuration], bool] = {}
-        # Bytes of the largest entry: one that exceeds a limit is sent nevertheless.
+        # Size of the largest entry. A single entry is sent even if it exceeds a size limit.
         self._largest = CONFIGURATION_SIZE
         # Largest index that any client knows to be committed.
         self._known = 0
 
-    # --- births
+    # --- startup
 
     def founded(self, configuration: Configuration) -> None:
         """Record a bootstrap, whose first entry is committed by definition."""
@@ -136,7 +136,7 @@ class Invariants:
         """Record that a server has started from the state on its disk.
 
         Raises:
-            InvariantBroken: A term was forgotten.
+            InvariantBroken: The server's term is lower than the term on its disk.
         """
         life = self._lives[name] = _Life(disk, applied)
         if machine.term < disk.hard_state.term:
@@ -167,7 +167,7 @@ class Invariants:
         if kind is RequestVote:
             self._vote(name, message.term, name)
             if (machine.role, machine.term) == (Role.CANDIDATE, message.term):
-                # A late request of a server that does not campaign any more elects no one.
+                # A late request from a server that is no longer a candidate cannot elect it.
                 self._check_vote_request(name, life.disk, message)
         elif kind is RequestVoteResponse:
             if message.granted:  # type: ignore[union-attr]
@@ -277,7 +277,7 @@ class Invariants:
             before = entry.term
 
     def _check_snapshot(self, name: str, snapshot: Snapshot) -> None:
-        """Compare a snapshot with those of the same index."""
+        """Compare a snapshot with the other snapshots at the same index."""
         term = self.committed.get(snapshot.index)
         if term != snapshot.term:
             raise InvariantBroken(
@@ -291,7 +291,7 @@ class Invariants:
             raise InvariantBroken("state-machine-safety", f"{name} has a different {snapshot}")
 
     def _check_changes(self, name: str, machine: Any, life: _Life, entries: Entries) -> None:
-        """Check that configurations in a log follow each other safely."""
+        """Check that each configuration in a log is a safe successor of the previous one."""
         changes = [(at, each) for at, each in entries.marks if each is not None]
         for index, configuration in changes:
             previous, earlier = machine.configuration, index - 1
@@ -363,7 +363,7 @@ class Invariants:
         life.applied = snapshot.index
 
     def configurations(self) -> list[Configuration]:
-        """Return the newest committed configuration, and those that may still follow it."""
+        """Return the newest committed configuration, and later ones that may still commit."""
         changes = {at: known[3] for at, known in self._entries.items() if known[3] is not None}
         committed = [index for index, term in changes if self.committed.get(index) == term]
         newest = max(committed, default=0)
@@ -374,7 +374,7 @@ class Invariants:
         ]
 
     def in_force(self) -> list[Configuration]:
-        """Return the configurations that are in force somewhere, or were when a server crashed."""
+        """Return each server's current configuration, or its last one if the server crashed."""
         return [life.configuration for life in self._lives.values()]
 
     def digested(self, name: str, index: int, digest: int) -> None:
@@ -390,7 +390,7 @@ class Invariants:
         """Record proposals that a server reported as lost.
 
         Raises:
-            InvariantBroken: One of them is committed.
+            InvariantBroken: One of the proposals is committed.
         """
         for index in range(ids.first, ids.last + 1):
             if self.committed.get(index) == ids.term:
@@ -438,7 +438,7 @@ class Invariants:
             name: The server's name.
             life_number: The sequence number of the server's current process.
             machine: The server's `Raft`.
-            is_late: Whether its timeout was still due after `handle_timeout`.
+            is_late: Whether the server's timeout was still due after `handle_timeout`.
 
         Raises:
             InvariantBroken: The server breaks a rule.
@@ -480,7 +480,7 @@ class Invariants:
                 raise InvariantBroken(
                     "election-safety", f"{name} and {leader[0]} both lead term {term}"
                 )
-            # A leader cannot have what leaders of later terms committed.
+            # A leader need not have the entries that leaders of later terms committed.
             known = max((at for by, at in self._commits.items() if by < term), default=0)
             found = machine.term_at(known)
             if known > last or (found is not None and known and found != self.committed[known]):
@@ -520,7 +520,7 @@ class Invariants:
             )
 
     def _check_progress(self, name: str, machine: Any) -> None:
-        """Check a leader's view of its followers."""
+        """Check the progress that a leader records for its followers."""
         config, status = machine.config, machine.status()
         for peer in status.peers:
             if not (peer.match < peer.next and peer.match <= status.last_index):
@@ -532,8 +532,8 @@ class Invariants:
                 raise InvariantBroken("progress", f"{name} probes more than once: {peer}")
             life = self._lives.get(peer.id)
             if life is None or life.term != machine.term or life.disk.is_liar:
-                # The follower has another leader by now, or its disk lies: the servers have to
-                # notice that.
+                # The follower is in another term, or its disk has lost durable entries. The servers
+                # must detect that themselves.
                 continue
             if life.disk.last_index < peer.match:
                 raise InvariantBroken(
@@ -542,13 +542,13 @@ class Invariants:
 
 
 def _same(known: _Known, entry: Entry, *, hidden: bool) -> bool:
-    """Return whether an entry is the known one; a witness's has no payload to compare."""
+    """Return whether an entry equals the recorded entry. A witness has no payload to compare."""
     if known[3] != entry.configuration:
         return False
     return hidden or known[1] is None or known[1:3] == (entry.payload, entry.kind)
 
 
 def _is_quorum(configuration: Configuration, servers: set[str]) -> bool:
-    """Return whether servers are enough to decide; by counting, not by `raft.membership.quorum`."""
+    """Return whether `servers` form a quorum, independently of `raft.membership.quorum`."""
     halves = (configuration.voters, configuration.voters_outgoing)
     return all(2 * len(servers.intersection(half)) > len(half) for half in halves if half)

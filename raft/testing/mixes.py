@@ -1,8 +1,9 @@
 """The random parameters of a run: settings, faults, and the frequency of each kind of step.
 
 Each seed gets different parameters, because runs with the same parameters resemble each other
-(swarm testing, Groce et al. 2012). A mix has a theme, whose steps are frequent: uniformly random
-faults rarely isolate a leader that clients read from, or strike during a joint configuration.
+(swarm testing, Groce et al. 2012). Each set of parameters (a `Mix`) has a theme, which makes
+certain steps frequent. Without themes, random faults would rarely isolate a leader that clients
+read from, or occur during a joint configuration.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from attrs import field, frozen
 
 from raft.config import Config
 
-#: All kinds of steps, and how often each comes, relative to the others.
+#: The relative frequency of each kind of step.
 WEIGHTS: dict[str, float] = {
     "propose": 30,
     "read": 8,
@@ -68,14 +69,15 @@ class Mix:
         sync: Minimum and maximum duration of a sync, in seconds.
         poll_delay: Maximum delay before outputs are polled, in seconds.
         fifo: Whether messages between two servers never overtake each other.
-        loss: Probability that a message is lost; `duplication`, `reordering`: likewise.
-        aim: Probability that a fault hits the leader, if there is one.
+        loss: Probability that a message is lost. `duplication` and `reordering` are the
+            probabilities that a message is duplicated and that it is delayed.
+        aim: Probability that a fault targets the leader, if there is one.
         pace: Seconds between two steps, on average.
         rates: Minimum and maximum clock rate.
-        trailing: Number of entries covered by a snapshot that disks keep.
+        trailing: Number of entries covered by a snapshot that disks retain.
         wire: Whether messages go through the codec.
-        wal: Whether disks hold the bytes of `raft.wal`.
-        weights: How often each kind of step comes, relative to the others.
+        wal: Whether the disks store their data in the format of `raft.wal`.
+        weights: The relative frequency of each kind of step.
     """
 
     theme: str

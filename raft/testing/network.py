@@ -1,6 +1,7 @@
 """The network kernel: named state machines, a virtual clock, faulty links and one event queue.
 
-The kernel simulates time, links and pauses. It depends only on the state machine contract.
+The kernel simulates time, links and pauses. It depends only on the sans-I/O interface of the state
+machines.
 """
 
 from __future__ import annotations

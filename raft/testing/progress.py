@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 #: Time, in maximum election timeouts, after which a healed cluster has one leader and one log. The
 #: followers' catch-up time (a round trip and a sync per message) is added.
 LIVENESS_TIMEOUTS = 20
-#: The maximum time, in seconds, that this may take in a healed cluster.
+#: The maximum duration of one round trip and one sync in a healed cluster, in seconds.
 ROUND_TRIP = 0.05
 
 
@@ -67,7 +67,7 @@ def check_rest(cluster: Cluster, seconds: float) -> None:
         return
     if not cluster.call(leader, "quiesce"):
         raise InvariantBroken("liveness", f"the group never sleeps: {standing(cluster)}")
-    cluster.run(interval)  # messages that are still on their way
+    cluster.run(interval)  # Deliver the messages that are still in flight.
     before = cluster.messages
     cluster.run(seconds)
     if cluster.messages != before:
@@ -87,7 +87,7 @@ def standing(cluster: Cluster) -> str:
 
 
 def _may_sleep(cluster: Cluster, leader: str) -> bool:
-    """Return whether a leader's group may sleep: all members run, agree, and are set to do so."""
+    """Return whether a group may quiesce: all members run, have converged, and enable it."""
     configuration = cluster.machine(leader).configuration
     members = configuration.members
     return (
@@ -105,7 +105,7 @@ def _may_sleep(cluster: Cluster, leader: str) -> bool:
 
 
 def _missing(cluster: Cluster) -> int:
-    """Return how many messages, one by one, the last server may need to catch up."""
+    """Return how many sequential messages the slowest server may need to catch up."""
     indexes = [cluster.machine(name).last_index for name in cluster.machines]
     chunk = min(cluster.config_of(name).snapshot_chunk_size for name in cluster.names)
     snapshots = (disk.snapshot for disk in cluster.disks.values())

@@ -23,7 +23,7 @@ class DiskStopped(Exception):
 
 
 class _File:
-    """Bytes as they would be read now, and how many of them are durable."""
+    """A file's current content, and the number of its bytes that are durable."""
 
     __slots__ = ("content", "durable", "is_named")
 
@@ -43,7 +43,7 @@ class SimulatedDisk(Files):
 
     Attributes:
         operations: Number of operations so far; the disk stops working at `stop_at`.
-        stop_at: Number of operations after which every further one raises `DiskStopped`, or
+        stop_at: Number of operations after which every further operation raises `DiskStopped`, or
             None.
     """
 
@@ -102,7 +102,7 @@ class SimulatedDisk(Files):
                 del self._files[name]
                 continue
             file.content[file.durable :] = self._left_of(bytes(file.content[file.durable :]))
-            # The files that are left after a restart.
+            # A file that survives the crash is durable from now on.
             file.durable, file.is_named = len(file.content), True
 
     def flip(self, name: str, position: int, mask: int) -> None:
@@ -110,7 +110,7 @@ class SimulatedDisk(Files):
         self._files[name].content[position] ^= mask
 
     def _left_of(self, data: bytes) -> bytes:
-        """Return what a crash leaves of bytes that were not synced."""
+        """Return the part of the unsynced bytes that survives a crash."""
         rng = self._rng
         kept = data[: rng.randint(0, len(data))] if rng.random() < 0.7 else data
         left = bytearray()

@@ -241,7 +241,7 @@ class Propose:
 
 @frozen
 class Compact:
-    """Every server makes a snapshot of what it has applied, and drops its log."""
+    """Every server takes a snapshot of its applied state, and compacts its log."""
 
     def happen(self, cluster: Any) -> None:
         """Compact every running server whose application the simulator manages."""

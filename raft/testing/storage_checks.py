@@ -1,18 +1,18 @@
-"""Conformance checks for a custom storage: whether it keeps a server's persistent state.
+"""Conformance checks that a custom storage preserves a server's persistent state.
 
 A storage is any object with `load` and `write`. Each of `STORAGE_CHECKS` takes a function that
 opens the storage at one fixed location, and raises `AssertionError` if the reopened storage lacks
-what was written. A check calls `close`, if the storage has it, before reopening, so the storage may
-lock its location. With pytest:
+data that was written. A check calls `close`, if the storage has it, before reopening, so the
+storage may lock its location. With pytest:
 
     @pytest.mark.parametrize("check", STORAGE_CHECKS, ids=lambda check: check.__name__)
     def test_my_storage(check, tmp_path):
         check(lambda: MyStorage(tmp_path))
 
 These checks simulate no crash or power loss, so they cannot detect a missing sync. `check_crashes`
-can, for a storage that is built on `raft.wal.Files`.
+can detect a missing sync in a storage that is built on `raft.wal.Files`.
 
-Source: the idea is openraft's suite for log stores.
+Source: modeled on openraft's test suite for log stores.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class Storage(Protocol):
     """A driver's storage. It may also have a `close` method without arguments."""
 
     def load(self) -> Stored:
-        """Return the state that was there when the storage was opened."""
+        """Return the state that the storage contained when it was opened."""
 
     def write(self, persists: Sequence[Persist], /) -> object:
         """Write the `Persist`s in order; they must be durable when this returns."""
@@ -45,7 +45,7 @@ _VOTERS = Configuration(("n1", "n2", "n3"))
 
 
 def essence(stored: Stored) -> tuple[HardState, Snapshot | None, list[Entry]]:
-    """Return the state without the entries that the snapshot covers: a storage may drop them."""
+    """Return the state without the entries that the snapshot covers, which a storage may drop."""
     behind = stored.snapshot.index if stored.snapshot else 0
     log = [entry for entry in stored.entries if entry.index > behind]
     return stored.hard_state, stored.snapshot, log
@@ -56,10 +56,10 @@ class PersistModel:
 
     Args:
         rng: Determines the generated writes.
-        start: The state that it starts from.
+        start: The initial state.
 
     Attributes:
-        states: The state that it starts from, and the one after each `Persist`.
+        states: The initial state, followed by the state after each `Persist`.
     """
 
     def __init__(self, rng: Random, start: Stored) -> None:
@@ -117,7 +117,7 @@ class PersistModel:
     # --- internals
 
     def _bounds(self) -> tuple[int, int, int]:
-        """Return a term, a commit index and the last index, as they might be next."""
+        """Return a plausible term, commit index and last index for the next `Persist`."""
         old = self.states[-1]
         behind = old.snapshot.index if old.snapshot else 0
         last = max(old.entries.last_index if old.entries else 0, behind)
@@ -168,7 +168,7 @@ class PersistModel:
 
 
 def _same(found: Stored, expected: Stored) -> None:
-    """Assert that the state that was loaded is the one that was written."""
+    """Assert that the loaded state equals the written state."""
     assert essence(found) == essence(expected), f"{found}\nis not\n{expected}"
 
 
@@ -190,7 +190,7 @@ def _opened(open_storage: Open) -> Iterator[Storage]:
 
 
 def _check_place(open_storage: Open, expected: Stored) -> None:
-    """Open the storage and assert that it holds what was written."""
+    """Open the storage and assert that it contains the expected state."""
     with _opened(open_storage) as storage:
         _same(storage.load(), expected)
 
@@ -247,7 +247,7 @@ def entries_of_every_kind_are_kept(open_storage: Open) -> None:
 
 
 def entries_replace_everything_from_their_first_index_on(open_storage: Open) -> None:
-    """Shorter entries of a later term remove all entries from their first index on."""
+    """New entries replace all stored entries from their first index on, even a longer suffix."""
     state = HardState(3)
     _writes(
         open_storage,
@@ -328,7 +328,7 @@ STORAGE_CHECKS: tuple[Callable[[Open], None], ...] = (
     many_are_written_as_one_by_one,
     nothing_is_forgotten_over_many_lives,
 )
-"""All checks of a storage; each needs an empty place of its own."""
+"""All storage checks. Each check needs a separate, empty location."""
 
 
 # --- crashes
@@ -370,7 +370,7 @@ def check_crashes(open_on: Callable[[SimulatedDisk], Storage], rng: Random, *, l
         assert prefix >= 0, f"this state was never written: {found}"
         assert prefix >= written, f"{written} were written, {prefix} are left"
         state = model.states[prefix]
-        # A value that was returned must not change later.
+        # The state that `load` returned must survive another crash.
         disk.crash()
 
 
@@ -380,7 +380,7 @@ def _live(
     model: PersistModel,
     rng: Random,
 ) -> int:
-    """Write until the disk stops, or for a while; return how many `Persist`s were written."""
+    """Write up to 60 batches or until the disk stops; return the number of `Persist`s written."""
     written = 0
     with suppress(DiskStopped), _process(open_on, disk, written) as storage:
         _same(storage.load(), model.states[0])
@@ -394,7 +394,7 @@ def _live(
 def _process(
     open_on: Callable[[SimulatedDisk], Storage], disk: SimulatedDisk, written: int
 ) -> Iterator[Storage]:
-    """Open a storage for one run; after the crash, the disk ignores that storage.
+    """Open a storage for one run. After the run, that storage cannot write to the disk.
 
     Raises:
         AssertionError: The storage can't be opened after the last crash.
@@ -409,5 +409,5 @@ def _process(
         yield storage
     finally:
         disk.stop_at = 0
-        with suppress(Exception):  # Writes after the crash do not count: the process is dead.
+        with suppress(Exception):  # The process has crashed, so its writes must fail.
             _close(storage)

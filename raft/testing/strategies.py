@@ -1,10 +1,10 @@
-"""Hypothesis chooses the faults: scenarios for a property, and a state machine to subclass.
+"""Hypothesis strategies that generate fault scenarios, and a rule-based state machine to subclass.
 
-This module defines the generated steps and the end of a scenario: all faults stop, and the cluster
-must converge and become idle. It is the only module of the package that needs `hypothesis`, so no
-other module imports it.
+This module defines the generated steps and the end of a scenario. At the end, all faults stop, and
+the cluster must converge and become idle. This is the only module of the package that needs
+`hypothesis`, so no other module imports it.
 
-A property of your own application:
+To test a property of your own application:
 
     @given(scenarios(proposals(st.sampled_from([b"add", b"remove"]))))
     def test_my_application(scenario):
@@ -76,24 +76,24 @@ __all__ = [
     "scenarios",
 ]
 
-#: Servers of a scenario by default.
+#: Default number of servers in a scenario.
 SERVERS = 3
-#: Seconds after which an idle cluster has to be quiet.
+#: Seconds for which an idle cluster is observed, to check that it sends few messages.
 REST = 5.0
 
 
-#: Stands for the leader at the time of the step; the first server if there is none.
+#: A placeholder for the leader at the time of the step, or the first server if there is no leader.
 LEADER = "leader"
 
 
 def _names(servers: int) -> SearchStrategy[str]:
-    """Return names of servers; half of them stand for the leader."""
+    """Return a strategy for server names, which generates `LEADER` half of the time."""
     names = [f"n{number}" for number in range(1, servers + 1)]
     return st.just(LEADER) | st.sampled_from(names)
 
 
 class _Run(Run):
-    """Steps that may happen to the leader."""
+    """A run whose steps may name the current leader as `LEADER`."""
 
     def take(self, step: Step) -> None:
         """Perform a step; `LEADER` in the step means the current leader."""
@@ -144,7 +144,7 @@ def faults(servers: int = SERVERS) -> SearchStrategy[Step]:
 
 
 def _one_of(*groups: SearchStrategy[Step]) -> SearchStrategy[Step]:
-    """Return steps of all groups, each group as frequent as the others; `st.one_of` would merge."""
+    """Choose among the groups with equal probability; `st.one_of` would flatten them."""
     return st.integers(0, len(groups) - 1).flatmap(groups.__getitem__)
 
 
@@ -154,7 +154,8 @@ def scenarios(
     """Return lists of steps that interleave client calls with faults.
 
     Args:
-        uses: Results of `proposals` or `calls`, or your own; together as frequent as faults.
+        uses: Strategies from `proposals` or `calls`, or custom strategies. Together, their steps
+            are as frequent as faults.
         servers: The number of servers.
         steps_max: Maximum number of steps.
     """
@@ -174,7 +175,7 @@ def play(
         cluster: An empty cluster, which is bootstrapped here, or a cluster that already has
             servers.
         servers: Number of servers with which to bootstrap an empty cluster.
-        heals: Whether all faults end after the last step, and the cluster has to recover.
+        heals: Whether all faults stop after the last step, and the cluster must recover.
 
     Raises:
         InvariantBroken: An invariant is broken, or the healed cluster is stuck.
@@ -189,7 +190,7 @@ def play(
 
 
 def _begun(cluster: Cluster, servers: int) -> Run:
-    """Return the run of a cluster that has servers, and a leader."""
+    """Bootstrap the cluster if it is empty, and return a `Run` for it."""
     if not cluster.names:
         cluster.start(servers)
         cluster.elect()
@@ -237,7 +238,7 @@ class ClusterMachine(RuleBasedStateMachine):
         return self._run.asked
 
     def take(self, step: Step) -> None:
-        """Carry out a step, and let some time pass."""
+        """Perform a step, then advance the simulated time."""
         assert self._run is not None
         self._run.take(step)
 
@@ -249,7 +250,7 @@ class ClusterMachine(RuleBasedStateMachine):
 
     @rule(fault=st.runner().flatmap(lambda machine: faults(machine.servers)))
     def suffer(self, fault: Step) -> None:
-        """Begin or end a fault."""
+        """Inject or repair a fault."""
         self.take(fault)
 
     def teardown(self) -> None:

@@ -1,32 +1,34 @@
-"""A run as a trace that etcd's published TLA+ specification of Raft can check.
+"""Exports a run as a trace that can be checked against etcd's TLA+ specification of Raft.
 
-This module translates a simulated run into the events of etcd-io/raft's state_trace.go. Lines are
-passed to a callback; nothing is written here.
+This module translates a simulated run into the events of etcd-io/raft's state_trace.go. It passes
+each line to a callback and writes no files.
 
     cluster = TlaTrace(lines.append).cluster(seed=1)
 
-TLC checks the lines against etcd-io/raft's tla/Traceetcdraft.tla and .cfg and tla/etcdraft.tla, a
-few hundred lines in seconds; tla/README.md there has the command. That needs CommunityModules. The
-traces were tested with TLC 2.15 without CommunityModules: put the lines in a module that defines
-`TraceLog`, define the few operators that are missing, and leave out what uses `TLCGet`. In that
-setup, a trace is accepted if TLC takes the step of its last line.
+TLC checks the lines against etcd-io/raft's tla/Traceetcdraft.tla and .cfg and tla/etcdraft.tla. A
+few hundred lines take seconds. That repository's tla/README.md gives the command, which needs
+CommunityModules. The traces were tested with TLC 2.15 without CommunityModules. To do the same, put
+the lines in a module that defines `TraceLog`, define the few operators that are missing, and remove
+the definitions that use `TLCGet`. In that setup, a trace is accepted if TLC takes the step of its
+last line.
 
-The specification has no pre-vote, check-quorum, commit indexes in votes or joint configurations:
-the first three are disabled, and the last must not be used. Reads, transfers and forwarding are not
-traced. As in etcd, a received message is logged with the state before it is handled, and every
-other event with the state after it. Servers are numbered. A server's own vote and acknowledgement
-are messages to itself, which take effect when they are durable.
+The specification has no pre-vote, check-quorum, commit indexes in votes or joint configurations.
+The first three are disabled here, and a traced run must not use joint configurations. Reads,
+transfers and forwarding are not traced. As in etcd, a received message is logged with the state
+before it is handled, and every other event with the state after it. Servers are numbered. A
+server's own vote and acknowledgement are messages to itself, which take effect when they are
+durable.
 
 TLC also rejects a correct run if it contains something that the specification excludes:
 
-- messages that arrive twice, priorities, demoted voters, or outputs that wait (`poll_delay`);
+- duplicated messages, priorities, demoted voters, or delayed outputs (`poll_delay`);
 - a vote that is refused only because the term's leader is known;
 - a crash during a write, because the specification treats pending writes as durable;
-- a restart with a lower commit index than before. etcd persists every commit index, and the paper
-  none. The specification's `Restart` must allow every `commitIndex` up to the durable one, with the
-  configuration as of that index;
-- a snapshot, unless it is for a server that knows of nothing committed; even then its response has
-  subtype "snapshot", for which `LoglineIsAppendEntriesResponse` has no name;
+- a restart with a lower commit index than before. etcd persists every commit index, and the Raft
+  paper persists none. The specification's `Restart` must allow every `commitIndex` up to the
+  durable one, with the configuration as of that index;
+- a snapshot, unless its receiver has no committed entries. Even then, the response has the subtype
+  "snapshot", which `LoglineIsAppendEntriesResponse` does not list;
 - the last heartbeat to a removed member, which notifies it of the removal.
 
 Source: etcd-io/raft state_trace.go and tla/Traceetcdraft.tla.
@@ -60,9 +62,9 @@ _ROLES = {
     Role.CANDIDATE: "StateCandidate",
     Role.LEADER: "StateLeader",
 }
-#: The state in which the specification begins, until a server's first event.
+#: The events that form a server's initial state in the specification.
 _BOOTSTRAP = {"InitState", "BecomeFollower", "ApplyConfChange"}
-#: etcd's name of each message, and of its sending and receiving.
+#: For each message: etcd's message type, and the name used in its send and receive events.
 _MESSAGES: dict[type, tuple[str, str]] = {
     AppendEntries: ("MsgApp", "AppendEntriesRequest"),
     AppendEntriesResponse: ("MsgAppResp", "AppendEntriesResponse"),
@@ -75,22 +77,22 @@ _MESSAGES: dict[type, tuple[str, str]] = {
 
 
 class _Shown:
-    """The state of a server as far as the trace has shown it.
+    """The state of a server according to the trace written so far.
 
     The `Raft` object is ahead of the trace: it has handled a whole input before its first output
     for that input is polled.
 
     Attributes:
         life: The sequence number of the server's process.
-        role: Its role.
+        role: The server's role.
         term: The last term for which this process campaigned.
-        last_index: Last index of its log, while it is a candidate or the leader.
-        commit: Its commit index, while it is the leader.
-        configuration: The configuration in force.
-        vote: The last term in which it voted for itself, and the number of the `Persist` that
-            makes that vote count; 0 once it counts.
-        writes: For each `Persist` with entries of its own leadership that is not yet durable, by
-            number, the last index of these.
+        last_index: The last log index, while the server is a candidate or the leader.
+        commit: The commit index, while the server is the leader.
+        configuration: The configuration in effect.
+        vote: The last term in which the server voted for itself, and the `seq` of the `Persist`
+            that stores that vote. The `seq` is 0 once the vote is durable.
+        writes: The last index of each pending `Persist` that the server wrote as the leader, by
+            `seq`.
     """
 
     __slots__ = ("commit", "configuration", "last_index", "life", "role", "term", "vote", "writes")
@@ -105,7 +107,7 @@ class _Shown:
 
 
 class TlaTrace:
-    """Writes one line of JSON for each step that the specification knows.
+    """Writes one line of JSON for each step that the specification defines.
 
     Args:
         write: Called with each line, without the line terminator.
@@ -116,14 +118,14 @@ class TlaTrace:
         self._cluster: Cluster | None = None
         self._numbers: dict[str, str] = {}
         self._shown: dict[str, _Shown] = {}
-        self._begun: set[str] = set()  # Servers of which more than their beginning was written.
+        self._begun: set[str] = set()  # Servers with events after their initial state.
         self._lines = 0
-        # The server whose messages have not left yet in the specification, and its machine, as it
-        # may have crashed since.
+        # The server whose `Ready` event is not yet logged, and its `Raft`, which is stored because
+        # the server may have crashed since.
         self._unready: tuple[str, Any] | None = None
 
     def cluster(self, *, seed: int, config: Config | None = None, **options: Any) -> Cluster:
-        """Return an empty cluster that is traced; the options are those of `Cluster`."""
+        """Return an empty, traced cluster. `options` are passed to `Cluster`."""
         plain = evolve(config or Config(), pre_vote=False, check_quorum=False)
         self._cluster = Cluster(
             seed=seed, config=plain, on_input=self._entered, on_output=self._left, **options
@@ -133,7 +135,7 @@ class TlaTrace:
     # --- the cluster's hooks
 
     def _entered(self, name: str, method: str, args: tuple[Any, ...]) -> None:
-        """Show an input of a server, with the state before it."""
+        """Log an input of a server, with the state before the input."""
         self._ready()
         self._born(name)
         self._catch_up(name)
@@ -143,7 +145,7 @@ class TlaTrace:
             self._persisted(name, args[0])
 
     def _left(self, name: str, output: Any) -> None:
-        """Show an output of a server, with the state after it."""
+        """Log an output of a server, with the state after the output."""
         if self._unready is not None and self._unready[0] != name:
             self._ready()
         self._born(name)
@@ -160,8 +162,8 @@ class TlaTrace:
                 self._shown[name].configuration = configuration
             case SendMessage(message=message) if _is_shown(message):
                 if isinstance(message, RequestVote | RequestVoteResponse):
-                    # The message is sent without it, too: learning of a commit from a vote is a
-                    # step that the specification does not have.
+                    # Remove the commit index from the real message too, because the specification
+                    # has no step that learns a commit index from a vote.
                     message.commit = message.commit_term = 0
                 self._show(f"Send{_MESSAGES[type(message)][1]}", name, message)
             case _:
@@ -170,21 +172,21 @@ class TlaTrace:
     # --- events
 
     def _ready(self) -> None:
-        """Show that everything a server wrote and sent since its last input is on its way.
+        """Log `Ready`, which releases a server's writes and messages since its last input.
 
-        Not for the events of its beginning, which are the specification's initial state.
+        The events that form the specification's initial state need no `Ready`.
         """
         unready, self._unready = self._unready, None
         if unready is not None and unready[0] in self._begun:
             self._show("Ready", unready[0], machine=unready[1])
 
     def _born(self, name: str) -> None:
-        """Show the start of a process."""
+        """Log the start of a process."""
         assert self._cluster is not None, "the cluster is not ours"
         life = self._cluster.machines[name].life
         if name not in self._shown or self._shown[name].life != life:
             if name in self._shown:
-                # Messages that the server sent before its restart are still on their way.
+                # Messages that the server sent before its restart are still in flight.
                 self._ready()
             self._shown[name] = _Shown(life, self._machine(name).configuration)
             self._show("InitState", name)
@@ -192,13 +194,13 @@ class TlaTrace:
                 self._show("BecomeFollower", name)
 
     def _joined(self, name: str) -> None:
-        """Show a new member's beginning, even without an input: it needs an initial state."""
+        """Log a new member's initial state, even if the member has had no input yet."""
         assert self._cluster is not None, "the cluster is not ours"
         if name not in self._shown and name in self._cluster.machines:
             self._born(name)
 
     def _role_changed(self, name: str, role: Role, term: int) -> None:
-        """Show a new role."""
+        """Log a new role."""
         shown = self._shown[name]
         shown.role = role
         if role is Role.CANDIDATE:
@@ -211,7 +213,7 @@ class TlaTrace:
             self._show("BecomeFollower", name)
 
     def _campaigned(self, name: str, term: int) -> None:
-        """Show a candidacy, and the vote for oneself."""
+        """Log a candidacy, and the candidate's vote for itself."""
         shown, machine = self._shown[name], self._machine(name)
         shown.term, shown.last_index = term, machine.last_index
         shown.writes.clear()
@@ -219,9 +221,10 @@ class TlaTrace:
         self._show("SendRequestVoteResponse", name, _own_vote(machine))
 
     def _catch_up(self, name: str) -> None:
-        """Show changes that no output has shown yet: a candidate's next term, a leader's entries.
+        """Log changes that no output has revealed: a candidate's next term, a leader's entries.
 
-        Not once the leader is in a later term: its `Raft` no longer shows what it did as leader.
+        Nothing is logged once the leader is in a later term, because its `Raft` no longer has the
+        state of its leadership.
         """
         shown, machine = self._shown[name], self._machine(name)
         if shown.role is Role.CANDIDATE and machine.role is Role.CANDIDATE:
@@ -235,7 +238,7 @@ class TlaTrace:
                 self._appended(name)
 
     def _appended(self, name: str) -> None:
-        """Show a leader's new entries."""
+        """Log a leader's new entries."""
         shown, machine = self._shown[name], self._machine(name)
         for entry in machine.entries(shown.last_index + 1, machine.last_index):
             if entry.configuration is None:
@@ -249,7 +252,7 @@ class TlaTrace:
         self._show("SendAppendEntriesResponse", name, _own_acknowledgement(machine, entry.index))
 
     def _written(self, name: str, persist: Persist) -> None:
-        """Record a write that makes the server's own vote or entries count."""
+        """Record a pending write of the server's own vote or entries."""
         shown, machine, state = self._shown[name], self._machine(name), persist.hard_state
         if machine.role is Role.CANDIDATE and state.term > shown.vote[0]:
             shown.vote = state.term, persist.seq
@@ -257,7 +260,7 @@ class TlaTrace:
             shown.writes[persist.seq] = persist.entries.last_index
 
     def _persisted(self, name: str, seq: int) -> None:
-        """Show that a candidate's own vote, or a leader's own entries, are about to count."""
+        """Log that a candidate's own vote, or a leader's own entries, have become durable."""
         shown, machine = self._shown[name], self._machine(name)
         durable = [shown.writes.pop(number) for number in list(shown.writes) if number <= seq]
         if shown.role is Role.LEADER and durable:
@@ -368,7 +371,7 @@ class TlaTrace:
 
 
 def _is_shown(message: Any) -> bool:
-    """Return whether the specification knows a message; of a snapshot, the last chunk counts."""
+    """Return whether a message is traced. Only the last chunk of a snapshot is traced."""
     if isinstance(message, InstallSnapshot):
         return message.offset + len(message.chunk) >= message.size
     return type(message) in _MESSAGES

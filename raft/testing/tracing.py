@@ -20,12 +20,12 @@ from raft.testing.tracer import Record, Tracer, plain
 
 #: Outputs that are not events.
 EFFECTS = ("SendMessage", "Persist")
-#: Entries at the end of a log whose terms are shown.
+#: Number of entries at the end of a log whose terms are shown.
 _LOG_SHOWN = 24
 
 
 def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
-    """Write records of a cluster from now on; `raft.testing.tracer` has the format.
+    """Start tracing a cluster. `raft.testing.tracer` describes the record format.
 
     In addition to the fields of `state`, a server's state has `due`, the time of its next timeout.
     """
@@ -41,7 +41,7 @@ def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
 def state(machine: Raft) -> Record:
     """Return the state of a server.
 
-    `log` is the index of the first entry that is shown, and the terms from there on.
+    `log` contains the index of the first entry shown, followed by the term of each entry shown.
     """
     last = machine.last_index
     first = max(machine.first_index, last - _LOG_SHOWN + 1)

@@ -1,7 +1,7 @@
 """A server's disk that stores the real bytes of the write-ahead log, with torn writes.
 
-It is slower than `raft.testing.disk`, but tests `raft.wal` at every crash: all durable writes must
-be recovered, and other writes may be recovered in part.
+This disk is slower than `raft.testing.disk`, but tests `raft.wal` at every crash: all durable
+writes must be recovered, and other writes may be recovered in part.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class WalDisk(Disk):
 
     Args:
         rng: Determines what survives a crash.
-        trailing: Number of entries covered by the snapshot to keep.
+        trailing: Number of entries covered by the snapshot that are retained in the log.
     """
 
     __slots__ = ("_bytes", "_driver", "_log_id", "_rng", "_segment_bytes")
