@@ -8,7 +8,7 @@
         async with node.lock("cron") as lock:
             print(lock.fencing)
 
-The subpackages, from the top layer down; each imports only those listed below it:
+The subpackages are listed from the top layer down. Each imports only the subpackages below it:
 
     command       one module for each subcommand of `shoal`
     demos         the demonstrations behind `shoal cluster` and `shoal coordinates`
@@ -205,7 +205,7 @@ def _version() -> str:
 
     try:
         return version("shoal")
-    except PackageNotFoundError:  # a checkout on the path, not installed
+    except PackageNotFoundError:  # a source checkout that is not installed
         return "0+checkout"
 
 
@@ -223,7 +223,7 @@ def _load(name: str) -> object:
     return value
 
 
-if not TYPE_CHECKING:  # a type checker would accept any name then
+if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept any name
     __getattr__ = _load
 
 

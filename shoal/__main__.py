@@ -1,4 +1,4 @@
-"""`python -m shoal` is the `shoal` command."""
+"""Runs the `shoal` command for `python -m shoal`."""
 
 import sys
 

@@ -13,7 +13,7 @@ class ShoalError(Exception):
     """Base class of the errors that a member or a node raises about the cluster."""
 
     def __reduce__(self) -> tuple[object, ...]:
-        # The constructors of subclasses do not take the finished message that `args` contains.
+        # Bypass the constructor: subclasses do not accept the formatted message in `args`.
         return _unpickle, (type(self), self.args), self.__dict__
 
 
@@ -24,14 +24,17 @@ def _unpickle(kind: type[ShoalError], args: tuple[object, ...]) -> ShoalError:
 
 
 class CannotStart(ShoalError):
-    """The address can't be bound, or the directory can't be used. Nothing is left open."""
+    """The address cannot be bound, or the directory cannot be used.
+
+    No socket or file is left open.
+    """
 
 
 class CannotJoin(ShoalError):
     """No cluster was found at any of the given addresses.
 
     Attributes:
-        reasons: Why each address failed, by the address as it was tried.
+        reasons: The reason for each failure, keyed by the address that was tried.
     """
 
     def __init__(self, reasons: dict[str, str]) -> None:
@@ -55,11 +58,11 @@ class NotRunning(ShoalError):
 
 
 class NameTaken(NotRunning):
-    """Most members know a different member by this name; restart under another name."""
+    """A majority of members knows another member by this name. Restart under a different name."""
 
 
 def again(ended: NotRunning) -> NotRunning:
-    """Return a copy of the error to raise: raising the same object again grows its traceback."""
+    """Return a copy of the error, because raising the same object again grows its traceback."""
     error = type(ended)(*ended.args)
     error.__cause__ = ended.__cause__
     return error

@@ -1,1 +1,1 @@
-"""Module names of version 0.1 that programs may still import."""
+"""Module names from version 0.1 that programs may still import."""

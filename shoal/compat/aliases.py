@@ -1,4 +1,4 @@
-"""The table of moved modules, and the import hook that serves it.
+"""The table of moved modules, and the import hook that resolves their old names.
 
 The hook is the last entry of `sys.meta_path`, so Python consults it only for a module that has no
 file. Type checkers and the documentation see the current names only.
@@ -25,7 +25,7 @@ _STORE: dict[str, str | tuple[str, ...]] = {
     "wire": ("shoal.node.wire.responses", "shoal.node.wire.framing"),
 }
 
-#: Old module name -> the module that it now is, or the modules over which its names are spread.
+#: Maps an old module name to the current module, or to the modules that now contain its names.
 MODULES: dict[str, str | tuple[str, ...]] = {
     **{f"examples.drivers.{name}": f"shoal.drivers.{name}" for name in _DRIVERS.split()},
     **{f"examples.serf.{name}": f"shoal.serf.{name}" for name in _SERF.split()},
@@ -47,7 +47,7 @@ MODULES: dict[str, str | tuple[str, ...]] = {
     "shoal.text": ("shoal.parsing.text", "shoal.net.addresses"),
 }
 
-#: Old name -> current name, in the modules that `MODULES` maps to a tuple.
+#: Maps old names to current names, in the modules that `MODULES` maps to a tuple.
 NAMES = {
     "Ask": "RequestKind",
     "end_well": "run_and_report",
@@ -74,7 +74,7 @@ class AliasImporter:
         """Let Python create an empty module."""
 
     def exec_module(self, module: ModuleType) -> None:
-        """Replace the empty module with the current one, or fill it with the current names."""
+        """Replace the empty module with the current module, or fill it with the current names."""
         target = MODULES.get(module.__name__, ())
         if isinstance(target, str):
             sys.modules[module.__name__] = import_module(target)

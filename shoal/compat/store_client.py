@@ -1,4 +1,4 @@
-"""The client of version 0.1 for `examples/replicated_kv.py`; new programs use `shoal.Node`."""
+"""The version 0.1 client for `examples/replicated_kv.py`. New programs should use `shoal.Node`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class Client:
     Args:
         name: The client's name, which no other member has.
         servers: The servers' addresses by name.
-        rng: No longer needed.
+        rng: Ignored; accepted for compatibility with version 0.1.
         patience: Seconds after which a command or a read fails.
     """
 
@@ -41,7 +41,7 @@ class Client:
         name: str,
         servers: Mapping[str, Address],
         *,
-        rng: Random | None = None,  # noqa: ARG002 - see above
+        rng: Random | None = None,  # noqa: ARG002 - kept for compatibility
         patience: float = 15.0,
     ) -> None:
         is_here = all(host in {"127.0.0.1", "localhost"} for host, _ in servers.values())
@@ -60,10 +60,10 @@ class Client:
         """The number of retries so far."""
         if not self._is_started:
             return 0
-        return self._node._store_client().repeated  # noqa: SLF001 - of no interest to others
+        return self._node._store_client().repeated  # noqa: SLF001 - not public API
 
     async def execute(self, command: Command) -> Result:
-        """Execute a command exactly once, and return its result, which may be a refusal.
+        """Execute a command exactly once, and return its result, which may be a `Refusal`.
 
         Raises:
             OutcomeUnknown: The command may or may not have been executed.
@@ -76,7 +76,10 @@ class Client:
             raise OutcomeUnknown(str(error)) from error
 
     async def query(self, command: Operation, *, at: str | None = None) -> Result:  # noqa: ARG002
-        """Read linearizably; raises as `execute` does. The node chooses the server."""
+        """Execute a linearizable read, with the same exceptions as `execute`.
+
+        The node chooses the server, so `at` is ignored.
+        """
         await self._start()
         try:
             return await self._node.read(command)

@@ -1,13 +1,13 @@
-"""The key-value API, watches, locks and recipes, written once for every kind of store.
+"""The key-value API, watches, locks and other coordination recipes, for any store backend.
 
 | module | purpose |
 |---|---|
 | `store` | `Store`, the interface that a backend implements |
 | `kv`, `api` | the public methods: keys and watches; locks and the other recipes |
 | `session` | sessions, their renewal, and the removal of their keys |
-| `claim` | the waiting line behind locks, semaphores, elections and queues |
-| `key_lock` | locks that also lock their key, as clients of version 0.1 expect |
-| `acquisition` | one hold, from the request to its release or loss |
+| `claim` | the wait queue that locks, semaphores, elections and work queues use |
+| `key_lock` | locks that also lock the key with the lock's name, as version 0.1 clients expect |
+| `acquisition` | one acquisition (hold) of a lock, from the request to the release or loss |
 | `lock`, `election`, `queue`, `barrier`, `registration`, `view`, `watch` | the public objects |
 | `counter` | increments by compare-and-swap |
 | `txn` | operations and conditions for `transact` |

@@ -1,7 +1,8 @@
-"""One hold of a lock, permit, leadership or job, from the request to its release or loss.
+"""Tracks one acquisition (hold) of a lock, permit, leadership or job until its release or loss.
 
-The asyncio and the blocking API share these classes. The coroutines run on the event loop of the
-recipes, so a hold is renewed while the application's loop is busy. Any thread may read the state.
+The asyncio and the blocking API share these classes. The coroutines run on the background I/O
+thread, so a hold is renewed even while the application's event loop is busy. Any thread may read
+the state.
 """
 
 from __future__ import annotations
@@ -20,24 +21,24 @@ from shoal.engine.latch import Latch
 
 LOGGER = logging.getLogger("shoal.node")
 
-#: Seconds for which a cancelled caller waits for its release, which continues in the background.
+#: Seconds that a cancelled caller waits for the release. The release continues in the background.
 RELEASE_TIMEOUT: Final = 1.0
 
 #: Seconds that the first attempt may take even if the caller's timeout is shorter.
 FIRST_ATTEMPT: Final = 1.0
 
-#: Seconds after which a holder starts to watch its key, so that a short hold needs no watch. Until
-#: then, its ticket keeps the next contender waiting.
+#: Delay in seconds before a holder starts to watch its key, so that a short hold needs no watch.
+#: During the delay, the holder's ticket still blocks the next contender.
 MONITOR_DELAY: Final = 0.1
 
 
 class Deadline:
-    """The timeout of a call whose first attempt is made even if the timeout is very short.
+    """The timeout of a call, which always leaves enough time for the first attempt.
 
     With a timeout of 0, only the client's request timeout limits that attempt.
 
     Attributes:
-        scope: Enter it around the call.
+        scope: The `asyncio.timeout` context manager in which to run the call.
     """
 
     def __init__(self, timeout: float | None) -> None:
@@ -55,16 +56,17 @@ class Deadline:
 
 
 class Resource:
-    """Something to acquire, and the holds that one lock object has on it.
+    """A lock, semaphore, election or queue, and the holds that one lock object has on it.
 
     Args:
         store: The store.
         kind: The kind of resource, such as "lock", for messages.
         name: The resource's name.
-        make_claim: Returns a new contender that uses a borrowed session.
+        make_claim: Returns a new contender for the given session from the session pool.
         ttl: The TTL of the sessions.
-        timeout: Seconds that a `with` block waits for it; None for no limit.
-        is_exclusive: Whether a holder that waits for a second hold waits forever.
+        timeout: Seconds that a `with` block waits to acquire the resource; None for no limit.
+        is_exclusive: Whether the resource has only one holder, so that acquiring it twice
+            deadlocks.
     """
 
     def __init__(
@@ -99,7 +101,7 @@ class Resource:
 
     def add(self, acquisition: Acquisition) -> None:
         """Record a granted hold."""
-        if self._is_exclusive:  # an owner that acquires again has given up its lost hold
+        if self._is_exclusive:  # discard this owner's earlier holds that were lost
             for each in tuple(self._holds):
                 if each.owner == acquisition.owner and not each.is_block and not each.is_held:
                     self._holds.pop(each, None)
@@ -117,7 +119,7 @@ class Resource:
         return next(iter(self._candidates(owner)), self._last)
 
     def remove(self, owner: Hashable, *, is_block: bool) -> Acquisition:
-        """Return and forget the hold that a task or a thread releases."""
+        """Remove and return the hold that a task or a thread is releasing."""
         for each in self._candidates(owner):
             if each.is_block == is_block and self._holds.pop(each, False):
                 return each
@@ -125,7 +127,7 @@ class Resource:
         raise RuntimeError(f"{self.label} was not acquired by {how}, or was already released")
 
     def timed_out(self) -> LockTimeout:
-        """Return the error of a `with` block that was not entered."""
+        """Return the error for a `with` block that timed out before acquiring the resource."""
         return LockTimeout(f"{self.label}: timed out after {self.timeout:g} s")
 
 
@@ -187,7 +189,10 @@ class Acquisition:
         return granted
 
     async def _contend(self, on_wait: Callable[[Claim], None] | None) -> bool | None:
-        """Contend with one ticket; return whether it was granted, None to start again."""
+        """Try to acquire with one ticket.
+
+        Return whether the hold was granted, or None if the caller must retry.
+        """
         store = self.resource.store
         session = await store.sessions.borrow(self.resource.ttl)
         claim, granted = self.resource.make_claim(session), None
@@ -213,7 +218,7 @@ class Acquisition:
     def _start_cleanup(self, claim: Claim) -> None:
         if claim.session.is_alive:
             self._cleanup = self.resource.store.spawn(claim.release())
-        else:  # the expiry of the session removes its keys
+        else:  # the store deletes the claim's keys when the session expires
             for session in claim.sessions:
                 session.remove_user()
 
@@ -232,12 +237,15 @@ class Acquisition:
         self._end(reason)
 
     def _end(self, loss: str | None = None) -> None:
-        """End the hold and start to remove its keys. It is lost if a session is not alive."""
+        """End the hold and start to delete its keys.
+
+        The hold is recorded as lost if `loss` is given or one of its sessions is not alive.
+        """
         claim = self.claim
         if claim is None or self.ended.is_set:
             return
         self.loss = next((each.reason for each in claim.sessions if not each.is_alive), loss)
-        self.ended.set()  # before the store can grant the next hold
+        self.ended.set()  # notify the holder before the store can grant the next hold
         for latch in (self._abandoned, *(each.lost for each in claim.sessions)):
             latch.unsubscribe(self._end)
         if self._monitor is not None:
@@ -245,11 +253,14 @@ class Acquisition:
         self._start_cleanup(claim)
 
     def abandon(self) -> None:
-        """Release the hold in the background, now or once it is granted; from any thread."""
+        """Release the hold in the background, now or as soon as it is granted.
+
+        Any thread may call this method.
+        """
         self._abandoned.set()
 
     async def release(self, timeout: float, *, has_succeeded: bool = False) -> None:
-        """End the hold, and wait up to `timeout` seconds for the store to acknowledge that."""
+        """Release the hold, and wait up to `timeout` seconds for the store's acknowledgement."""
         if self.claim is None:
             return
         self.claim.has_succeeded = has_succeeded and self.is_held

@@ -1,4 +1,4 @@
-"""The methods that return locks and the other recipes, on a node and on a remote client."""
+"""The methods that create locks and the other recipes, shared by nodes and remote clients."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _T = TypeVar("_T")
 
 
 class CoordinationAPI(KeyValueAPI):
-    """The keys of a replicated store, and the recipes that are built on them."""
+    """The key-value methods of a replicated store, and the coordination recipes built on them."""
 
     def lock(
         self,
@@ -44,20 +44,22 @@ class CoordinationAPI(KeyValueAPI):
         timeout: float | None = None,
         shared: bool = False,
     ) -> Lock:
-        """Return a lock that has one holder in the whole cluster, granted in order of arrival.
+        """Return a cluster-wide lock that is granted in request order.
 
-        The lock is reusable and can be shared by tasks or threads; it is not reentrant. If it is
-        lost, an `async with` block is cancelled and raises `LockLost`. A `with` block of
-        `shoal.sync` cannot be interrupted: `is_held` turns false, and exiting the block raises
-        `LockLost`.
+        The lock is reusable, and tasks or threads may share it, but it is not reentrant. If the
+        lock is lost, an `async with` block is cancelled and raises `LockLost`. A `with` block of
+        `shoal.sync` cannot be interrupted. Instead, `is_held` becomes false, and exiting the block
+        raises `LockLost`.
 
         Args:
             name: The key that is locked.
             ttl: Seconds after which the lock of a dead holder is freed; at least 1.
-            value: The key's value while it is locked. By default a stored value stays, and a key
-                that the lock creates has this node's name.
-            timeout: Seconds after which entering a block raises `LockTimeout`; 0 for one attempt.
-            shared: Admit other shared holders at the same time, as for the readers of a resource.
+            value: The key's value while the lock is held. By default, an existing value is
+                unchanged, and a key that the lock creates has this node's name as its value.
+            timeout: Seconds to wait on entering a `with` block before `LockTimeout` is raised; 0
+                for a single attempt.
+            shared: Whether to acquire a shared (read) lock, which several clients can hold
+                together.
         """
         store = self._backend
         prefix = store.line_prefix("lock", check_name("lock", name))
@@ -82,14 +84,15 @@ class CoordinationAPI(KeyValueAPI):
     def semaphore(
         self, name: str, limit: int, *, ttl: float = 5.0, timeout: float | None = None
     ) -> Semaphore:
-        """Return a semaphore that admits `limit` holders, in order of arrival; see `lock`.
+        """Return a semaphore with `limit` permits, which are granted in request order; see `lock`.
 
         Args:
             name: The name of the semaphore.
-            limit: The number of permits. A contender that finds another limit in use gets
-                `ValueError`.
+            limit: The number of permits. Acquiring raises `ValueError` if the semaphore is in use
+                with a different limit.
             ttl: Seconds after which the permit of a dead holder is freed; at least 1.
-            timeout: Seconds after which entering a block raises `LockTimeout`; 0 for one attempt.
+            timeout: Seconds to wait on entering a `with` block before `LockTimeout` is raised; 0
+                for a single attempt.
         """
         store = self._backend
         prefix = store.line_prefix("semaphore", check_name("semaphore", name))
@@ -122,9 +125,9 @@ class CoordinationAPI(KeyValueAPI):
 
         Args:
             name: The name of the barrier.
-            parties: How many callers pass together. A caller that finds another number in use gets
-                `ValueError`.
-            ttl: Seconds after which a dead caller no longer counts; at least 1.
+            parties: The number of callers that pass the barrier together. `wait` raises
+                `ValueError` if the barrier is in use with a different number.
+            ttl: Seconds after which a dead caller is no longer counted as waiting; at least 1.
         """
         if check_count("parties", parties, 1) > PERMITS_MAX:
             raise ValueError(f"parties must be at most {PERMITS_MAX}, not {parties}")
@@ -142,11 +145,12 @@ class CoordinationAPI(KeyValueAPI):
     def register(self, key: str, value: bytes, *, ttl: float = 5.0) -> Registration:
         """Return a context manager that keeps a key in the store while this process is alive.
 
-        The key is renewed in the background, and written again after an outage or a deletion.
+        The registration is renewed in the background. The key is written again if it expires during
+        an outage or is deleted.
 
         Args:
             key: The key.
-            value: Its value.
+            value: The key's value.
             ttl: Seconds after which the key of a dead process is deleted; at least 1.
         """
         key = check_name("registration", key)
@@ -159,12 +163,12 @@ class CoordinationAPI(KeyValueAPI):
     def view(self, prefix: str, *, decode: Callable[[bytes], Any] | None = None) -> View[Any]:
         """Return a context manager for a read-only, cached mapping of the keys with a prefix.
 
-        The mapping is complete on entry, and is kept current in the background.
+        The mapping is fully loaded when the block is entered, and is updated in the background.
 
         Args:
             prefix: The prefix. The mapping's keys include it.
-            decode: Converts a value, such as `json.loads`. A key whose value it rejects is left
-                out, logged, and listed in `errors`.
+            decode: A function that converts a value, such as `json.loads`. If the function raises
+                an exception, the key is omitted, logged, and listed in `errors`.
         """
         if decode is not None and not callable(decode):
             raise TypeError(f"decode must be a function of bytes, not {decode!r}")
@@ -173,7 +177,7 @@ class CoordinationAPI(KeyValueAPI):
     async def increment(self, key: str, by: int = 1) -> int:
         """Atomically add to a counter, and return its new value.
 
-        The key holds a decimal number; an absent key counts as 0.
+        The counter is stored as a decimal number. A missing key is treated as 0.
 
         Raises:
             ValueError: The key's value is not a number, or the sum needs more than 64 bits.

@@ -1,4 +1,4 @@
-"""Checks of the arguments that the public methods share."""
+"""Validates the arguments that several public methods share."""
 
 from __future__ import annotations
 

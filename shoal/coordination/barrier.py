@@ -1,8 +1,9 @@
 """A reusable barrier.
 
-Each party writes a ticket that its session owns, so a dead party stops counting. One more key holds
-a revision: every ticket created up to that revision may pass. A party that sees enough waiting
-tickets advances that key, and the last party to leave deletes it.
+Each party writes a ticket, which is a key that the party's session owns. The ticket of a dead party
+therefore expires. Another key, the gate, stores a revision, and every party whose ticket was
+created up to that revision may pass. A party that sees enough waiting tickets advances the gate.
+The last party to leave deletes the gate.
 """
 
 from __future__ import annotations
@@ -66,7 +67,10 @@ class _Party(Ticket):
         return gate is not None and int(gate.value) >= self._created
 
     async def _open(self, gate: Entry | None, tickets: tuple[Entry, ...]) -> bool:
-        """Try to open the barrier if this party completes a group; return whether it tried."""
+        """Try to open the barrier if this party completes a group.
+
+        Return whether a write was attempted.
+        """
         passed = 0 if gate is None else int(gate.value)
         waiting = [ticket for ticket in tickets if ticket.create_revision > passed]
         if (theirs := int(waiting[0].value)) != self._parties:
@@ -88,7 +92,10 @@ class _Party(Ticket):
         return any(self._admits(event.entry) for event in events), position
 
     async def _was_admitted(self, position: Position, revision: int) -> bool:
-        """Search the history: the other parties may have passed and deleted the gate."""
+        """Return whether the gate's history shows that this party was admitted.
+
+        The other parties may already have passed and deleted the gate.
+        """
         while position.revision < revision:
             is_admitted, position = await self._follow(position, 0.1)
             if is_admitted:
@@ -96,14 +103,16 @@ class _Party(Ticket):
         return False
 
     def _released(self, result: TxnOk) -> bool:
-        if result.branch and self._created:  # the gate may have opened while the party gave up
+        # The gate may have opened while this party was withdrawing.
+        if result.branch and self._created:
             self.has_passed |= self._admits(expect(result.results[0], GetOk).entry)
         return result.branch
 
     def cleanup(self) -> Txn:
         """Return the transaction that leaves the barrier; its first result is the gate."""
         gate = self._gate
-        # A party that gives up invalidates the count of any party that is about to open the gate.
+        # A party that withdraws rewrites the gate, so that a concurrent attempt to open the gate
+        # fails and counts the tickets again.
         touch = Txn((Check(gate),), (Put(gate, keep_value=True, force=True),), (Put(gate, b"0"),))
         others = () if self.has_passed else (touch,)
         leave = Txn(is_only_key(self.key, self.prefix), (Delete(gate),), others)
@@ -132,7 +141,8 @@ class Barrier(PublicObject):
     async def wait(self, timeout: float | None = None) -> None:
         """Wait until `parties` callers are waiting, including this one.
 
-        A caller that times out, is cancelled or dies no longer counts; the others keep waiting.
+        A caller that times out, is cancelled or dies is no longer counted. The other callers
+        continue to wait.
 
         Raises:
             TimeoutError: Too few parties arrived within `timeout` seconds.
@@ -165,7 +175,10 @@ class Barrier(PublicObject):
 
 
 async def sweep_barriers(store: Store) -> None:
-    """Delete the gates whose last party has died, in a store with hidden keys."""
+    """Delete the gates of barriers whose last party has died.
+
+    The store must support hidden keys.
+    """
     entries, _ = await store.select(Range("\0shoal/barrier/", keys_only=True), stale=True)
     in_use = {entry.key.rpartition("/parties/")[0] for entry in entries}
     for entry in entries:

@@ -2,7 +2,8 @@
 
 Each contender writes one ticket, a key that its session owns. Tickets are served in the order of
 their creation. A contender watches only the ticket that blocks it, so a release wakes only the next
-contenders. Earlier tickets can only disappear, so a stale read that shows none is sufficient.
+contenders. No ticket can be inserted before an existing ticket, so a stale read that shows no
+earlier ticket is sufficient.
 
 Source: the lock recipes of ZooKeeper and of etcd's `concurrency` package.
 """
@@ -24,14 +25,14 @@ from shoal.coordination.session import Session
 from shoal.coordination.store import Store, expect, one_key, refusals, under
 from shoal.errors import Refused
 
-#: Maximum seconds between two linearizable reads of a contender. Its watch may be attached to a
-#: server that is cut off from the leader.
+#: Maximum seconds between two linearizable reads by a contender. The reads are needed because the
+#: contender's watch may use a server that is partitioned from the leader.
 RECHECK_MAX: Final = 10.0
 
 #: The suffix of the ticket of a shared lock.
 _SHARED: Final = ".shared"
 
-#: Called before each wait for another contender; None for a single attempt.
+#: A callback that runs before each wait for another contender; None for a single attempt.
 OnWait: TypeAlias = Callable[[], None] | None
 
 
@@ -40,7 +41,7 @@ class TicketLost(Exception):
 
 
 class Ticket:
-    """A key under a prefix that a session owns.
+    """A key with a unique name under a prefix, owned by a session.
 
     Attributes:
         key: The key.
@@ -92,11 +93,17 @@ class Ticket:
         return result
 
     def cleanup(self) -> Txn:
-        """Return an idempotent transaction that removes the key; its condition is "still held"."""
+        """Return an idempotent transaction that deletes the key.
+
+        The transaction's condition tests whether the ticket is still held.
+        """
         return Txn((Check(self.key),), (Delete(self.key),))
 
     async def release(self) -> bool | None:
-        """Remove the key, release the session, and return whether it was held (None if unknown)."""
+        """Delete the key and release the session.
+
+        Return whether the ticket was still held, or None if that is unknown.
+        """
         if not self.is_written:
             self.session.remove_user()
             return None
@@ -114,21 +121,21 @@ class Ticket:
 
 
 class Claim(Ticket):
-    """One contender in a line.
+    """One contender in a wait queue.
 
     Args:
         store: The store.
-        session: A borrowed session; `release` returns it.
-        prefix: The prefix of the line's tickets.
+        session: A session from the session pool. `release` returns the session to the pool.
+        prefix: The key prefix of the wait queue's tickets.
         value: The ticket's value.
         permits: The limit of a semaphore; None for a lock.
         is_shared: Whether only exclusive tickets block this one.
 
     Attributes:
         fencing: The fencing token, once granted.
-        held: The entry that proves the hold, as last seen.
+        held: The last known entry of the key that represents the hold.
         has_succeeded: Whether the holder finished its work without an error.
-        holder: The name of the client that was the holder at this contender's arrival, if known.
+        holder: The name of the client that held the lock when this contender arrived, if known.
     """
 
     def __init__(
@@ -161,9 +168,9 @@ class Claim(Ticket):
         """Wait for this contender's turn; if `on_wait` is None, return False instead of waiting.
 
         Raises:
-            TicketLost: Release the claim, and start again with a new one.
+            TicketLost: The caller must release this claim and retry with a new claim.
         """
-        if on_wait is None:  # tickets of failing attempts would make other attempts fail
+        if on_wait is None:  # read first: a ticket of a failed attempt could block other attempts
             found = expect(await self.store.read(self._line()), RangeOk)
             if self._blocker(found.entries) is not None:
                 return False
@@ -184,21 +191,25 @@ class Claim(Ticket):
             has_waited = True
             with suppress(NoAnswer):  # the ticket keeps its position while its session is alive
                 ahead, revision = await self._advance(blocker, len(ahead), revision)
-        if has_waited and self._permits > 1:  # the next contender is first now: wake it
+        # Wake the next contender, which is now the first waiter.
+        if has_waited and self._permits > 1:
             expect(await self.update(Put(self.key, keep_value=True, force=True)), TxnOk)
         return await self._take(on_wait)
 
     async def _enqueue(self) -> TxnOk:
-        """Write the ticket; the first two results are the ticket and the line."""
+        """Write the ticket.
+
+        The first two results are the ticket and the contents of the wait queue.
+        """
         return expect(await self.create(self._value, self._line()), TxnOk)
 
     async def _take(self, on_wait: OnWait) -> bool:
-        """Finish the acquisition at the head of the line."""
+        """Finish the acquisition once this contender is first in the wait queue."""
         del on_wait
         return True
 
     def _line(self) -> Range:
-        """Return the read of this ticket and those that may block it, newest first."""
+        """Return a query for this ticket and the tickets that may block it, newest first."""
         return Range(
             self.prefix,
             sort="create",
@@ -220,13 +231,16 @@ class Claim(Ticket):
     async def _advance(
         self, blocker: Entry, count: int, revision: int
     ) -> tuple[Sequence[Entry], int]:
-        """Wait for a change of the `count` tickets ahead; return them, and their revision."""
+        """Wait until the `count` earlier tickets change.
+
+        Return the remaining earlier tickets and the revision at which they were read.
+        """
         store = self.store
-        if count == self._permits > 1:  # the first waiter of a semaphore follows any holder
+        if count == self._permits > 1:  # the first waiter of a semaphore watches all holders
             changed = await store.wait_for_change(
                 under(self.prefix), revision, self.recheck, lambda event: event.entry is None
             )
-        else:  # only a semaphore's waiter wakes its successor by a write
+        else:  # only a semaphore's waiter uses a write to wake its successor
             changed = await store.wait_for_change(
                 one_key(blocker.key),
                 revision,
@@ -244,7 +258,7 @@ class Claim(Ticket):
         return expect(await self.store.read(self._line(), stale=stale), RangeOk)
 
     async def monitor(self) -> None:
-        """Return when another client has deleted or taken the key that proves the hold."""
+        """Wait until another client deletes or takes over the key that represents the hold."""
         assert self.held is not None
         key, revision = self.held.key, self.held.mod_revision
         entry: Entry | None = self.held

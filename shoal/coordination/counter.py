@@ -1,8 +1,9 @@
 """Counters, by compare-and-swap.
 
-An attempt is an ordinary transaction, which every store can apply. It carries its increment in a
-condition that always holds. A Shoal leader recognises that condition and bases the attempt on the
-value that its log will have by then, so concurrent attempts do not conflict.
+Each attempt is an ordinary transaction that any store can apply. The transaction also encodes the
+increment in a condition that is always true. A Shoal leader recognises that condition and rewrites
+the attempt to use the counter's value after the preceding log entries. Concurrent attempts
+therefore do not conflict.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from kvstore.commands import Check, Get, Put, Txn
 from kvstore.results import GetOk, PutOk, TxnOk
 from shoal.coordination.store import Store, expect
 
-#: The operand of the marking condition begins with this text, and the increment follows.
+#: The prefix of the operand in the condition that marks an increment. The increment follows it.
 MARK: Final = "shoal increment by "
 
 #: The initial and the maximum random backoff after a conflict, in seconds.
@@ -26,7 +27,7 @@ _NUMBER: Final = re.compile(rb"\s*[-+]?[0-9]{1,19}\s*")
 
 
 def added(value: bytes | None, by: int) -> bytes:
-    """Return the value of a counter after an increment; None is an absent key.
+    """Return the value of a counter after an increment. `value` is None for a missing key.
 
     >>> added(None, 1), added(b"41", -50)
     (b'1', b'-9')
@@ -40,7 +41,10 @@ def added(value: bytes | None, by: int) -> bytes:
 
 
 def attempt(key: str, value: bytes | None, by: int) -> Txn:
-    """Return a transaction that increments a counter if it has this value, or else reads it."""
+    """Return a transaction that increments a counter if the counter has the given value.
+
+    Otherwise the transaction reads the counter.
+    """
     is_unchanged = Check(key, operand=False) if value is None else Check(key, "value", "=", value)
     mark = Check(key, "owner", "!=", f"{MARK}{by}")
     return Txn((is_unchanged, mark), (Put(key, added(value, by)),), (Get(key),))

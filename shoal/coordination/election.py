@@ -28,7 +28,7 @@ class Leader:
 
     Attributes:
         value: The value that the leader passed to `lead`.
-        fencing: The fencing token of its leadership; greater for each later leader.
+        fencing: The leader's fencing token. Each later leader has a greater token.
     """
 
     value: bytes
@@ -53,8 +53,10 @@ class Election(PublicObject):
         """Return a lock whose holder is the leader. Candidates are elected in order of arrival.
 
         Args:
-            value: What observers see, such as the leader's address; by default this node's name.
-            timeout: Seconds after which entering a block raises `LockTimeout`; 0 for one attempt.
+            value: The value that observers see, such as the leader's address; by default this
+                node's name.
+            timeout: Seconds to wait on entering a `with` block before `LockTimeout` is raised; 0
+                for a single attempt.
         """
         store, prefix = self._store, self._prefix
         announced = store.name.encode() if value is None else check_value(value)
@@ -77,7 +79,10 @@ class Election(PublicObject):
         return _leader({entry.key: entry for entry in expect(first, RangeOk).entries})
 
     def observe(self) -> Leaders:
-        """Return an iterator over the current leader and then each new one; None for no leader."""
+        """Return an iterator that yields the current leader and then each new leader.
+
+        The iterator yields None when there is no leader.
+        """
         return Leaders(self._store, self._prefix)
 
 
@@ -101,7 +106,7 @@ class Leaders(Feed[Leader | None, _Observed | None]):
             state = await self._load()
             return [_leader(state.candidates)], state
         leaders = [_leader(state.candidates)]
-        with suppress(NoAnswer):  # an observer outlasts an outage
+        with suppress(NoAnswer):  # an observer continues to wait during an outage
             try:
                 events, position = await self._store.changes(
                     self._selection, state.position, RECHECK_MAX
@@ -117,7 +122,7 @@ class Leaders(Feed[Leader | None, _Observed | None]):
                             candidates[event.key] = event.entry
                     leaders.append(_leader(candidates))
                 state = _Observed(candidates, position)
-            else:  # the history is compacted, or the server may be cut off from the cluster
+            else:  # the history is compacted, or the server may be partitioned from the cluster
                 state = await self._load()
                 leaders.append(_leader(state.candidates))
         return [leader for leader, _ in groupby(leaders)][1:], state

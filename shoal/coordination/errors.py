@@ -1,4 +1,4 @@
-"""The errors of the store and its recipes; all are `ShoalError`s."""
+"""The exceptions of the store and its recipes, all derived from `ShoalError`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class NoAnswer(ShoalError, TimeoutError):
 
 
 class OutcomeUnknown(ShoalError, TimeoutError):
-    """The write may or may not have been applied: read the keys before you repeat it."""
+    """The write may or may not have been applied. Read the keys before you retry the write."""
 
 
 class StoreRefused(Refused):
@@ -34,15 +34,18 @@ class StoreRefused(Refused):
 
 
 class Conflict(StoreRefused):
-    """Another client has changed the key since it was read: read it again."""
+    """Another client has changed the key since it was read. Read the key again before you retry."""
 
 
 class ResponseTooLarge(ShoalError):
-    """The transaction was applied, but what it read is too large to return: do not repeat it."""
+    """The transaction was applied, but its response is too large to return.
+
+    Do not retry the transaction.
+    """
 
 
 class LockLost(ShoalError):
-    """A lock, permit, leadership or job was lost while held; another client may have it now."""
+    """A lock, permit, leadership or job was lost while held. Another client may hold it now."""
 
 
 class LockTimeout(ShoalError, TimeoutError):
@@ -50,4 +53,4 @@ class LockTimeout(ShoalError, TimeoutError):
 
 
 class WatchLost(ShoalError):
-    """The store cannot deliver every change that the watch has missed: start a new watch."""
+    """The store can no longer deliver all changes that the watch has missed. Start a new watch."""

@@ -1,18 +1,19 @@
-"""Locks that also lock the key of their name, so that they exclude clients of version 0.1.
+"""Locks that also lock the key with the lock's name, to exclude version 0.1 clients.
 
-Those clients know nothing of the waiting line: they lock the key whenever it is free. So the head
-of the line locks the key too. If the line is empty, the same write enters the line and locks the
-key.
+Version 0.1 clients do not use the wait queue, and lock the key whenever it is free. The first
+contender in the queue therefore locks the key too. If the queue is empty, a single write enters the
+queue and locks the key.
 
-A holder that knows the next exclusive waiter locks the key for that waiter in the transaction that
-releases the lock. A handoff then takes one write instead of two consecutive writes.
+If the holder knows the next exclusive waiter, the transaction that releases the lock also locks the
+key for that waiter. This handoff takes one write instead of two consecutive writes.
 
-A key has only one lock session. Shared holders therefore lock it with a group session that each of
-them renews, and the last one to leave unlocks it.
+Only one session can lock a key. Shared holders therefore lock the key with a group session that
+each of them renews. The last holder to leave unlocks the key.
 
-A key that exists only because it is locked is deleted with the lock. The session cannot own that
-key, because its expiry would also delete a value that the holder has stored there. The key is
-listed under `_CREATED` instead, and `sweep_lock_keys` deletes it after its holder dies.
+A key that was created only for locking is deleted when the lock is released. The session cannot own
+that key, because the session's expiry would also delete a value that the holder has stored there.
+The key is listed under `_CREATED` instead, and `sweep_lock_keys` deletes the key after its holder
+dies.
 """
 
 from __future__ import annotations
@@ -50,21 +51,21 @@ LOCK_ONLY: Final = 0x73686F616C4C
 #: The prefix under which the keys that locks have created are listed.
 _CREATED: Final = "\0shoal/lock-key/"
 
-#: The prefix of the lines of all locks.
+#: The common prefix of the wait queues of all locks.
 _LINES: Final = "\0shoal/lock/"
 
-#: The value of an exclusive ticket at the head of the line. Contenders share sessions, so the
-#: key's lock session alone does not identify the holder.
+#: The value of an exclusive ticket that is first in the wait queue. Contenders share sessions, so
+#: the key's lock session alone does not identify the holder.
 _FIRST: Final = b"first"
 
-#: Begins the value of a ticket that accepts a handoff. The value for the locked key follows.
+#: The prefix of the value of a ticket that accepts a handoff. The locked key's value follows it.
 _NEXT: Final = b"next "
 
-#: Maximum size of a lock's value that its ticket carries.
+#: Maximum size in bytes of a lock value that can be stored in a ticket for a handoff.
 _NEXT_BYTES_MAX: Final = 1024
 
-#: Maximum consecutive handoffs, which the flags of the holder's ticket count. The key is then
-#: unlocked, so that the clients of version 0.1 do not starve.
+#: Maximum number of consecutive handoffs, counted in the flags of the holder's ticket. After that
+#: many handoffs the key is unlocked, so that version 0.1 clients do not starve.
 HANDOFFS_MAX: Final = 15
 
 #: The prefix of a group session's ID. The TTL in milliseconds follows.
@@ -72,7 +73,7 @@ _GROUP: Final = "shoal readers "
 
 
 class _KeyLock(Claim):
-    """What exclusive and shared locks have in common."""
+    """Base class of exclusive and shared lock contenders."""
 
     def __init__(self, store: Store, session: Session, name: str, *, is_shared: bool) -> None:
         super().__init__(store, session, store.line_prefix("lock", name), is_shared=is_shared)
@@ -88,20 +89,20 @@ class _KeyLock(Claim):
         return entry.lock_session == self._locker
 
     async def _tend(self, entry: Entry) -> float:
-        """Keep a key with a TTL from expiring under its holder."""
+        """Renew the TTL of the locked key, so that the key does not expire during the hold."""
         if entry.ttl is None:
             return self.recheck
         await self.store.write(Touch((self._name,)))
         return min(self.recheck, entry.ttl / 1000 / RENEWALS)
 
     def _create(self, value: bytes) -> tuple[Operation, ...]:
-        """Return the operations that lock a key which has no value of its own."""
+        """Return the operations that lock a key which stores no application value."""
         return Lock(self._name, self._locker, value, LOCK_ONLY), Put(
             self._marker, self._name.encode()
         )
 
     def _unlock(self, is_disposable: Check, restore: Operation | None = None) -> Txn:
-        """Return the operation that unlocks the key, and deletes it under a condition."""
+        """Return the operation that unlocks the key, and deletes it if `is_disposable` is true."""
         delete = Unlock(self._name, self._locker, delete=True)
         keep = restore or Unlock(self._name, self._locker)
         unlock = Txn((is_disposable,), (delete,), (keep,))
@@ -116,7 +117,7 @@ class _KeyLock(Claim):
                 return expect(await self.store.read(Get(self._name)), GetOk)
 
     async def _wait_until_free(self, found: GetOk) -> None:
-        """Wait for a change of a key that a client outside the line has locked."""
+        """Wait for a change to a key that a client has locked without using the wait queue."""
         await self.store.wait_for_change(one_key(self._name), found.revision, self.recheck)
 
 
@@ -144,8 +145,8 @@ class ExclusiveKeyLock(_KeyLock):
         name, value = self._name, self._key_value
         is_unchanged = Check(name, "mod", "=", entry.mod_revision)
         if entry.lock_session:
-            # No reader is ahead in the line, so this group is left over from a dead one. Unlock in
-            # a revision of its own, which `_only_locks_wrote` counts on.
+            # No reader is ahead in the queue, so this group session remains from a dead reader.
+            # Unlock in a separate revision, as `_only_locks_wrote` assumes.
             return (Txn((is_unchanged,), (Unlock(name, entry.lock_session),)),)
         if entry.flags == LOCK_ONLY or _only_locks_wrote(entry):
             take = self._create(self.store.name.encode() if value is None else value)
@@ -172,7 +173,7 @@ class ExclusiveKeyLock(_KeyLock):
         return done
 
     async def _read_line(self, *, stale: bool) -> RangeOk:
-        """Read the line, the next ticket, and whether the last holder has handed the lock over."""
+        """Read the wait queue and the next ticket, and detect a handoff from the last holder."""
         tickets = Range(self.prefix, sort="create", min_create_revision=self._created, limit=2)
         read = Txn(then=(self._line(), tickets, Get(self._name)))
         line, found, locked = expect(await self.store.read(read, stale=stale), TxnOk).results
@@ -224,7 +225,7 @@ class ExclusiveKeyLock(_KeyLock):
         return True
 
     def cleanup(self) -> Txn:
-        """Return the transaction that leaves the line, and unlocks the key if it is held."""
+        """Return the transaction that leaves the wait queue and unlocks the key if it is held."""
         name, held, restore = self._name, self.held, None
         is_disposable = Check(name, "flags", "=", LOCK_ONLY)
         if held is not None and held.key == name and _only_locks_wrote(held):
@@ -313,7 +314,10 @@ class SharedKeyLock(_KeyLock):
         return result
 
     def cleanup(self) -> Txn:
-        """Return the transaction that leaves the line; the last holder also unlocks the key."""
+        """Return the transaction that leaves the wait queue.
+
+        The last holder also unlocks the key.
+        """
         if self._group is None:
             return super().cleanup()
         reader, readers = self._reader()
@@ -323,12 +327,15 @@ class SharedKeyLock(_KeyLock):
         return Txn((Check(reader), self._is_locked()), (if_last, *leave), leave)
 
     async def release(self) -> bool | None:
-        """Leave the line and the group; return whether the lock was held, None if unknown."""
+        """Leave the wait queue and the group.
+
+        Return whether the lock was held, or None if that is unknown.
+        """
         try:
             return await super().release()
         finally:
             if self._group is not None:
-                self._group.remove_user()  # it expires when no holder renews it
+                self._group.remove_user()  # the group session expires when no holder renews it
 
 
 async def sweep_lock_keys(store: Store) -> None:
@@ -349,7 +356,10 @@ async def sweep_lock_keys(store: Store) -> None:
 
 
 def _only_locks_wrote(entry: Entry) -> bool:
-    """Return whether a key was written by locks alone: locking and unlocking are a version each."""
+    """Return whether only locks have written a key.
+
+    Each lock and each unlock increments the key's version.
+    """
     return entry.version == 2 * entry.lock_count - bool(entry.lock_session)
 
 

@@ -32,9 +32,9 @@ from shoal.parsing.durations import milliseconds
 class KeyValueAPI:
     """The keys of a replicated store.
 
-    Every call finds the leader, waits while there is none, and is executed once. A write raises
-    `StoreRefused` if the store rejects it, and `OutcomeUnknown` if no response arrives in time. A
-    call can be cancelled at any time.
+    Each call finds the leader, waits if there is no leader, and is executed at most once. A write
+    raises `StoreRefused` if the store rejects it, and `OutcomeUnknown` if no response arrives in
+    time. A call can be cancelled at any time.
     """
 
     if TYPE_CHECKING:
@@ -43,11 +43,12 @@ class KeyValueAPI:
     # --- keys
 
     async def get(self, key: str, *, stale: bool = False) -> Entry | None:
-        """Return a key's entry, with `value`, `mod_revision` and more; None if it is absent.
+        """Return a key's entry, which includes `value` and `mod_revision`; None for a missing key.
 
         Args:
             key: The key.
-            stale: Read from the nearest replica, which may be out of date.
+            stale: Read from a single replica, which may be out of date. A server reads its own
+                replica. A stale read needs no quorum.
         """
         return expect(await self._backend.read(Get(key), stale=stale), GetOk).entry
 
@@ -63,13 +64,14 @@ class KeyValueAPI:
 
         Args:
             key: The key.
-            value: Its value.
-            if_revision: Write only if the key's `mod_revision` is this; 0 if it must not exist. Of
-                several writes with the same condition, exactly one succeeds.
+            value: The new value.
+            if_revision: Write only if the key's `mod_revision` equals this value. 0 requires that
+                the key does not exist. At most one of several writes with the same condition
+                succeeds.
             ttl: Seconds after which the key is deleted unless it is written again.
 
         Raises:
-            Conflict: The key has another revision.
+            Conflict: The key's `mod_revision` differs from `if_revision`.
         """
         check_value(value)
         life = None if ttl is None else milliseconds("ttl", ttl)
@@ -80,12 +82,12 @@ class KeyValueAPI:
         """Delete a key; return whether it existed.
 
         Raises:
-            Conflict: The key has another revision.
+            Conflict: The key's `mod_revision` differs from `if_revision`.
         """
         return expect(await self._backend.write(Delete(key, cas=if_revision)), DeleteOk).count > 0
 
     async def delete_all(self, prefix: str | None = None, *, everything: bool = False) -> int:
-        """Delete all keys that begin with a prefix; return their number.
+        """Delete all keys that begin with a prefix, and return the number of deleted keys.
 
         Args:
             prefix: The prefix.
@@ -123,7 +125,7 @@ class KeyValueAPI:
         when: Sequence[Check] = (),
         otherwise: Sequence[Operation] = (),
     ) -> TxnOk:
-        """Run operations atomically: all of them or none.
+        """Run operations atomically: either all of them are applied, or none is.
 
         Args:
             operations: Operations from `shoal.txn`, or commands of `kvstore`.
@@ -147,11 +149,12 @@ class KeyValueAPI:
     # --- watches
 
     def watch(self, key: str, *, after: int | None = None) -> Watch:
-        """Return an iterator over a key's current value and then each change of it.
+        """Return an iterator that yields a key's current value and then each change to the key.
 
-        An absent key has no first event. To wait for the deletion of a key that you have read, pass
-        its `mod_revision` as `after`, because the key may be gone before the watch starts. The
-        iterator raises `WatchLost` if it cannot deliver every change. Its `close` ends it.
+        A missing key produces no initial event. To wait for the deletion of a key that you have
+        read, pass its `mod_revision` as `after`, because the key may be deleted before the watch
+        starts. The iterator raises `WatchLost` if it cannot deliver every change. Call `close` on
+        the iterator to end the watch.
 
         Args:
             key: The key.
@@ -174,20 +177,23 @@ class KeyValueAPI:
 
         Args:
             command: The command.
-            actor: The accessor of a token, where access is controlled.
+            actor: The accessor ID of the token whose permissions apply, if access control is
+                enabled.
         """
         return await self._backend.write(command, actor=actor)
 
     async def read(
         self, command: Operation, *, stale: bool = False, actor: str | None = None
     ) -> Result:
-        """Execute any command of `kvstore` that only reads, and return its result.
+        """Execute any read-only `kvstore` command, and return its result.
 
         Args:
             command: The command.
-            stale: Read from the nearest replica, which may be out of date. Otherwise the result
-                includes every write that was acknowledged before the call.
-            actor: The accessor of a token, where access is controlled.
+            stale: Read from a single replica, which may be out of date. A server reads its own
+                replica. If `stale` is false, the result includes every write that was acknowledged
+                before the call.
+            actor: The accessor ID of the token whose permissions apply, if access control is
+                enabled.
         """
         return await self._backend.read(command, stale=stale, actor=actor)
 
@@ -202,9 +208,9 @@ class KeyValueAPI:
         """Execute a read once its result may have changed, like Consul's blocking queries.
 
         Args:
-            command: The read.
-            index: The `index` of an earlier result: wait for a later change.
-            timeout: Seconds after which the read is executed in any case.
+            command: The read command.
+            index: The `index` of an earlier result. The call waits for a change after that index.
+            timeout: Seconds after which the read is executed even if nothing has changed.
         """
         if check_timeout(timeout) is None:
             raise ValueError(f"timeout must be a finite number of seconds, not {timeout}")
@@ -212,7 +218,7 @@ class KeyValueAPI:
 
 
 def _claiming(operation: Operation, checked: Container[str | None]) -> Operation:
-    """Return an operation that creates a revision if it writes a key conditionally.
+    """Return the operation, changed so that a conditional write always creates a revision.
 
     Otherwise two writes with the same condition would both succeed if the value is unchanged.
     """

@@ -25,14 +25,14 @@ class HoldState(PublicObject):
 
     @property
     def is_held(self) -> bool:
-        """Whether this hold is valid now. Once it is false, it stays false."""
+        """Whether this hold is currently valid. A hold that has ended never becomes valid again."""
         return self._acquisition.is_held
 
     @property
     def fencing(self) -> int:
-        """The fencing token: greater for each later holder, and 0 while the hold is lost.
+        """The fencing token, which is greater for each later holder; 0 if the hold is lost.
 
-        The protected resource should reject a token that is smaller than the greatest it has seen.
+        The protected resource should reject any token below the highest token that it has seen.
         """
         return self._acquisition.fencing
 
@@ -42,10 +42,13 @@ class HoldState(PublicObject):
 
 
 class Hold(HoldState):
-    """One hold of a lock, of a semaphore's permit, or of leadership."""
+    """One acquisition (hold) of a lock, a semaphore permit or leadership."""
 
     async def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait for the loss of the hold; return False if it is released or `timeout` expires."""
+        """Wait until the hold is lost, and return True.
+
+        Return False if the hold is released or `timeout` expires first.
+        """
         return await self._acquisition.wait_lost(check_timeout(timeout))
 
 
@@ -101,7 +104,8 @@ class Acquirable(PublicObject, Generic[_Handle]):
         acquisition = self._resource.remove(_current_task(), is_block=True)
         is_our_cancellation = self._blocks.pop(acquisition).leave()
         if kind is GeneratorExit and _current_task() is not acquisition.owner:
-            acquisition.abandon()  # the garbage collector closes a coroutine, which cannot await
+            # The garbage collector is closing the coroutine, so it cannot await.
+            acquisition.abandon()
             return
         is_cancelled = isinstance(error, asyncio.CancelledError)
         timeout = RELEASE_TIMEOUT if is_cancelled else self._resource.ttl
@@ -134,8 +138,8 @@ class Acquirable(PublicObject, Generic[_Handle]):
 class Lock(Acquirable[Hold]):
     """A distributed lock: see `Node.lock`. It is reusable, and tasks may share it.
 
-    `is_held`, `fencing`, `wait_lost` and `release` refer to the caller's own hold. For a caller
-    that has none, they refer to the oldest hold of this object.
+    `is_held`, `fencing`, `wait_lost` and `release` refer to the caller's own hold. If the caller
+    has no hold, they refer to the oldest hold of this object.
     """
 
     def __init__(self, store: Any, name: str, ttl: float, value: bytes | None) -> None:
@@ -154,14 +158,16 @@ class Lock(Acquirable[Hold]):
 
     @property
     def fencing(self) -> int:
-        """The fencing token of the hold; 0 before the first hold, and while the hold is lost."""
+        """The fencing token of the hold; 0 before the first acquisition, or if the hold is lost."""
         acquisition = self._resource.current(_current_task())
         return 0 if acquisition is None else acquisition.fencing
 
     async def acquire(self, *, timeout: float | None = None) -> bool:
-        """Wait for a hold; return whether it was granted. Call `release` after each success.
+        """Wait to acquire the lock, and return whether it was acquired.
 
-        The caller is not interrupted if the hold is lost: check `is_held`, or use `wait_lost`.
+        Call `release` after each successful call.
+
+        The caller is not interrupted if the hold is lost. Check `is_held`, or use `wait_lost`.
 
         Args:
             timeout: Seconds to wait; 0 for one attempt. By default, the timeout of the lock.
@@ -179,11 +185,11 @@ class Lock(Acquirable[Hold]):
 
         Args:
             timeout: Seconds to wait for the store's acknowledgement; by default the `ttl`. After
-                that the release continues in the background.
+                the timeout, the release continues in the background.
 
         Raises:
             LockLost: The hold was lost before this call.
-            RuntimeError: There is no such hold.
+            RuntimeError: The lock was not acquired by `acquire`, or was already released.
         """
         timeout = check_timeout(timeout)
         acquisition = self._resource.remove(_current_task(), is_block=False)
@@ -192,7 +198,9 @@ class Lock(Acquirable[Hold]):
             raise acquisition.error()
 
     async def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait for the loss of the hold; return False if it is released or `timeout` expires.
+        """Wait until the hold is lost, and return True.
+
+        Return False if the hold is released or `timeout` expires first.
 
         Raises:
             RuntimeError: The lock was never acquired.
@@ -211,7 +219,10 @@ _Lock = TypeVar("_Lock", bound=Lock)
 
 
 def make_lock(kind: type[_Lock], resource: Resource) -> _Lock:
-    """Return a lock or a semaphore for a resource; `Lock(...)` has the arguments of version 0.1."""
+    """Return a lock or a semaphore for a resource.
+
+    This function bypasses the constructor of `Lock`, which keeps its version 0.1 signature.
+    """
     lock = kind.__new__(kind)
     Acquirable.__init__(lock, resource, Hold)
     return lock

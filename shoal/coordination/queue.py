@@ -1,8 +1,8 @@
 """A work queue with at-least-once delivery.
 
 A job is a key under `NAME/jobs/`. A worker claims it with a key under `NAME/claims/` that its
-session owns, so the job returns to the queue when the worker dies. Workers wait in a line, and only
-the first one watches the queue.
+session owns, so the job returns to the queue when the worker dies. Idle workers form a wait queue,
+and only the first worker watches the jobs.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class JobClaim(Claim):
         job, claim = self._jobs + wanted, self._claims + wanted
         take = (
             Put(claim, self.key.encode(), owner=self.session.id),
-            Put(job, keep_value=True, force=True),  # its version counts the attempts
+            Put(job, keep_value=True, force=True),  # the job's version counts the attempts
             Delete(self.key),
         )
         result = await self.update(Txn((Check(job), Check(claim, operand=False)), take))
@@ -73,7 +73,7 @@ class JobClaim(Claim):
         return taken.branch
 
     def cleanup(self) -> Txn:
-        """Return the transaction that deletes a finished job, or returns it to the queue."""
+        """Return the transaction that deletes a finished job or requeues an unfinished job."""
         if not self._wanted:
             return super().cleanup()
         claim, leave = self._claims + self._wanted, Delete(self.key)
@@ -104,7 +104,7 @@ class JobState(HoldState):
 
     @property
     def id(self) -> str:
-        """Identifies the job in its queue; the same in every attempt."""
+        """The job's ID in its queue, which is the same for every attempt."""
         return self._entry.key.rpartition("/")[2]
 
 
@@ -132,12 +132,13 @@ class Queue(PublicObject):
     def take(self, *, timeout: float | None = None) -> Acquirable[Job]:
         """Return a context manager that waits for the oldest available job, and yields it.
 
-        The job is deleted when the block ends normally. After an exception, or the death of the
-        worker, the job is available again at its old position. If the claim on the job is lost, the
-        block ends with `LockLost`, as for a lock.
+        The job is deleted when the block ends normally. If the block raises an exception or the
+        worker dies, the job becomes available again at its original position. If the claim on the
+        job is lost, the block ends with `LockLost`, as for a lock.
 
         Args:
-            timeout: Seconds after which entering the block raises `LockTimeout`; 0 for one attempt.
+            timeout: Seconds to wait for a job before `LockTimeout` is raised; 0 for a single
+                attempt.
         """
         store, name = self._store, self._name
         resource = Resource(

@@ -24,7 +24,7 @@ LOGGER = logging.getLogger("shoal.node")
 
 
 class _Keeper:
-    """Maintains the key during one `with` block, on the event loop of the recipes."""
+    """Maintains the key during one `with` block, in a background task."""
 
     def __init__(self, store: Store, key: str, value: bytes, ttl: float) -> None:
         self.stopped = Latch()
@@ -51,7 +51,7 @@ class _Keeper:
         self._task = self._store.spawn(self._keep())
 
     async def write(self, value: bytes | None = None) -> None:
-        """Write the key, with a new session if the last one is gone."""
+        """Write the key, with a new session if the previous session was lost."""
         async with self._writing:
             while not self.stopped.is_set:
                 session = self._session
@@ -91,7 +91,7 @@ class _Keeper:
                 LOGGER.warning(text, self._store.name, self._key)
 
     async def _check(self) -> None:
-        """Write the key if it is missing; else wait for its next change."""
+        """Write the key if it is missing or outdated. Otherwise, wait for the key's next change."""
         store, session = self._store, self._session
         found = expect(await store.read(Get(self._key)), GetOk)
         entry = found.entry
@@ -100,7 +100,7 @@ class _Keeper:
         if entry is None or (self._is_present and self._is_outdated(entry)):
             await self.write()
         elif session is not None and session.is_alive:
-            # A key that another process has taken over is left alone until it is deleted.
+            # If another process has taken over the key, do not write the key until it is deleted.
             async with session.lost.interrupting():
                 await store.wait_for_change(one_key(self._key), found.revision, self._recheck)
         else:
@@ -117,7 +117,7 @@ class _Keeper:
         return self._is_in_doubt and entry.value != self._value
 
     def _leave(self) -> None:
-        """Return the session, and start to delete the key if the session owns it."""
+        """Release the session, and start to delete the key if the session owns the key."""
         session, self._session, self._is_present = self._session, None, False
         if session is not None and session.is_alive:
             delete = Txn((Check(self._key, "owner", "=", session.id),), (Delete(self._key),))
@@ -145,7 +145,7 @@ class Registration(PublicObject):
         self._key = key
         self._value = value
         self._ttl = ttl
-        self._keepers: dict[None, _Keeper] = {}  # at most one; `setdefault` is atomic
+        self._keepers: dict[None, _Keeper] = {}  # has at most one item; `setdefault` is atomic
 
     @property
     def key(self) -> str:
@@ -154,15 +154,20 @@ class Registration(PublicObject):
 
     @property
     def is_registered(self) -> bool:
-        """Whether the key is in the store for this process now. It is false during an outage."""
+        """Whether the key is currently registered for this process.
+
+        The value is false during an outage.
+        """
         keeper = self._keepers.get(None)
         return keeper is not None and keeper.is_registered
 
     async def update(self, value: bytes) -> None:
-        """Replace the key's value, also for later writes after an outage.
+        """Replace the key's value.
+
+        The new value is also used when the key is written again after an outage.
 
         Raises:
-            RuntimeError: The registration is not entered.
+            RuntimeError: The registration's `with` block is not active.
         """
         keeper = self._keepers.get(None)
         if keeper is None:

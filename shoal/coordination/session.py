@@ -1,15 +1,16 @@
-"""Sessions: they own the keys of locks and registrations, and expire unless they are renewed.
+"""Sessions, which own the keys of locks and registrations and expire unless they are renewed.
 
-The client counts a session's TTL from the moment it sent the last acknowledged renewal, so the
-session expires by the client's clock before the store gives its locks to another client.
+The client counts a session's TTL from the moment it sent the last acknowledged renewal. The session
+therefore expires by the client's clock before the store gives its locks to another client.
 
-Everything with the same TTL shares one session, which stays open briefly after its last use. A free
-lock therefore costs one write to acquire and one to release. In return, each key must be removed
-reliably, because the session may live on: see `Session.release`.
+All locks and registrations with the same TTL share one session, which stays open briefly after its
+last use. An uncontended lock therefore costs one write to acquire and one write to release. Because
+the session may outlive a user, each key must be deleted reliably; see `Session.release`.
 
-A session whose users all wait is renewed half as often. Waiters do not rely on the client's clock,
-so they keep their positions for as long as the store keeps the session. The store's clock stops
-while the cluster has no leader, so their session can outlast an election that exceeds its TTL.
+If all users of a session are waiting, the session is renewed half as often. Waiters do not rely on
+the client's clock, so they keep their positions for as long as the store keeps the session. The
+store's clock stops while the cluster has no leader, so their session can outlast an election that
+exceeds its TTL.
 """
 
 from __future__ import annotations
@@ -27,13 +28,14 @@ from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.engine.latch import Latch
 from shoal.errors import ShoalError
 
-#: Renewals per TTL; all but one of them may fail.
+#: The number of renewals per TTL. The session survives as long as one of them succeeds.
 RENEWALS: Final = 4
 
-#: Renewals per TTL of a session whose users all wait.
+#: The number of renewals per TTL while all users of the session are waiting.
 WAITING_RENEWALS: Final = 2
 
-#: Seconds beyond its TTL for which the client tries to renew a session whose users all wait.
+#: Seconds past the TTL during which the client still tries to renew a session that has only
+#: waiters.
 WAITING_GRACE: Final = 5.0
 
 #: Maximum seconds between two checks of the clock that keeps running during system suspend.
@@ -42,11 +44,12 @@ CLOCK_INTERVAL: Final = 1.0
 #: Seconds between a failed request and its retry.
 RETRY_PAUSE: Final = 0.05
 
-#: Maximum users of one session. Each owns up to three keys, and the store limits their number.
+#: Maximum number of users of one session. Each user owns up to three keys, and the store limits the
+#: number of keys per session.
 USERS_MAX: Final = 1000
 
-#: The fraction of its TTL that a session must have left to take a new user. It is below the
-#: fraction at which a session of waiters is renewed, so that a client keeps one session per TTL.
+#: The fraction of the TTL that a session must have left to accept a new user. A session of waiters
+#: is renewed before it reaches this fraction, so a client needs only one session per TTL.
 _MARGIN: Final = 0.4
 
 _CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
@@ -70,13 +73,13 @@ class _Store(Protocol):
 
 
 class Session:
-    """The client's side of one session. It is renewed while it has users.
+    """The client-side state of one session. The session is renewed while it has users.
 
     Attributes:
-        id: Its ID in the store; "" until it is open.
-        ttl: Seconds from a renewal to its expiry.
-        lost: Set when it has expired, or may have.
-        reason: Why it was lost.
+        id: The session's ID in the store; "" until the session is open.
+        ttl: Seconds from a renewal to the session's expiry.
+        lost: Set when the session has expired or may have expired.
+        reason: Why the session was lost.
     """
 
     def __init__(self, store: _Store, ttl: float, active: dict[Session, None]) -> None:
@@ -89,7 +92,7 @@ class Session:
         self._loop = asyncio.get_running_loop()
         self._expiry = self._boot_expiry = -inf
         self._users = 0
-        self._waiters = 0  # the users that hold nothing yet
+        self._waiters = 0  # the number of users that are still waiting for a hold
         self._is_retired = False
         # The renewal task's timeout while all users wait, and the deadline that a holder needs.
         self._relaxed: tuple[asyncio.Timeout, float] | None = None
@@ -107,7 +110,7 @@ class Session:
         return self.remaining > 0
 
     def has_room(self, margin: float) -> bool:
-        """Return whether the session can take another user and lasts `margin` more seconds."""
+        """Return whether the session can accept another user and lasts `margin` more seconds."""
         return not self._is_retired and self._users < USERS_MAX and self.remaining > margin
 
     async def open(self, name: str) -> None:
@@ -122,7 +125,7 @@ class Session:
         if not await self._store.renew_session(self.id):
             self.lose("the session has expired or was closed")
             return False
-        if self.is_alive or self._users == self._waiters:  # an expired hold must not come back
+        if self.is_alive or self._users == self._waiters:  # an expired hold must stay expired
             self._expiry, self._boot_expiry = sent[0] + self.ttl, sent[1] + self.ttl
         return True
 
@@ -133,7 +136,7 @@ class Session:
             self.lost.set()
 
     def add_user(self) -> None:
-        """Renew the session until `remove_user` or `release` is called."""
+        """Add a user. The session is renewed until the user calls `remove_user` or `release`."""
         self._users += 1
         self._tighten()
         if self not in self._active:
@@ -143,7 +146,7 @@ class Session:
     def remove_user(self) -> None:
         """End one use of the session."""
         self._users -= 1
-        if not self.is_alive:  # the user leaves its keys to the expiry, so never renew it again
+        if not self.is_alive:  # never renew again, because only the expiry deletes the user's keys
             self.lose()
 
     @contextmanager
@@ -166,13 +169,16 @@ class Session:
             relaxed[0].reschedule(relaxed[1])
 
     async def _run_until(self, work: Awaitable[object], seconds: float, extra: float) -> bool:
-        """Return whether `work` ends within `seconds`, plus `extra` while all users wait."""
+        """Return whether `work` finishes in time.
+
+        The time limit is `seconds`, plus `extra` while all users are waiting.
+        """
         deadline = self._loop.time() + seconds
         try:
             async with asyncio.timeout_at(deadline + extra) as limit:
                 self._relaxed = (limit, deadline) if extra else None
                 await work
-        except TimeoutError:  # which includes NoAnswer and OutcomeUnknown
+        except TimeoutError:  # includes NoAnswer and OutcomeUnknown
             return False
         finally:
             self._relaxed = None
@@ -208,13 +214,14 @@ class Session:
 
         Args:
             key: The user's key, which `cleanup` deletes.
-            cleanup: A transaction that is safe to repeat. It is repeated until it is acknowledged
-                or the session has expired.
+            cleanup: A transaction that is safe to repeat. The transaction is retried until the
+                store acknowledges it or the session expires.
             is_in_doubt: Whether an unacknowledged write may still create `key`.
             preferred: A transaction that replaces `cleanup`, unless the store rejects it.
 
         Returns:
-            The result; None if there is none, or if an earlier attempt may have been applied.
+            The transaction's result. None if no attempt was acknowledged, or if the condition
+            failed after an earlier attempt that may have been applied.
         """
         self._is_retired |= is_in_doubt
         is_repeated = False
@@ -229,7 +236,8 @@ class Session:
                 if not isinstance(result, TxnOk) and preferred is not None:
                     preferred = None
                     continue
-                if not isinstance(result, TxnOk):  # only its expiry can remove the keys now
+                # Only the session's expiry can remove the keys now.
+                if not isinstance(result, TxnOk):
                     self.lose(f"the store rejected the deletion of a session key: {result}")
                     break
                 if is_in_doubt:
@@ -259,14 +267,14 @@ class SessionPool:
         self._name = name
         self._current: dict[float, Session] = {}
         self._opening: dict[float, asyncio.Task[None]] = {}
-        self._active: dict[Session, None] = {}  # those with a renewal task, in a stable order
+        self._active: dict[Session, None] = {}  # sessions with a renewal task, in a stable order
 
     def create(self, ttl: float) -> Session:
         """Return a session that is neither open nor shared with other users."""
         return Session(self._store, ttl, self._active)
 
     async def borrow(self, ttl: float) -> Session:
-        """Return a live session with this TTL, with one more user."""
+        """Return a live session with this TTL, after adding the caller as a user."""
         attempts = 0
         while True:
             session = self._current.get(ttl)
@@ -295,7 +303,7 @@ class SessionPool:
         self._current[ttl] = session
 
     def end(self, reason: str) -> None:
-        """Give up all sessions; the store lets them expire."""
+        """Mark all sessions as lost. The sessions then expire in the store."""
         for session in (*self._active, *self._current.values()):
             session.lose(reason)
         self._current.clear()

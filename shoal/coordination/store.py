@@ -1,7 +1,7 @@
 """`Store`: the interface between the public API and a backend.
 
-A backend implements reads, writes, watches and sessions. The commands and results of `kvstore` are
-the vocabulary. The recipes use only the part that etcd has as well:
+A backend implements reads, writes, watches and sessions. The interface uses the commands and
+results of `kvstore`. The recipes use only the subset that etcd also supports:
 
 - `Get`; `Range` with a limit, `keys_only`, sorting by creation and `max_create_revision`; `Count`
 - `Put` with `owner`, `keep_value` and `force`; `Delete`
@@ -10,8 +10,9 @@ the vocabulary. The recipes use only the part that etcd has as well:
 
 A write with an `owner` whose session has ended must fail with `NoSession`.
 
-A lock is a line of keys under `line_prefix("lock", name)`, ordered by creation. That is etcd's own
-recipe. A backend that sets `has_key_locks` also locks the key `name`: see `key_lock`.
+A lock is a wait queue of keys under `line_prefix("lock", name)`, ordered by creation revision, as
+in etcd's lock recipe. A backend that sets `has_key_locks` also locks the key `name`; see
+`key_lock`.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from shoal.coordination.errors import Conflict, StoreRefused, WatchLost
 from shoal.coordination.session import SessionPool
 from shoal.errors import Refused
 
-#: Bytes of keys and values in one page of a listing.
+#: Maximum total size in bytes of the keys and values in one page of a listing.
 PAGE_BYTES: Final = 1 << 19
 
 #: Seconds that one request for changes waits at a server.
@@ -60,14 +61,15 @@ class Store(ABC):
     """A connection to a replicated store.
 
     `read`, `write` and `changes` may be called on any event loop. Recipes, sessions and background
-    tasks run on one loop, which `run` reaches.
+    tasks all run on one event loop, to which `run` submits coroutines.
 
     Args:
         name: The client's name, for logs and as the default value of a lock.
 
     Attributes:
         has_key_locks: Whether the store has the commands `Lock` and `Unlock`, and hidden keys.
-        resolves_writes: Whether `write` raises `OutcomeUnknown` only after its whole timeout.
+        resolves_writes: Whether `write` retries until its timeout before it raises
+            `OutcomeUnknown`.
         sessions: The client's sessions.
     """
 
@@ -79,7 +81,7 @@ class Store(ABC):
         self.sessions = SessionPool(self, name)
         self._tasks: dict[asyncio.Task[Any], None] = {}
 
-    # --- what a backend must implement
+    # --- methods that a backend must implement
 
     @abstractmethod
     async def read(
@@ -109,8 +111,9 @@ class Store(ABC):
         """Wait for changes of the keys from `selection.start` to `selection.end`.
 
         Returns:
-            The next changes, in whole revisions, and the position after them. After about `timeout`
-            seconds without a change: no events, and the server's current position.
+            The next changes, in whole revisions, and the position after them. If nothing changes
+            within about `timeout` seconds, the result has no events and the server's current
+            position.
 
         Raises:
             NoAnswer: No server responded in time.
@@ -125,10 +128,10 @@ class Store(ABC):
     async def renew_session(self, session: str) -> bool:
         """Renew a session; return whether it exists."""
 
-    # --- what a backend may override
+    # --- methods that a backend may override
 
     def line_prefix(self, kind: str, name: str) -> str:
-        """Return the prefix of the keys by which clients wait for a recipe of this kind."""
+        """Return the key prefix of the wait queue for a recipe of this kind."""
         del kind
         return f"{name}/"
 
@@ -137,7 +140,10 @@ class Store(ABC):
         return Position(revision)
 
     async def append(self, prefix: str, value: bytes) -> None:
-        """Create a key under a prefix that sorts after the keys of all completed `append` calls."""
+        """Create a key under a prefix.
+
+        The new key sorts after the keys of all completed `append` calls.
+        """
         key = f"{prefix}{await self.revision():020d}-{uuid4().hex}"
         expect(await self.write(Put(key, value)), PutOk)
 
@@ -147,13 +153,16 @@ class Store(ABC):
         raise Refused("this store does not support blocking queries: use `watch`")
 
     async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        """Run a coroutine on the event loop of the recipes."""
+        """Run a coroutine on the event loop that runs the recipes."""
         return await work
 
     # --- shared by all backends
 
     def spawn(self, work: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]:
-        """Start a background task that `end` cancels. Call this on the loop of the recipes."""
+        """Start a background task that `end` cancels.
+
+        Call this method on the event loop that runs the recipes.
+        """
         task = asyncio.create_task(work)
         self._tasks[task] = None
         task.add_done_callback(self._forget)
@@ -222,7 +231,7 @@ def refusals(result: Result) -> list[object]:
 
 
 def expect(result: Result, kind: type[_T]) -> _T:
-    """Return a result of the expected type, and raise a refusal as an exception."""
+    """Return the result if it has the expected type. Raise a `Refusal` as an exception."""
     if isinstance(result, kind):
         return result
     if any(isinstance(each, CasMismatch | VersionMismatch) for each in refusals(result)):

@@ -79,12 +79,12 @@ def revision_is(key: str, revision: int) -> Check:
 
 
 def holding(hold: HoldState) -> Check:
-    """The condition that a hold, as yielded by a `with` block, is still valid in the store.
+    """The condition that the hold yielded by a `with` block is still valid in the store.
 
-    A write with this condition is never applied after the next holder has been admitted.
+    A write with this condition is never applied after the next holder has acquired the lock.
     """
     if not isinstance(hold, HoldState):
         raise TypeError(f"expected the hold that a `with` block yields, not {type(hold).__name__}")
-    claim = hold._acquisition.claim  # noqa: SLF001 - of the same package
+    claim = hold._acquisition.claim  # noqa: SLF001 - same package
     assert claim is not None
     return claim.proof()

@@ -1,7 +1,7 @@
 """A cached mapping of the keys with a prefix.
 
-A background task follows the store and collects raw entries. Readers decode them, so that the
-application's decoder never runs on the background I/O thread.
+A background task watches the store and collects raw entries. Readers decode the entries, so that
+the application's decoder never runs on the background I/O thread.
 """
 
 from __future__ import annotations
@@ -36,12 +36,13 @@ _T = TypeVar("_T")
 
 
 class Follower:
-    """Follows the keys during one `with` block.
+    """Watches the keys of a view during one `with` block.
 
     Attributes:
         revision: The revision of the last change, or of the first load.
-        changed: Set at the next change and at the end; then replaced.
-        stopped: Set it to end the background task.
+        changed: A latch that is set at the next change or when the watch stops. Each change creates
+            a new latch.
+        stopped: A latch that ends the background task when it is set.
         has_failed: Whether the node stopped before `stopped` was set.
     """
 
@@ -58,7 +59,7 @@ class Follower:
 
     @property
     def is_current(self) -> bool:
-        """Whether the entries include every write that was acknowledged a moment ago."""
+        """Whether the entries include all acknowledged writes older than `STALE_AFTER` seconds."""
         return not self.stopped.is_set and boot_time() - self._confirmed < STALE_AFTER
 
     def take_changes(self) -> tuple[dict[str, Entry | None], int]:
@@ -68,7 +69,7 @@ class Follower:
             return unread, self.revision
 
     async def start(self) -> None:
-        """Load the keys, and follow them in the background."""
+        """Load the keys, and watch them in the background."""
         position = await self._load()
         self._store.spawn(self._run(position)).add_done_callback(self._ended)
 
@@ -89,9 +90,9 @@ class Follower:
                 self._entries[key] = entry
         with self._guard:
             self._unread.update(changes)
-            if len(self._unread) > 2 * len(self._entries) + 1000:  # the application does not read
+            if len(self._unread) > 2 * len(self._entries) + 1000:  # the view is not being read
                 self._unread = {_RESET: None, **self._entries}
-            # The revisions of a replaced store start again, but those of a view must increase.
+            # A replaced store restarts its revisions, but a view's revision must always increase.
             self.revision = max(revision, self.revision + 1)
             changed, self.changed = self.changed, Latch()
         changed.set()
@@ -142,12 +143,13 @@ class Follower:
                 return None
 
 
-#: Among the unread changes: discard all keys first. No key is empty.
+#: A marker among the unread changes that tells the reader to discard all keys first. The marker
+#: cannot collide with a key, because no key is empty.
 _RESET: Final = ""
 
 
 class Cache(Mapping[str, _T]):
-    """The decoded entries; the part of a view that never blocks."""
+    """The decoded entries of a view, and the methods that never block."""
 
     def __init__(self, store: Store, prefix: str, decode: Callable[[bytes], _T]) -> None:
         self._store = store
@@ -176,7 +178,7 @@ class Cache(Mapping[str, _T]):
             self._follower.stop()
 
     def _refresh(self) -> Follower:
-        """Decode the unread changes. The caller holds the guard."""
+        """Decode the unread changes. The caller must hold `_guard`."""
         follower = self._follower
         if follower is None or not follower.revision:
             raise RuntimeError(
@@ -208,7 +210,8 @@ class Cache(Mapping[str, _T]):
         """Return the latch for the next change; None if there was a change since `after`."""
         with self._guard:
             follower = self._refresh()
-        changed = follower.changed  # read first: a change increases the revision before this
+        # Read the latch first: a change increases the revision before it replaces the latch.
+        changed = follower.changed
         if follower.revision > after:
             return None
         if follower.stopped.is_set:
@@ -224,12 +227,18 @@ class Cache(Mapping[str, _T]):
             return self._snapshot, self._revision
 
     def snapshot(self) -> Mapping[str, _T]:
-        """Return an immutable copy at one revision, in key order; never half of a transaction."""
+        """Return an immutable copy at one revision, in key order.
+
+        The copy never contains only part of a transaction.
+        """
         return self._versioned()[0]
 
     @property
     def revision(self) -> int:
-        """The revision of the last change. Read it before the data, and pass it to `changed`."""
+        """The revision of the last change.
+
+        Read the revision before you read the data, and pass the revision to `changed`.
+        """
         with self._guard:
             self._refresh()
             return self._revision
@@ -238,13 +247,14 @@ class Cache(Mapping[str, _T]):
     def is_current(self) -> bool:
         """Whether the view has every write that was acknowledged 5 seconds ago or earlier.
 
-        During an outage, and after its block, the view keeps its last contents and this is false.
+        During an outage and after the `with` block, the view retains its last contents and this
+        property is false.
         """
         return self._follower is not None and self._follower.is_current
 
     @property
     def errors(self) -> Mapping[str, Exception]:
-        """The keys that are left out because the decoder rejects their values, with its errors."""
+        """The keys that are omitted because `decode` failed, each mapped to its exception."""
         with self._guard:
             self._refresh()
             return dict(self._errors)
@@ -279,7 +289,10 @@ class Cache(Mapping[str, _T]):
 
 
 class View(Cache[_T], PublicObject):
-    """A read-only mapping that follows the store: see `Node.view`. Any thread may read it."""
+    """A read-only mapping that mirrors keys of the store: see `Node.view`.
+
+    Any thread may read the mapping.
+    """
 
     async def __aenter__(self) -> Self:
         follower = self._begin()
@@ -294,7 +307,7 @@ class View(Cache[_T], PublicObject):
         self._end()
 
     async def changed(self, *, after: int, timeout: float | None = None) -> int:
-        """Wait until `revision` is greater than `after`, and return it.
+        """Wait until `revision` is greater than `after`, and return the new revision.
 
         Raises:
             TimeoutError: Nothing changed within `timeout` seconds.

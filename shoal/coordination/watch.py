@@ -1,4 +1,7 @@
-"""Watches: every change of some keys, once and in order. Any server can continue a watch."""
+"""Watches, which deliver each change to a set of keys once and in order.
+
+A watch can resume on any server.
+"""
 
 from __future__ import annotations
 
@@ -23,8 +26,8 @@ _State = TypeVar("_State")
 class Feed(PublicObject, Generic[_Item, _State]):
     """An asynchronous iterator that fetches its items on demand.
 
-    It has no background task, so abandoning it costs nothing. A cancelled read loses no item, and
-    tasks that share it receive each item once between them.
+    The iterator has no background task, so it needs no cleanup. A cancelled read loses no item. If
+    several tasks share the iterator, each item is delivered to only one task.
     """
 
     def __init__(self, state: _State) -> None:
@@ -50,7 +53,8 @@ class Feed(PublicObject, Generic[_Item, _State]):
             async with self._closed.interrupting():
                 items, state = await self._fetch(state)
                 with self._guard:
-                    if self._fetches == fetches:  # else another reader was first
+                    # Otherwise another reader finished its fetch first.
+                    if self._fetches == fetches:
                         self._items.extend(items)
                         self._state, self._fetches = state, fetches + 1
         raise StopAsyncIteration
@@ -59,7 +63,7 @@ class Feed(PublicObject, Generic[_Item, _State]):
         return self._items.popleft()
 
     def close(self) -> None:
-        """End the iteration, also for a reader that is waiting. Any thread may call this."""
+        """End the iteration, including for a waiting reader. Any thread may call this method."""
         self._closed.set()
 
     async def aclose(self) -> None:
@@ -74,7 +78,7 @@ class Feed(PublicObject, Generic[_Item, _State]):
 
 
 class Watch(Feed[Event, Position | None]):
-    """Every change of some keys, once and in order: see `Node.watch`."""
+    """An iterator over the changes to a set of keys, in order: see `Node.watch`."""
 
     def __init__(self, store: Store, selection: Range, after: int | None) -> None:
         super().__init__(None)
@@ -84,9 +88,12 @@ class Watch(Feed[Event, Position | None]):
 
     @property
     def revision(self) -> int | None:
-        """The last revision whose events were all returned: pass it as `after=` to resume.
+        """The last revision whose events have all been returned.
 
-        A transaction produces several events with one revision. None before the first is complete.
+        Pass the revision as `after=` to resume the watch.
+
+        A transaction can produce several events with the same revision. For a watch without
+        `after=`, the value is None until all events of the first revision have been returned.
         """
         return self._revision
 
@@ -103,13 +110,13 @@ class Watch(Feed[Event, Position | None]):
         store = self._store
         if state is None and self._after is None:
             entries, revision = await store.select(self._selection)
-            # In the order of revisions, so that each of these events is a point to resume from.
+            # Sort by revision, so that a watch can resume after any of these events.
             events = [
                 Event("put", entry.key, entry.mod_revision, entry, None, Cause.COMMAND)
                 for entry in sorted(entries, key=lambda entry: entry.mod_revision)
             ]
             return events, store.position(revision)
-        with suppress(NoAnswer):  # a watch outlasts an outage
+        with suppress(NoAnswer):  # a watch continues to wait during an outage
             if state is not None:
                 return await store.changes(self._selection, state, WATCH_TIME)
             assert self._after is not None

@@ -1,1 +1,1 @@
-"""Run a state machine on real sockets: three drivers, and the code that they share."""
+"""Three drivers that run a state machine on real sockets, and their shared code."""

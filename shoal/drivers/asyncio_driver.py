@@ -14,8 +14,8 @@ from typing import Any, Generic, TypeVar
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
 from shoal.drivers.shared import CHUNK, LINGER, Machine, bind, local_address, seen_from
 
-#: Turns of the loop that it takes to accept a connection and close it again. `close` waits for
-#: them: if the loop ended before, the connection would stay open.
+#: The number of event-loop iterations needed to accept a connection and close it again. `close`
+#: waits for this many iterations, because the connection would stay open if the loop ended earlier.
 ACCEPTING = 4
 
 _M = TypeVar("_M", bound=Machine)
@@ -23,7 +23,9 @@ _T = TypeVar("_T")
 
 
 class Driver(asyncio.DatagramProtocol, Generic[_M]):
-    """Owns the sockets of one state machine. Use `Driver.start`, then `call`, finally `close`.
+    """Owns the sockets of one state machine.
+
+    Create the driver with `Driver.start`, pass inputs with `call`, and finish with `close`.
 
     Attributes:
         machine: The state machine, for queries. Inputs go through `call`, which also handles the
@@ -66,11 +68,12 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             loop = asyncio.get_running_loop()
             driver = cls(make(address, loop.time()), address, on_event)
             driver._packets, _ = await loop.create_datagram_endpoint(lambda: driver, sock=udp)
-            # In two steps: if the one call were cancelled, we could not close its server.
+            # Create and start the server in two steps. If a single call were cancelled, the driver
+            # could not close the server.
             accept = driver._accept
             driver._server = await asyncio.start_server(accept, sock=tcp, start_serving=False)
             await driver._server.start_serving()
-        except BaseException:  # `make` refused its arguments, or we are cancelled
+        except BaseException:  # `make` rejected its arguments, or this task was cancelled
             if driver is not None:
                 driver._stop_listening()
             udp.close()
@@ -86,7 +89,10 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         return result
 
     async def close(self) -> None:
-        """Close all sockets immediately. Leave first, or other members report a failure."""
+        """Close all sockets immediately.
+
+        Leave the cluster first, or the other members will report this member as failed.
+        """
         self._on_event = lambda _: None
         if self._timer is not None:
             self._timer.cancel()
@@ -107,18 +113,18 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         if self._server is not None:
             self._server.close()
 
-    # --- datagrams: an error of sending is a lost packet, which the protocol allows for ---------
+    # --- datagrams: a send error is treated as packet loss, which the protocol tolerates ---------
 
     def datagram_received(self, data: bytes, addr: tuple[Any, ...]) -> None:
         """Pass a packet to the state machine (asyncio calls this)."""
         self.call(self.machine.receive_datagram, data, addr[:2])  # IPv6 gives 4-tuples
 
-    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's words
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's API
         """Record that the socket has finished closing (asyncio calls this)."""
         self._freed.set()
 
     def pause_writing(self) -> None:
-        """Drop packets from now on: the system's buffer is full (asyncio calls this)."""
+        """Start dropping packets, because the send buffer is full (asyncio calls this)."""
         self._congested = True
 
     def resume_writing(self) -> None:
@@ -150,14 +156,14 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
     def wake_by(self, at: float | None) -> None:
         """Schedule `handle_timeout` no later than `at`.
 
-        It is cheaper than `pump`, and enough after an input without outputs that only changed
-        `next_timeout`.
+        This method is cheaper than `pump`. It is sufficient after an input that produced no outputs
+        and only changed `next_timeout`.
         """
         if at is not None and (self._armed_for is None or at < self._armed_for):
             self._arm()
 
     def _arm(self) -> None:
-        """Set the timer, if its time has changed: setting it costs more than most inputs."""
+        """Set the timer only if its deadline has changed, because setting a timer is expensive."""
         at = self.machine.next_timeout()
         if at != self._armed_for:
             if self._timer is not None:
@@ -166,7 +172,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             self._armed_for = at
 
     def _expire(self, at: float) -> None:
-        """Handle a timeout. The loop may wake up to one clock tick early, hence `max`."""
+        """Handle a timeout. `max` is needed because the loop may wake one clock tick early."""
         self._timer = self._armed_for = None
         self.machine.handle_timeout(max(at, self._loop.time()))
         self.pump()
@@ -180,14 +186,16 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         peer = writer.get_extra_info("peername")
-        if peer is None or self._is_over:  # reset before it was accepted, or too late
+        if peer is None or self._is_over:  # the peer has reset, or the driver has closed
             writer.transport.abort()
             return
         stream = self.machine.stream_accepted(peer[:2], self._loop.time())
-        if stream < 0:  # the machine has ended
+        if stream < 0:  # the state machine has stopped
             writer.close()
             return
-        self._writers[stream] = writer  # before pumping: the machine may close it immediately
+        # Register the writer before `pump`, because the state machine may close the stream
+        # immediately.
+        self._writers[stream] = writer
         self._spawn(stream, self._serve(stream, reader, writer))
         self.pump()
 
@@ -224,7 +232,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
     async def _read(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes:
         """Return the next bytes, or b"" at EOF or error.
 
-        `drain` stops reading from a peer that doesn't read our responses.
+        Awaiting `drain` applies backpressure to a peer that does not read its responses.
         """
         try:
             await writer.drain()
@@ -235,13 +243,13 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
     def _write(self, stream: int, data: bytes, *, eof: bool) -> None:
         writer = self._writers.get(stream)
         if writer is None or writer.is_closing():
-            return  # lost meanwhile; `stream_closed` is on its way
+            return  # the connection was lost, and `stream_closed` will follow
         writer.write(data)
         if eof:
             writer.write_eof()
 
     def _finish(self, stream: int) -> None:
-        """Flush and close; cancel a connection that is not open yet."""
+        """Flush and close a stream, or cancel the connection attempt if it is not open yet."""
         if (writer := self._writers.get(stream)) is not None:
             writer.close()
             self._loop.call_later(LINGER, writer.transport.abort)

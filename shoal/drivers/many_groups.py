@@ -1,19 +1,19 @@
-"""Many Raft groups in one process: one frame to each server carries the heartbeats of all.
+"""Runs many Raft groups in one process, and sends their heartbeats in one frame per server.
 
 The driver tracks which groups may have outputs, and each group's next timeout. The groups are
 independent of each other. Their heartbeats share a frame because the driver does two things:
 
-- it handles timeouts at multiples of `grain`, which delays them slightly. A group counts its next
-  period from that time, so groups that were due together stay synchronised;
-- it gathers outputs over all groups that had an input, and packs messages by their receiver
-  (`raft.codec.encode_batch`).
+- The driver handles timeouts at multiples of `grain`, which delays them slightly. A group counts
+  its next period from that time, so groups that were due together stay synchronised.
+- The driver collects the outputs of all groups that had an input, and batches the messages by
+  receiver (`raft.codec.encode_batch`).
 
-Quiescent groups (`Raft.quiesce`) have no timer and send nothing. As a quiescent leader sends no
-heartbeats, call `unreachable` for a dead server: this wakes the groups whose leader was that
-server.
+Quiescent groups (`Raft.quiesce`) have no timer and send nothing. Because a quiescent leader sends
+no heartbeats, call `unreachable` when a server dies. The call wakes the groups whose leader was
+that server.
 
-`raft.groups.Groups` supersedes this driver: it also shares one log between the groups and puts idle
-groups to sleep. This class remains for programs that write each group's `Persist` themselves.
+`raft.groups.Groups` supersedes this driver. That class also shares one log between the groups and
+quiesces idle groups. This driver remains for programs that write each group's `Persist` themselves.
 
 Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats and quiescence.
 """
@@ -37,17 +37,19 @@ class Groups:
 
     Args:
         on_output: Callback that must write each `Persist` and apply committed entries.
-        grain: Timeouts are handled at multiples of this many seconds: a fraction of the heartbeat
-            interval. Election timeouts become longer by up to that much.
+        grain: Timeouts are handled at multiples of this many seconds. Use a fraction of the
+            heartbeat interval. Election timeouts become longer by up to `grain`.
     """
 
     def __init__(self, on_output: OnOutput, *, grain: float = 0.025) -> None:
         self._on_output = on_output
         self._grain = grain
         self._machines: dict[str, Raft] = {}
-        # Groups with an input since their outputs were fetched: a dict, for a stable order.
+        # The groups that have had an input since their outputs were fetched. A dict keeps the order
+        # stable.
         self._changed: dict[str, None] = {}
-        # A heap, which may have outdated entries. Invariant: no group is due before its first one.
+        # A heap of deadlines, which may contain outdated entries. Invariant: no group is due before
+        # the heap's first entry.
         self._due: list[tuple[float, str]] = []
         self._armed: dict[str, float] = {}
 
@@ -57,12 +59,15 @@ class Groups:
         self._changed[group] = None
 
     def machine(self, group: str) -> Raft:
-        """Return a group's machine, for an input; `frames` then fetches its outputs."""
+        """Return a group's state machine, to pass it an input.
+
+        `frames` then fetches the group's outputs.
+        """
         self._changed[group] = None
         return self._machines[group]
 
     def receive(self, data: bytes, now: float) -> None:
-        """Receive a frame of a peer; messages for unknown groups are ignored.
+        """Receive a frame from a peer; messages for unknown groups are ignored.
 
         Raises:
             raft.codec.DecodeError: `data` is not a frame.
@@ -72,7 +77,7 @@ class Groups:
                 self.machine(group).receive(message, now)
 
     def unreachable(self, peer: str, now: float) -> None:
-        """Report to all groups that a server is unreachable; groups with that leader wake up."""
+        """Report an unreachable server to all groups, and wake the groups that it leads."""
         for group in self._machines:
             self.machine(group).unreachable(peer, now)
 
@@ -84,7 +89,8 @@ class Groups:
         if not due:
             return None
         at = due[0][0]
-        return max(at, math.ceil(at / self._grain) * self._grain)  # rounding must not be early
+        # `max` guards against rounding down.
+        return max(at, math.ceil(at / self._grain) * self._grain)
 
     def handle_timeout(self, now: float) -> None:
         """Handle the timeouts of all groups that are due."""
@@ -98,7 +104,8 @@ class Groups:
     def frames(self) -> dict[str, bytes]:
         """Return one frame for each server that has messages.
 
-        Other outputs go to `on_output`; messages that follow from its calls are included.
+        Other outputs are passed to `on_output`. The frames include any messages that result from
+        those callbacks.
         """
         outgoing: dict[str, list[tuple[str, Message]]] = {}
         while self._changed:
@@ -114,7 +121,7 @@ class Groups:
         return {to: encode_batch(messages) for to, messages in outgoing.items()}
 
     def _arm(self, group: str, machine: Raft) -> None:
-        """Note when a group is due."""
+        """Record the time of a group's next timeout."""
         at = machine.next_timeout()
         if at is None:
             self._armed.pop(group, None)

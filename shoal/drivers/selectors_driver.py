@@ -1,7 +1,7 @@
 """Run a state machine on `selectors`: one thread, no framework, non-blocking sockets.
 
-Copy this driver into a program that has its own loop, and call `step` from there. Host names of
-seeds are resolved by a blocking call; use addresses where that matters.
+Copy this driver into a program that has its own loop, and call `step` from that loop. Host names of
+seeds are resolved by a blocking call, so use IP addresses if the loop must not block.
 """
 
 from __future__ import annotations
@@ -33,18 +33,20 @@ class Stream:
         self.opening = opening
         self.unsent = bytearray()
         self.eof = False  # half-close when `unsent` is empty
-        self.deadline: float | None = None  # set once it is to be closed
-        self.ended = False  # whether the end was reported to the machine
+        self.deadline: float | None = None  # set when the stream starts closing
+        self.ended = False  # whether the close was reported to the state machine
 
     def interest(self) -> int:
-        """Return the event to wait for; reading pauses while the peer does not read our data."""
+        """Return the event to wait for. Reading pauses while the connection has unsent data."""
         if self.opening or self.unsent:
             return selectors.EVENT_WRITE
         return selectors.EVENT_READ
 
 
 class Driver(Generic[_M]):
-    """Owns the sockets of one state machine. Use `step` or `run`, and `call`; finally `close`.
+    """Owns the sockets of one state machine.
+
+    Run the driver with `step` or `run`, pass inputs with `call`, and finish with `close`.
 
     Attributes:
         machine: The state machine, for queries. Inputs go through `call`, which also handles the
@@ -80,7 +82,10 @@ class Driver(Generic[_M]):
         return result
 
     def run(self, until: Callable[[], bool], timeout: float) -> bool:
-        """Call `step` until a condition is true or the timeout expires; return the condition."""
+        """Call `step` until `until()` is true or the timeout expires.
+
+        Return the last result of `until()`.
+        """
         deadline = time.monotonic() + timeout
         while not (held := until()) and (left := deadline - time.monotonic()) > 0:
             self.step(left)
@@ -97,7 +102,7 @@ class Driver(Generic[_M]):
                 self._receive()
             elif key.fileobj is self._tcp:
                 self._accept()
-            elif key.data.number in self._streams:  # else an earlier socket's input closed it
+            elif key.data.number in self._streams:  # an earlier input may have closed the stream
                 self._ready(key.data)
         now = time.monotonic()
         for stream in [s for s in self._streams.values() if (s.deadline or now) < now]:
@@ -106,7 +111,10 @@ class Driver(Generic[_M]):
             self.call(self.machine.handle_timeout)
 
     def close(self) -> None:
-        """Close all sockets immediately. Leave first, or other members report a failure."""
+        """Close all sockets immediately.
+
+        Leave the cluster first, or the other members will report this member as failed.
+        """
         for stream in list(self._streams.values()):
             stream.ended = True
             self._drop(stream)
@@ -121,7 +129,8 @@ class Driver(Generic[_M]):
         while (output := self.machine.poll()) is not None:
             match output:
                 case SendDatagram(to, data):
-                    with suppress(OSError):  # a lost packet, which the protocol allows for
+                    # Treat the error as packet loss, which the protocol tolerates.
+                    with suppress(OSError):
                         self._udp.sendto(data, seen_from(self.address, to))
                 case OpenStream(stream, to):
                     self._open(stream, to)
@@ -138,7 +147,7 @@ class Driver(Generic[_M]):
         for _ in range(BURST):
             try:
                 data, source = self._udp.recvfrom(CHUNK)
-            except OSError:  # nothing more, or the echo of a packet that could not be delivered
+            except OSError:  # no more packets, or an ICMP error for an earlier packet
                 return
             self.call(self.machine.receive_datagram, data, source[:2])
 
@@ -148,7 +157,7 @@ class Driver(Generic[_M]):
         except OSError:  # reset before it was accepted
             return
         number = self.machine.stream_accepted(source[:2], time.monotonic())
-        if number < 0:  # the machine has ended
+        if number < 0:  # the state machine has stopped
             connection.close()
             return
         self._add(Stream(number, connection, opening=False))
@@ -162,7 +171,7 @@ class Driver(Generic[_M]):
             self.machine.stream_closed(number, time.monotonic())
             return
         self._add(stream)
-        stream.connection.connect_ex(target)  # an error shows as soon as we wait for it
+        stream.connection.connect_ex(target)  # errors are reported when the socket is ready
 
     def _add(self, stream: Stream) -> None:
         stream.connection.setblocking(False)
@@ -189,7 +198,10 @@ class Driver(Generic[_M]):
 
     @staticmethod
     def _transfer(stream: Stream) -> bytes | None:
-        """Finish connecting, or write, or read; return what was read, b"" at EOF."""
+        """Finish connecting, write or read.
+
+        Return the bytes read, b"" at EOF, or None if there was no read.
+        """
         if stream.opening:
             if error := stream.connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                 raise OSError(error, "connection failed")
@@ -213,7 +225,7 @@ class Driver(Generic[_M]):
             self._update(stream)
 
     def _update(self, stream: Stream) -> None:
-        """Close or half-close a stream whose bytes are written; wait for its next event."""
+        """Close or half-close a stream once it is flushed, and register for its next event."""
         if stream.number not in self._streams:
             return
         if stream.deadline is not None and not stream.unsent:
@@ -232,7 +244,7 @@ class Driver(Generic[_M]):
             self._end(stream)
 
     def _end(self, stream: Stream) -> None:
-        """Report a stream's end to the machine, once."""
+        """Report a closed stream to the state machine, once."""
         if not stream.ended:
             stream.ended = True
             self.call(self.machine.stream_closed, stream.number)

@@ -1,6 +1,7 @@
 """Code shared by all drivers: the `Machine` protocol, and binding UDP and TCP to one port.
 
-Independent of any event loop. Copy this module together with the driver that you choose.
+This module is independent of any event loop. Copy this module together with the driver that you
+choose.
 """
 
 from __future__ import annotations
@@ -18,15 +19,16 @@ CHUNK = 1 << 16
 #: Seconds that a closed stream may take to flush what was written to it.
 LINGER = 10.0
 
-#: How often to try for a port that is free for both UDP and TCP.
+#: The maximum number of attempts to find a port that is free for both UDP and TCP.
 PORT_TRIES = 64
 
-#: Bytes of the UDP socket's receive buffer: gossip comes in bursts.
+#: The size of the UDP receive buffer in bytes. The buffer is large because gossip arrives in
+#: bursts.
 RECEIVE_BUFFER = 1 << 21
 
 
 class Machine(Protocol):
-    """The interface that a driver needs from a membership state machine or a combined one.
+    """The interface that a driver requires of a membership state machine or combined state machine.
 
     Outputs that are not effects are events, which the driver passes to `on_event`.
     """
@@ -44,7 +46,10 @@ class Machine(Protocol):
         """Receive one UDP packet."""
 
     def stream_accepted(self, source: Address, now: float) -> int:
-        """Register an inbound connection and return its number; a negative number rejects it."""
+        """Register an inbound connection and return its number.
+
+        A negative number means that the connection is rejected.
+        """
 
     def stream_opened(self, stream: int, now: float) -> None:
         """Record that a connection for `OpenStream` was made."""
@@ -61,7 +66,7 @@ def bind(host: str, port: int = 0) -> tuple[socket.socket, socket.socket]:
 
     Args:
         host: An IPv4 or IPv6 address of this host, or a name that resolves to one.
-        port: 0 picks a port that is free for both.
+        port: The port; 0 selects a port that is free for both UDP and TCP.
 
     Raises:
         OSError: The address is not local, or the port is in use.
@@ -112,6 +117,6 @@ def seen_from(bound: Address, to: Address) -> Address:
 
 
 def local_address(bound: socket.socket) -> Address:
-    """Return host and port that a socket is bound to, without IPv6's flow and scope."""
+    """Return the host and port that a socket is bound to, without the IPv6 flow and scope IDs."""
     host, port = bound.getsockname()[:2]
     return host, port

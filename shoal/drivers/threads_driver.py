@@ -1,7 +1,7 @@
-"""Run a state machine on threads: one owns it, and others read sockets into its inbox.
+"""Run a state machine on an owner thread, while other threads read sockets into its inbox.
 
-No lock is needed, because only the owner uses the state machine. The inbox is bounded: when the
-owner can't keep up, the readers stop reading.
+No lock is needed, because only the owner thread uses the state machine. The inbox is bounded, so
+the reader threads stop reading when the owner thread cannot keep up.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ _T = TypeVar("_T")
 
 
 class Stream:
-    """One connection: one thread reads it, another writes what the owner puts into `unsent`."""
+    """One connection, with a reader thread and a writer thread that sends the data in `unsent`."""
 
     def __init__(self) -> None:
-        self.connection: socket.socket | None = None  # None while it opens
-        self.unsent: queue.Queue[tuple[bytes, bool] | None] = queue.Queue()  # None is the end
+        self.connection: socket.socket | None = None  # None while connecting
+        self.unsent: queue.Queue[tuple[bytes, bool] | None] = queue.Queue()  # None ends the queue
         self.finished = False
 
     def write(self, data: bytes, *, eof: bool) -> None:
@@ -64,7 +64,7 @@ class Stream:
     def read(self, connection: socket.socket) -> bytes:
         """Return the next bytes, or b"" at EOF or error.
 
-        `join` stops reading from a peer that doesn't read our responses.
+        Calling `join` applies backpressure to a peer that does not read its responses.
         """
         self.unsent.join()
         while True:
@@ -77,10 +77,12 @@ class Stream:
 
 
 class Driver(Generic[_M]):
-    """Owns the sockets and threads of one state machine. Use `call` and `ask`, finally `close`.
+    """Owns the sockets and threads of one state machine.
+
+    Pass inputs with `call`, run queries with `ask`, and finish with `close`.
 
     Attributes:
-        machine: The state machine, which only the owner thread may use: pass its methods to `call`,
+        machine: The state machine, which only the owner thread may use. Pass its methods to `call`,
             and queries to `ask`.
         address: The address that UDP and TCP are bound to.
 
@@ -100,7 +102,7 @@ class Driver(Generic[_M]):
         self._tcp.settimeout(TICK)
         self.address = local_address(self._tcp)
         self.machine = make(self.address, time.monotonic())
-        self._on_event = on_event  # called by the owning thread
+        self._on_event = on_event  # called on the owner thread
         self._inbox: queue.Queue[Callable[[], object]] = queue.Queue(INBOX)
         self._streams: dict[int, Stream] = {}
         self._stopped = threading.Event()
@@ -112,14 +114,14 @@ class Driver(Generic[_M]):
 
     def ask(self, question: Callable[[_M], _T]) -> _T:
         """Run `question(machine)` on the owner thread; return its result or raise its error."""
-        if threading.current_thread() is self._owner:  # from `on_event`
+        if threading.current_thread() is self._owner:  # called from `on_event`
             return question(self.machine)
         answer: Future[_T] = Future()
 
         def work() -> None:
             try:
                 answer.set_result(question(self.machine))
-            except Exception as error:  # noqa: BLE001 - raised to the caller, who waits
+            except Exception as error:  # noqa: BLE001 - raised in the waiting caller
                 answer.set_exception(error)
 
         self._put(work)
@@ -129,11 +131,14 @@ class Driver(Generic[_M]):
         return answer.result()
 
     def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
-        """Call an input on the owner thread, with the current time; return its result."""
+        """Call an input method on the owner thread with the current time, and return its result."""
         return self.ask(lambda _: method(*args, time.monotonic(), **options))
 
     def close(self) -> None:
-        """Close all sockets immediately. Leave first, or other members report a failure."""
+        """Close all sockets immediately.
+
+        Leave the cluster first, or the other members will report this member as failed.
+        """
         self._stopped.set()
         self._owner.join()
         for stream in list(self._streams.values()):
@@ -164,7 +169,8 @@ class Driver(Generic[_M]):
         while (output := self.machine.poll()) is not None:
             match output:
                 case SendDatagram(to, data):
-                    with suppress(OSError):  # a lost packet, which the protocol allows for
+                    # Treat the error as packet loss, which the protocol tolerates.
+                    with suppress(OSError):
                         self._udp.sendto(data, seen_from(self.address, to))
                 case OpenStream(stream, to, timeout):
                     self._streams[stream] = Stream()
@@ -174,12 +180,15 @@ class Driver(Generic[_M]):
                 case CloseStream(stream) if stream in self._streams:
                     self._streams[stream].finish()
                 case SendStream() | CloseStream():
-                    pass  # the stream has ended meanwhile, and that was reported
+                    pass  # the stream has already closed, and the close was reported
                 case event:
                     self._on_event(event)
 
     def _put(self, work: Callable[[], object]) -> bool:
-        """Queue an input for the owner when there is room; return False if the driver is closed."""
+        """Queue an input for the owner thread, blocking while the inbox is full.
+
+        Return False if the driver is closed.
+        """
         while not self._stopped.is_set():
             with suppress(queue.Full):
                 self._inbox.put(work, timeout=TICK)
@@ -202,7 +211,7 @@ class Driver(Generic[_M]):
 
     def _receive(self) -> None:
         while not self._stopped.is_set():
-            with suppress(OSError):  # a tick, or the echo of a packet that was not delivered
+            with suppress(OSError):  # a timeout, or an ICMP error for an earlier packet
                 data, source = self._udp.recvfrom(CHUNK)
                 self._input(self.machine.receive_datagram, data, source[:2])
 
@@ -215,7 +224,7 @@ class Driver(Generic[_M]):
 
     def _accepted(self, connection: socket.socket, source: Address) -> None:
         number = self.machine.stream_accepted(source, time.monotonic())
-        if number < 0:  # the machine has ended
+        if number < 0:  # the state machine has stopped
             connection.close()
             return
         self._streams[number] = Stream()

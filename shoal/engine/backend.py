@@ -14,10 +14,10 @@ _T = TypeVar("_T")
 
 
 class Engine(Protocol):
-    """An engine as seen by asyncio callers.
+    """The interface of an engine for asyncio callers.
 
     Attributes:
-        is_forked: Whether this process is a fork, so that the engine runs only in the parent.
+        is_forked: Whether this process is a forked child. The engine runs only in the parent.
     """
 
     is_forked: bool
@@ -37,10 +37,10 @@ class Engine(Protocol):
 
 
 class ThreadsEngine(Protocol):
-    """An engine as seen by threads without an event loop.
+    """The interface of an engine for threads without an event loop.
 
     Attributes:
-        is_forked: Whether this process is a fork, so that the engine runs only in the parent.
+        is_forked: Whether this process is a forked child. The engine runs only in the parent.
     """
 
     is_forked: bool
@@ -106,7 +106,7 @@ class _Shared:
             return self._engine
 
     def leave(self, engine: ThreadEngine) -> bool:
-        """Remove a user; return whether it was the last one."""
+        """Remove a user, and return whether it was the last user."""
         if engine is not self._engine:  # after a fork
             return False
         with self._guard:
@@ -118,7 +118,7 @@ class _Shared:
 
 _shared = _Shared()
 
-if hasattr(os, "register_at_fork"):  # the thread stays in the parent
+if hasattr(os, "register_at_fork"):  # the thread exists only in the parent
     os.register_at_fork(after_in_child=_shared.__init__)  # type: ignore[misc]
 
 

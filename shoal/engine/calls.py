@@ -37,11 +37,11 @@ class Pending(Protocol[_T_co]):
 
 
 class Answering(Protocol):
-    """What calls need from their engine; `ThreadEngine` implements it.
+    """The interface that calls require of their engine; `ThreadEngine` implements it.
 
     Attributes:
         calls: The calls that have a running task.
-        answered: The event loops to wake.
+        answered: The mailboxes of the event loops to wake.
         is_over: Whether the engine has stopped accepting calls.
     """
 
@@ -83,7 +83,7 @@ class Call(ABC):
     async def _run(self) -> None:
         try:
             result = await self._work
-        except BaseException as error:  # noqa: BLE001 - it is the caller's
+        except BaseException as error:  # noqa: BLE001 - passed to the caller
             self._reply(None, error)
         else:
             self._reply(result, None)
@@ -126,7 +126,7 @@ class CallbackCall:
             return
         try:
             self._pending = function(*arguments)
-        except Exception as error:  # noqa: BLE001 - it is the caller's
+        except Exception as error:  # noqa: BLE001 - passed to the caller
             self._reply(None, error)
         else:
             self._pending.add_done_callback(self._ended)

@@ -1,8 +1,8 @@
 """Request timeouts that exclude the time during which the event loop was blocked.
 
 An application may block its own event loop for longer than a request's timeout. The response has
-then arrived, but the loop has not read it. The clock therefore stops while the loop is blocked, and
-afterwards no request times out before the loop has had time to read its sockets.
+then arrived, but the loop has not read the response. The clock therefore stops while the loop is
+blocked. Afterwards, no request times out before the loop has had time to read its sockets.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from math import inf
 from types import TracebackType
 from typing import Final
 
-#: Maximum seconds between two clock checks while a timer is pending. A blocked loop costs a request
-#: at most this much of its timeout.
+#: Maximum seconds between two clock checks while a timer is pending. When the loop is blocked, at
+#: most this much of the blocked time counts against a request's timeout.
 STEP: Final = 0.75
 
-#: A check that is later than this many seconds shows that the loop was blocked.
+#: A clock check that is more than this many seconds late indicates that the loop was blocked.
 LATE: Final = 0.05
 
-#: Seconds that the loop then gets to read its sockets.
+#: Seconds that a previously blocked loop has to read its sockets before any timer fires.
 READING: Final = 0.25
 
 
@@ -89,7 +89,8 @@ class DeadlineClock:
             self._held_up += now - self._due
         self._is_reading = False
         self._due, self._timer = inf, None
-        # Use the same sum as below. A difference could be rounded and make the next check due now.
+        # Use the same sum as below, because rounding in a subtraction could make the next check due
+        # immediately.
         for alarm in [each for each in self._waiting if each.until + self._held_up <= now]:
             del self._waiting[alarm]
             loop.call_soon(alarm.ring)  # after the tasks whose responses just arrived
@@ -98,7 +99,7 @@ class DeadlineClock:
 
 
 class Timer:
-    """A function that is called at a time of a `DeadlineClock`."""
+    """A function that is scheduled on a `DeadlineClock`."""
 
     __slots__ = ("ring", "until")
 
@@ -108,11 +109,11 @@ class Timer:
 
 
 class Limit(Timer):
-    """Limits a `with` block as `asyncio.timeout_at` does, by the clock of a `DeadlineClock`.
+    """Limits a `with` block like `asyncio.timeout_at`, but uses a `DeadlineClock`.
 
     Args:
         patience: The clock.
-        until: When the block ends.
+        until: The deadline of the block.
     """
 
     __slots__ = ("_cancelling", "_has_ended", "_patience", "_task")

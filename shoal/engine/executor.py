@@ -24,7 +24,7 @@ def in_thread(function: Callable[_P, _T], /, *args: _P.args, **options: _P.kwarg
             return
         try:
             result = function(*args, **options)
-        except BaseException as error:  # noqa: BLE001 - it is the caller's
+        except BaseException as error:  # noqa: BLE001 - passed to the caller
             future.set_exception(error)
         else:
             future.set_result(result)
@@ -37,7 +37,7 @@ def in_thread(function: Callable[_P, _T], /, *args: _P.args, **options: _P.kwarg
 
 
 class Threads(ThreadPoolExecutor):
-    """`in_thread` as the executor of an event loop."""
+    """An event-loop executor that runs each call with `in_thread`."""
 
     def submit(
         self, function: Callable[_P, _T], /, *args: _P.args, **options: _P.kwargs

@@ -1,7 +1,7 @@
-"""Closes, in a forked child, the file descriptors that belong to the parent's nodes.
+"""Closes the file descriptors of the parent's nodes in a forked child.
 
-A child inherits all descriptors. While it is alive, they would keep a server's ports bound and its
-directory locked, even after the parent has exited.
+A child inherits all descriptors. While the child is alive, the descriptors would keep a server's
+ports bound and its directory locked, even after the parent has exited.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ def let_go_in_children(descriptors: Callable[[], Iterable[int]]) -> None:
     """Register file descriptors that forked children must close.
 
     Args:
-        descriptors: A bound method that returns the descriptors. It is referenced weakly.
+        descriptors: A bound method that returns the descriptors. The method is referenced weakly.
     """
     _held[:] = [method for method in _held if method() is not None]
     _held.append(WeakMethod(descriptors))
@@ -28,7 +28,8 @@ def let_go_in_children(descriptors: Callable[[], Iterable[int]]) -> None:
 def _let_go() -> None:
     """In a child, replace each registered descriptor with `/dev/null`.
 
-    Python objects still own the descriptor numbers and will close them, so they must not be reused.
+    Python objects still own the descriptor numbers and will close them, so the numbers must not be
+    reused.
     """
     nothing = os.open(os.devnull, os.O_RDWR)
     for held in _held:

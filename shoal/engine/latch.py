@@ -11,7 +11,7 @@ from shoal.engine.mailbox import resolve
 
 
 class Latch:
-    """Like `asyncio.Event` without `clear`, but any thread may set it and any loop may wait."""
+    """An `asyncio.Event` without `clear` that any thread may set and any event loop may await."""
 
     __slots__ = ("_subscribers", "is_set")
 
@@ -22,7 +22,7 @@ class Latch:
 
     def set(self) -> None:
         """Set the latch, and schedule each subscriber on its own event loop."""
-        self.is_set = True  # first, because `subscribe` checks it last
+        self.is_set = True  # set the flag first, because `subscribe` checks the flag last
         for callback in tuple(self._subscribers):
             self._schedule(callback)
 
@@ -33,7 +33,7 @@ class Latch:
             self._schedule(callback)
 
     def unsubscribe(self, callback: Callable[[], object]) -> None:
-        """Remove a subscriber. A call that is scheduled already still happens."""
+        """Remove a subscriber. A callback that is already scheduled still runs."""
         self._subscribers.pop(callback, None)
 
     def _schedule(self, callback: Callable[[], object]) -> None:

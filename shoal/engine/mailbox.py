@@ -31,7 +31,8 @@ class Mailbox:
         Raises:
             RuntimeError: The loop is closed.
         """
-        self.posts.append((function, arguments))  # first, because `deliver` clears the flag first
+        # Append before `wake`, because `deliver` clears the flag before it reads the queue.
+        self.posts.append((function, arguments))
         self.wake()
 
     def wake(self) -> None:
@@ -41,7 +42,7 @@ class Mailbox:
             self.loop.call_soon_threadsafe(self.deliver)
 
     def wake_here(self) -> None:
-        """Like `wake`, but called on the loop's own thread."""
+        """Schedule delivery like `wake`, from the loop's own thread."""
         if not self._is_woken:
             self._is_woken = True
             self.loop.call_soon(self.deliver)

@@ -1,4 +1,4 @@
-"""Keeps the names of version 0.1 working without showing them in `help()` or in an editor."""
+"""Keeps the names from version 0.1 working, but hides them from `help()` and editors."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class _HidesAliases(ABCMeta):
-    """Leaves the aliases out of `dir(cls)`, from which `help()` takes the members of a class."""
+    """Omits the aliases from `dir(cls)`, which `help()` uses to list the members of a class."""
 
     def __dir__(cls) -> Iterable[str]:
         return _without_aliases(cls, super().__dir__())
@@ -33,7 +33,7 @@ def _without_aliases(cls: type, names: Iterable[str]) -> list[str]:
 
 
 def add_aliases(cls: type[PublicObject], **aliases: object) -> None:
-    """Add undocumented members to a class. Static analysis does not see them."""
+    """Add undocumented aliases to a class. Static analysis tools do not see the aliases."""
     for name, member in {**aliases, "_aliases": tuple(aliases)}.items():
         setattr(cls, name, member)
 

@@ -1,8 +1,8 @@
 """The background I/O thread: one event loop for all members and nodes of a process.
 
-An application that computes, or blocks without `await`, blocks only its own event loop. Other loops
-and threads submit calls through a mailbox. The thread releases a lock while it waits for I/O, so
-that read-only calls can run directly in the calling thread.
+An application that runs CPU-bound or blocking code blocks only its own event loop. Other loops and
+threads submit calls through a mailbox. The thread releases a lock while it waits for I/O, so that
+read-only calls can run directly in the calling thread.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ class Selector(selectors.DefaultSelector):
     """A selector that releases a lock while the loop waits for I/O.
 
     Args:
-        lock: The lock.
-        turn: Called before each wait; returns whether something is left to do.
+        lock: The lock to release.
+        turn: Called before each wait. Returns whether work is pending.
 
     Attributes:
         is_waiting: Whether the loop is waiting or about to wait, and so must be woken.
@@ -44,7 +44,8 @@ class Selector(selectors.DefaultSelector):
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         """Wait for events."""
-        self.is_waiting = True  # first, because other threads check it after posting
+        # Set the flag first, because other threads check the flag after posting.
+        self.is_waiting = True
         if self._turn():
             timeout = 0
         self._lock.release()
@@ -67,13 +68,14 @@ class ThreadEngine:
 
     Attributes:
         calls: The calls in flight.
-        answered: The event loops to wake before this one waits.
+        answered: The mailboxes of the event loops to wake before the engine's loop waits.
         is_over: Whether the engine has stopped accepting calls.
-        is_forked: Whether this process is a fork, so that the engine runs only in the parent.
+        is_forked: Whether this process is a forked child. The engine runs only in the parent.
     """
 
     def __init__(self) -> None:
-        # Held by the thread except while it waits. Reentrant, because a logging handler may query.
+        # The thread holds this lock except while it waits for I/O. The lock is reentrant, because a
+        # logging handler may query a member.
         self._lock = threading.RLock()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._over = asyncio.Event()
@@ -125,7 +127,8 @@ class ThreadEngine:
     async def call(self, begin: Callable[..., Pending[_T]], *arguments: Any) -> _T:
         """Call `begin` on the engine, and return the result of the operation that it starts.
 
-        No task is created on the engine. If the caller is cancelled, so is the operation.
+        No task is created on the engine. If the caller is cancelled, the operation is cancelled
+        too.
         """
         caller = own_mailbox()
         if caller.loop is self._loop:
@@ -143,7 +146,9 @@ class ThreadEngine:
             del call, answer  # break the cycle through an exception's traceback
 
     def wait(self, work: Coroutine[Any, Any, _T], *, until: float | None = None) -> _T:
-        """Run a coroutine on the engine, and block this thread until it ends; Ctrl-C cancels it.
+        """Run a coroutine on the engine, and block this thread until the coroutine finishes.
+
+        Ctrl-C cancels the coroutine.
 
         Args:
             work: The coroutine.
@@ -178,7 +183,7 @@ class ThreadEngine:
         """Call a read-only function while the engine is paused, and return its result."""
         self._check()
         if not self.pause():
-            return self.ask(question)  # queue the call: the engine may be busy for long
+            return self.ask(question)  # queue the call, because the engine may stay busy for long
         try:
             return question()
         finally:
@@ -187,7 +192,8 @@ class ThreadEngine:
     def pause(self) -> bool:
         """Pause the engine until `resume`; return False immediately if it is busy.
 
-        The engine cannot starve: this method fails while the engine is waiting for the lock.
+        The engine cannot starve, because this method fails while the engine is waiting for the
+        lock.
         """
         may_try = not (self.is_forked or self._selector.is_back)
         return may_try and self._lock.acquire(blocking=False)
@@ -246,7 +252,7 @@ class ThreadEngine:
             with suppress(RuntimeError):  # the caller's loop is closed
                 caller.wake()
 
-    # --- life
+    # --- lifecycle
 
     async def end(self) -> None:
         """Stop the thread after the calls in flight have finished."""
@@ -276,7 +282,7 @@ class ThreadEngine:
             self._lock.release()
         self._started.set()
         if not self._failure:
-            self._selector.is_waiting = True  # so that later calls notice
+            self._selector.is_waiting = True  # makes later calls detect the closed loop
             self._refuse()
         for tell in self._when_ended:
             with suppress(RuntimeError):  # the waiter's loop is closed

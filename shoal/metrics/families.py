@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from attrs import frozen
 
-#: The `Content-Type` of `render`.
+#: The `Content-Type` of the output of `render`.
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 #: The labels of a sample, as (name, value) pairs.
@@ -26,8 +26,8 @@ class Sample(NamedTuple):
 
     Attributes:
         value: The value.
-        labels: Its labels.
-        suffix: What follows the name of the metric, such as `_count`.
+        labels: The sample's labels.
+        suffix: The suffix of the metric's name, such as `_count`.
     """
 
     value: float
@@ -43,7 +43,7 @@ class Family:
         name: The metric's name. Characters that Prometheus does not allow are rendered as `_`.
         kind: "counter", "gauge", "histogram" or "summary".
         help: A one-line description.
-        samples: Its values.
+        samples: The metric's samples.
     """
 
     name: str

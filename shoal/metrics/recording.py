@@ -26,15 +26,15 @@ RECENT_MAX: Final = 1024
 class Distribution:
     """The distribution of observed values, such as times in seconds.
 
-    Only one thread may observe values; any may read them.
+    Only one thread may observe values, but any thread may read the distribution.
 
     Args:
-        bounds: The upper bounds of the buckets of its histogram.
+        bounds: The upper bounds of the histogram buckets.
         clock: Returns the current time in seconds.
 
     Attributes:
         count: The number of values that were observed.
-        sum: Their sum.
+        sum: The sum of the observed values.
     """
 
     __slots__ = ("_bounds", "_buckets", "_clock", "_recent", "count", "sum")
@@ -62,7 +62,7 @@ class Distribution:
         return sorted(value for at, value in tuple(self._recent) if at >= begin)
 
     def histogram(self, labels: Labels = ()) -> Iterator[Sample]:
-        """Yield the samples of a metric of the kind "histogram"."""
+        """Yield the samples of a Prometheus histogram."""
         counts = accumulate(self._buckets)
         for bound, count in zip((*self._bounds, inf), counts, strict=True):
             edge = "+Inf" if bound == inf else f"{bound:g}"
@@ -70,7 +70,7 @@ class Distribution:
         yield from self._totals(labels)
 
     def summary(self, labels: Labels = ()) -> Iterator[Sample]:
-        """Yield the samples of a metric of the kind "summary": quantiles of the last minute."""
+        """Yield the samples of a Prometheus summary, with the quantiles of the last minute."""
         recent = self.since()
         for quantile in QUANTILES:
             value = recent[ceil(quantile * len(recent)) - 1] if recent else nan
@@ -90,7 +90,7 @@ class Distribution:
 
 
 class Recorder:
-    """Counters and distributions by their names.
+    """A set of named counters and distributions.
 
     Args:
         counters: The help text of each counter, by name. Counters are exported from the start with

@@ -31,11 +31,13 @@ async def serve(
     """Serve `GET /metrics`, and `GET /ready` for supervisors, until the server is closed.
 
     Args:
-        text: Returns the metrics: `node.metrics`, or a function of yours that calls `render`.
+        text: A function that returns the metrics, such as `node.metrics` or a custom function that
+            calls `render`.
         host: An address of this host.
         port: The port; 0 selects a free port, which the result's `sockets[0].getsockname()`
             returns.
-        missing: Returns what the program still waits for, or "" if it is ready.
+        missing: A function that returns the reason why the program is not ready, or "" if it is
+            ready.
 
     Raises:
         OSError: The port is in use, or the address is not local.
@@ -67,7 +69,7 @@ async def serve_pages(page: Callable[[str], Page], host: str, port: int) -> asyn
     """
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        # An `OSError` may be a timeout; the others are requests that end early or are too long.
+        # `OSError` includes timeouts. The other errors mean a truncated or oversized request.
         with suppress(OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
             async with asyncio.timeout(_PATIENCE):
                 head = await reader.readuntil(b"\r\n\r\n")
@@ -87,7 +89,7 @@ def _answer(head: bytes, page: Callable[[str], Page]) -> bytes:
     else:
         try:
             found = page(path.decode("latin-1"))
-        except ShoalError as error:  # the member has ended
+        except ShoalError as error:  # the member has stopped
             found = Page("503 Service Unavailable", f"{error}\n")
     body = found.body.encode()
     lines = (

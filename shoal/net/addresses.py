@@ -1,4 +1,4 @@
-"""Addresses as text."""
+"""Formats network addresses as strings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the connection limiters of all servers share: deferred eviction and the descriptor budget.
+"""Deferred eviction and the file descriptor budget, shared by all connection limiters.
 
 Each server has its own policy for which connections to close.
 """
@@ -16,14 +16,15 @@ except ImportError:  # Windows
 
 ConnectionT = TypeVar("ConnectionT")
 
-#: File descriptors reserved for the rest of the process: its log, its own clients.
+#: File descriptors reserved for the rest of the process, such as log files and outbound
+#: connections.
 FILES_RESERVED: Final = 500
 
 
 class Evictor(Generic[ConnectionT]):
     """Closes surplus connections, but only after the event loop has read what they sent.
 
-    In a burst, a connection that looks silent may have its request waiting in a socket buffer.
+    In a burst, a connection that appears idle may have its request waiting in a socket buffer.
 
     Args:
         is_over_limit: Returns whether there is a connection to evict.

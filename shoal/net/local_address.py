@@ -12,9 +12,9 @@ from memberlist import Address
 
 
 def reachable(bound: Address, advertised: Address | None, towards: Iterable[str] = ()) -> Address:
-    """Return the address to advertise: the given one, or else the bound one.
+    """Return the address to advertise: `advertised` if it is given, and `bound` otherwise.
 
-    If that is a wildcard address, return the address that `own_host` finds.
+    If that address is a wildcard, return the address that `own_host` finds.
 
     Args:
         bound: The listening address.
@@ -28,10 +28,10 @@ def reachable(bound: Address, advertised: Address | None, towards: Iterable[str]
 
 
 def moved_to(announced: Address, bound: Address) -> Address | None:
-    """Return the host's new address if it no longer has the announced one, or None.
+    """Return the host's new address if the host has lost the advertised address; otherwise None.
 
-    An advertised address that the host still has is kept, even if its routes prefer another.
-    Without a network the result is also None, because no better address exists.
+    If the host still has the advertised address, that address is kept even if the routing table
+    prefers another. Without a network the result is also None, because no better address exists.
 
     Args:
         announced: The currently advertised address.
@@ -44,7 +44,7 @@ def moved_to(announced: Address, bound: Address) -> Address | None:
 
 
 def has(host: str) -> bool:
-    """Return whether an address is one of this host's."""
+    """Return whether an IP address belongs to this host."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as trial:
         try:
@@ -54,7 +54,8 @@ def has(host: str) -> bool:
     return True
 
 
-#: Documentation addresses, which belong to no real network and so select the default route.
+#: Addresses reserved for documentation. They belong to no real network, so they select the default
+#: route.
 OUTSIDE = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
 
 
@@ -71,7 +72,7 @@ def own_host(family: socket.AddressFamily, towards: Iterable[str] = ()) -> str:
         towards: IPs of other members.
 
     Returns:
-        The loopback address if there is no other.
+        The address. This is the loopback address if the host has no other address.
     """
     families = [family] if family == socket.AF_INET else [family, socket.AF_INET]
     for version in families:
@@ -86,11 +87,11 @@ def own_host(family: socket.AddressFamily, towards: Iterable[str] = ()) -> str:
 
 
 def _source(family: int, to: tuple[str, int], *options: tuple[int, int, bytes]) -> str:
-    """Return the address that a packet would come from, or "" without a route."""
+    """Return the source address for packets to `to`, or "" if there is no route."""
     with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
         for option in options:
             probe.setsockopt(*option)
-        probe.connect(to)  # sends nothing: the system only looks for a route
+        probe.connect(to)  # sends nothing; the kernel only looks up a route
         return str(probe.getsockname()[0]).partition("%")[0]
     return ""
 

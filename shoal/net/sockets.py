@@ -1,4 +1,4 @@
-"""The one place where Shoal creates TCP sockets and sets their options.
+"""Creates all of Shoal's TCP sockets and sets their options.
 
 Every connection has `TCP_NODELAY`. Without that option, a small write that follows another waits
 for the peer's delayed acknowledgement, about 40 ms. asyncio sets the option on sockets that
@@ -43,7 +43,8 @@ def tcp_listener(
     created = socket.create_server(
         address, family=family, backlog=backlog, dualstack_ipv6=dualstack
     )
-    # With the protocol named, asyncio also configures a connection that arrived before the option.
+    # Specify the protocol, so that asyncio also sets `TCP_NODELAY` on connections that arrived
+    # before the option was set.
     return _configure(
         socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP, created.detach())
     )
@@ -59,7 +60,7 @@ def tcp_connection(address: tuple[str, int], timeout: float) -> socket.socket:
 
 
 def unix_listener(path: str, *, backlog: int) -> socket.socket:
-    """Return a listening Unix socket, which replaces a socket file that a dead process left.
+    """Return a listening Unix socket, replacing any stale socket file from a dead process.
 
     Raises:
         OSError: The path is in use or cannot be created.

@@ -3,11 +3,11 @@
 | module | purpose |
 |---|---|
 | `node` | `Node`, the public class, which passes calls to the background thread |
-| `core` | `NodeCore`, which runs there and owns the sockets and files |
+| `core` | `NodeCore`, which runs on that thread and owns the sockets and files |
 | `client` | finding the leader, retries and sessions |
 | `server` | the listener, peer connections and the log writer |
-| `cluster` | pure: bootstrap, autopilot and clone detection |
-| `state` | pure: Raft with the store, snapshots and expiry |
+| `cluster` | sans-I/O: bootstrap, autopilot and clone detection |
+| `state` | sans-I/O: Raft with the store, snapshots and expiry |
 | `objects` | replicated objects: an application's classes on the same log |
 | `wire` | framing, messages and TLS |
 | `recovery` | restoring a cluster that has lost its quorum |
@@ -44,7 +44,7 @@ __all__ = [
 
 
 def _load(name: str) -> object:
-    """Load a name when it is first used: the command line needs only a few of the modules."""
+    """Load a name on first use, because the command line needs only a few of the modules."""
     if name in __all__:
         return getattr(shoal, name)
     raise AttributeError(f"module 'shoal.node' has no attribute {name!r}")

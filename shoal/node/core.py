@@ -1,7 +1,8 @@
 """`NodeCore`: a member that also uses the replicated store, entirely on one event loop.
 
-Applications use `shoal.Node`. The core owns what a member owns and, on a server, the data directory
-and the store's connections. `NodeMachine` makes all decisions about the cluster.
+Applications use `shoal.Node`. The core owns a member's sockets and files. On a server, the core
+also owns the data directory and the store's connections. `NodeMachine` makes all decisions about
+the cluster.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ REQUEST_TIMEOUT = 30.0
 _PORT_ERRORS = {errno.EADDRINUSE, errno.EACCES}
 
 
-#: The error numbers of a full disk, and the seconds between restart attempts after such an error.
+#: The error numbers that indicate a full disk, and the seconds between restart attempts afterwards.
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
 ROOM_INTERVAL = 2.0
 
@@ -163,9 +164,9 @@ class NodeCore(CoordinationAPI, MemberCore):
         self._service: StoreServer | None = None
         self._client: StoreClient | None = None
         self._local_client: LocalClient | None = None
-        # Closes a server whose disk failed.
+        # The task that closes a server whose disk failed.
         self._freeing: asyncio.Task[None] | None = None
-        # Restarts the server if the disk was full.
+        # The task that restarts the server after its disk was full.
         self._returning: asyncio.Task[None] | None = None
 
     @property
@@ -179,7 +180,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         if self._directory is not None:
             await self._open_disk(self._directory / "store")
         await super()._listen()
-        self._ended = None  # from now on the machine's outputs are handled
+        self._ended = None  # from now on the state machine's outputs are handled
         local = None
         if self._disk is not None:
             assert self._memory is not None
@@ -219,7 +220,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         return client
 
     def _why_alone(self) -> str:
-        """Return why the addresses in `join=` led to no member."""
+        """Return the reason why no member was found at the addresses in `join=`."""
         failure = self._discovery.failure
         if not failure:
             return ""
@@ -335,7 +336,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     @property
     def machine(self) -> NodeMachine:
-        """The state machine, for queries that have no method here."""
+        """The state machine, for queries that this class has no method for."""
         return cast("NodeMachine", super().machine)
 
     def _pump(self) -> None:
@@ -346,7 +347,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         if self._driver is not None:
             self._driver.wake_by(due)
 
-    # --- life
+    # --- lifecycle
 
     @property
     def leaves_at_end(self) -> bool:
@@ -359,7 +360,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         self.machine.searched(asyncio.get_running_loop().time())
 
     async def close(self) -> None:
-        """Stop immediately without leaving, so a server stays a member of its cluster."""
+        """Stop immediately without leaving, so that a server remains a member of its cluster."""
         returning = self._returning
         if returning is not None and returning is not asyncio.current_task():
             self._returning = None
@@ -412,7 +413,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         """Restart once a full disk has free space. Until then, calls raise the disk error."""
         reason = self._ended
         assert self._freeing is not None
-        await asyncio.shield(self._freeing)  # `close` cancels this task, and then awaits that one
+        await asyncio.shield(self._freeing)  # `close` cancels this task, and then awaits `_freeing`
         while True:
             await asyncio.sleep(ROOM_INTERVAL)
             self._freeing = None
@@ -442,7 +443,7 @@ class NodeCore(CoordinationAPI, MemberCore):
             if self._service is not None:
                 self._service.halt()
 
-    # --- the machine
+    # --- the state machine
 
     def metrics(self) -> str:
         """Return the metrics in Prometheus text format; see `shoal.metrics.serve`."""
@@ -469,7 +470,7 @@ class NodeCore(CoordinationAPI, MemberCore):
     def _on_output(self, output: object) -> None:
         """Pass the store's effects to the server immediately; queue everything else."""
         if isinstance(output, _FOR_SERVICE):
-            if self._service is not None:  # None while the node closes
+            if self._service is not None:  # the service is None while the node closes
                 self._service.take(output)
         else:
             super()._on_output(output)

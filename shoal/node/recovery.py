@@ -1,9 +1,9 @@
 """Recovers a store from one data directory after a majority of the servers is permanently lost.
 
-The server of that directory becomes the only voter, and its whole log counts as committed. The
-cluster gets a new ID, so a lost server that returns belongs to another cluster and the old majority
-cannot serve alongside the new one. Revisions continue above those of the lost cluster; see
-`shoal.node.server.skipping`.
+The server of that directory becomes the only voter, and its whole log is treated as committed. The
+cluster gets a new ID. A lost server that returns therefore belongs to a different cluster, and the
+old majority cannot serve alongside the new majority. Revisions continue above the revisions of the
+lost cluster; see `shoal.node.server.skipping`.
 """
 
 from __future__ import annotations
@@ -36,15 +36,16 @@ from shoal.storage.log_directory import Directory, LogDirectory
 
 @frozen
 class LogSummary:
-    """What a server's data directory contains.
+    """A summary of a server's data directory.
 
     Attributes:
         id: The server's ID.
-        cluster: The ID of its cluster.
+        cluster: The ID of the server's cluster.
         voters: The IDs of the voters, according to this log.
-        term: The term of the last entry. Of several logs, the one with the highest term is newest.
-        index: The index of the last entry, which decides between equal terms.
-        damage: What is damaged, or "". Term and index then describe the readable part.
+        term: The term of the last entry. The log with the highest last term is the most up to date.
+        index: The index of the last entry, which breaks ties between equal terms.
+        damage: A description of the damage; "" for an intact log. For a damaged log, `term` and
+            `index` describe the readable part.
     """
 
     id: str
@@ -66,17 +67,21 @@ def inspect(directory: Path) -> LogSummary:
 
 
 def recover(directory: Path, *, accept_data_loss: bool = False) -> LogSummary:
-    """Make a stopped server the only voter of a new cluster with its data; return the result.
+    """Make a stopped server the only voter of a new cluster that has the server's data.
 
-    If this is interrupted, call it again.
+    Return a summary of the recovered directory.
+
+    If the recovery is interrupted, call this function again.
 
     Args:
         directory: The server's data directory.
-        accept_data_loss: Whether to use the readable part of a damaged log, and to recover a server
-            that is the only voter already, as when its directory was restored from a copy.
+        accept_data_loss: Allow recovery from the readable part of a damaged log. Also allow
+            recovery of a server that is already the only voter, such as a server whose directory
+            was restored from a copy.
 
     Raises:
-        CannotStart: As for `inspect`; or `accept_data_loss` is needed; or nothing is readable.
+        CannotStart: `inspect` fails, the recovery requires `accept_data_loss`, or no data is
+            readable.
     """
     cluster = os.urandom(8).hex()
     with _using(directory) as path:
@@ -90,7 +95,8 @@ def recover(directory: Path, *, accept_data_loss: bool = False) -> LogSummary:
                     _make_only_voter(log, bootstrap.memory.id, evolve(stored, hard_state=state))
         if not summary.damage:
             with closing(LogDirectory(path)) as log:
-                # The cluster ID first: no server of the old cluster may see the new configuration.
+                # Write the cluster ID first, because no server of the old cluster may see the new
+                # configuration.
                 bootstrap = BootstrapFile(log.files, "server", log.log_id)
                 bootstrap.write(BootstrapState(summary.id, cluster=cluster))
                 _make_only_voter(log, summary.id, log.stored)
@@ -111,7 +117,10 @@ def _using(directory: Path) -> Iterator[Path]:
 
 
 def _read(files: Files, path: Path) -> tuple[LogSummary, Stored]:
-    """Read a store. If it is the still empty replacement of a damaged store, read that one."""
+    """Read a store.
+
+    If the store is still empty and replaced a damaged store, read the damaged store instead.
+    """
     summary, stored = _summarise(files, path)
     if not summary.index and (earlier := damaged_directories(path)):
         with closing(Directory(earlier[-1])) as damaged:
@@ -142,12 +151,13 @@ def _summarise(files: Files, path: Path) -> tuple[LogSummary, Stored]:
 
 
 def _salvage(files: Files, damage: WalDamaged) -> Stored:
-    """Return the readable part of a log, or else a snapshot that has lost its log."""
+    """Return the readable part of a log, or else a snapshot whose log is lost."""
     stored, snapshots = salvage(files), snapshot_names(files.names())
     if stored.entries or stored.snapshot or not snapshots or isinstance(damage, SnapshotMissing):
         return stored
-    # The index was in the log. Any index works: the first start verifies the data and skips ahead.
-    # The oldest file is used, because a later one may be incomplete.
+    # The snapshot's index was stored in the lost log. Any index works, because the first start
+    # verifies the data and advances the revision. The oldest file is used, because a later file may
+    # be incomplete.
     snapshot = Snapshot(1, 1, Configuration(voters=["unknown"]), 1, files.read(snapshots[0]))
     return Stored(hard_state=HardState(1), snapshot=snapshot)
 

@@ -5,16 +5,18 @@ from __future__ import annotations
 import time
 from typing import Final
 
-#: The step if the clock is behind the known number: more than a year of 30,000 writes per second.
+#: The amount to add if the clock is not above the known number. The amount exceeds a year of
+#: revisions at 30,000 writes per second.
 MARGIN: Final = 1 << 40
 
 
 def above_lost_numbers(known: int) -> int:
-    """Return a number above any that a lost cluster issued, given one that it did issue.
+    """Return a number above any that a lost cluster issued, given one `known` issued number.
 
-    This is the wall-clock time in microseconds. A fixed step would give the same numbers twice if
-    one backup were restored twice. No cluster issues a million numbers per second, so a counter
-    never overtakes the clock. The result is below 2**53, so JSON parsers keep it exact.
+    The result is normally the wall-clock time in microseconds. A fixed step would give the same
+    numbers twice if one backup were restored twice. No cluster issues a million numbers per second,
+    so a counter never overtakes the clock. The result is below 2**53, so JSON parsers keep it
+    exact.
     """
     clock = max(time.time_ns() // 1000, MARGIN)
     return clock if clock > known else known + MARGIN

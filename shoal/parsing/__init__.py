@@ -1,1 +1,1 @@
-"""Durations, text files and configuration values, as people write them."""
+"""Parsers for durations, text files and configuration values."""

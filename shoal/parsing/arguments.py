@@ -1,4 +1,4 @@
-"""Checks of arguments that members and remote clients share."""
+"""Validates the arguments that members and remote clients share."""
 
 from __future__ import annotations
 

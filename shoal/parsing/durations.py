@@ -25,10 +25,10 @@ _NANOSECONDS_MAX: Final = 2**63 - 1
 
 
 def parse_duration(text: str) -> int:
-    """Return the nanoseconds of a duration.
+    """Parse a Go duration, and return it in nanoseconds.
 
     Raises:
-        ValueError: `text` is not a duration; the message is Go's.
+        ValueError: `text` is not a duration. The message is the same as Go's.
 
     >>> parse_duration("1h30m"), parse_duration("-1.5s"), parse_duration("0")
     (5400000000000, -1500000000, 0)
@@ -56,7 +56,7 @@ def _quoted(text: str) -> str:
 
 
 def format_duration(nanoseconds: int) -> str:
-    """Return a duration as Go writes it.
+    """Format a duration as Go does.
 
     >>> [format_duration(time) for time in (0, 1500, 2_500_000, 90 * SECOND, 3600 * SECOND)]
     ['0s', '1.5µs', '2.5ms', '1m30s', '1h0m0s']
@@ -86,7 +86,7 @@ def _decimal(value: int, unit: int) -> str:
 
 
 def milliseconds(argument: str, seconds: float) -> int:
-    """Return a ttl in milliseconds, for the store; at least 1."""
+    """Convert a TTL from seconds to the store's milliseconds; the result is at least 1."""
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
         raise TypeError(f"{argument} must be a number of seconds, not {seconds!r}")
     if not 0 < seconds < LIFE_MAX:

@@ -16,13 +16,13 @@ _PLAIN_ALPHABET: Final = str.maketrans("-_", "+/")
 
 
 def parse_key(key: str | bytes) -> bytes:
-    r"""Return a key's bytes, given as bytes or as `serf keygen` prints it.
+    r"""Return the bytes of an encryption key, given as bytes or as base64 from `serf keygen`.
 
     Whitespace and missing padding are ignored, and URL-safe base64 is accepted.
 
     Raises:
-        ValueError: The key is not base64, or does not have 16, 24 or 32 bytes. The key is not
-            shown.
+        ValueError: The key is not base64, or does not have 16, 24 or 32 bytes. The message does not
+            include the key.
 
     >>> parse_key("AAECAwQFBgcICQoLDA0ODw==\n") == bytes(range(16))
     True
@@ -36,7 +36,7 @@ def parse_key(key: str | bytes) -> bytes:
         try:
             padded = compact + "=" * (-len(compact) % 4)
             key = base64.b64decode(padded.translate(_PLAIN_ALPHABET), validate=True)
-        except ValueError:  # of which `binascii.Error` is one
+        except ValueError:  # includes `binascii.Error`
             raise ValueError("the encryption key is not base64: `serf keygen` prints one") from None
     if len(key) not in KEY_SIZES:
         raise ValueError(f"the encryption key has {len(key)} bytes instead of 16, 24 or 32")
@@ -64,10 +64,10 @@ def decode_text(data: bytes) -> str:
 
 
 def printable(text: str) -> str:
-    r"""Return the text with every character that can't be printed escaped.
+    r"""Return the string with all unprintable characters escaped.
 
-    Names and tags come from other hosts: they must not end the line, forge another line, or control
-    the terminal.
+    Names and tags come from other hosts, so they must not be able to end the line, forge another
+    line, or control the terminal.
 
     >>> printable("web1"), printable("a\nb"), printable("\x1b[2J")
     ('web1', 'a\\nb', '\\x1b[2J')

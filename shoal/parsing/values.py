@@ -32,7 +32,7 @@ def read_duration(text: str) -> float:
     """Parse a Go duration such as `1m30s` or `250ms`, and return seconds.
 
     Raises:
-        ValueError: `text` is not a duration, or less than 0.
+        ValueError: `text` is not a duration, or is negative.
 
     >>> read_duration("1m30.5s"), read_duration("1m 30s")
     (90.5, 90.0)
@@ -49,7 +49,7 @@ def read_duration(text: str) -> float:
 
 
 def read_key(text: str) -> bytes:
-    """Read a key as `serf keygen` prints it; see `parse_key`."""
+    """Parse an encryption key in the format that `serf keygen` prints; see `parse_key`."""
     return parse_key(text)
 
 
@@ -64,7 +64,7 @@ def read_word(value: object) -> str:
 
 
 def read_level(value: object) -> str:
-    """Read a log level; Serf knows `warn` and `err`, others call them `warning` and `error`."""
+    """Read a log level, and convert `warning` and `error` to Serf's names `warn` and `err`."""
     level = read_text(value)
     return {"warning": "warn", "error": "err"}.get(level.lower(), level)
 
@@ -85,7 +85,7 @@ def read_addresses(value: object) -> tuple[str, ...]:
 
 
 def read_tags(value: object) -> dict[str, str]:
-    """Read an object, or one `key=value` of the command line."""
+    """Read tags from a JSON object, or one tag from a `key=value` command-line argument."""
     if isinstance(value, str):
         name, equals, content = value.partition("=")
         if not (name.strip() and equals):
@@ -105,7 +105,10 @@ def read_flag(value: object) -> bool:
 
 
 def read_count(value: object) -> int:
-    """Read an integer; a file may also write it as 5.0, in quotes, or as `true` for 1."""
+    """Read an integer.
+
+    A configuration file may also give the integer as 5.0, in quotes, or as `true` for 1.
+    """
     if isinstance(value, bool):
         return value
     if isinstance(value, float) and value.is_integer():
@@ -125,7 +128,7 @@ def read_seconds(value: object) -> float:
 
 
 def typed(value: object, kind: type[_T], name: str = "") -> _T:
-    """Return a value after checking its type; an error begins with `name`."""
+    """Return a value after checking its type. The error message begins with `name`."""
     if isinstance(value, kind):
         return value
     shown = json.dumps(value)[:80]
@@ -135,7 +138,10 @@ def typed(value: object, kind: type[_T], name: str = "") -> _T:
 
 
 def merge(into: dict[str, Any], given: Mapping[str, Any]) -> None:
-    """Merge settings into earlier ones: later values win, and lists and objects are combined."""
+    """Merge settings into earlier settings.
+
+    Lists and objects are combined, and other values are replaced.
+    """
     for name, value in given.items():
         if isinstance(value, tuple):
             into[name] = (*into.get(name, ()), *value)

@@ -1,1 +1,1 @@
-"""What commands and servers need as processes: arguments, terminal output, signals, systemd."""
+"""Process support for commands and servers: arguments, terminal output, signals and systemd."""

@@ -31,7 +31,7 @@ class Parser(argparse.ArgumentParser):
 
 
 def address(text: str) -> Address:
-    """Read `HOST` or `HOST:PORT` of a seed."""
+    """Parse a seed address of the form `HOST` or `HOST:PORT`."""
     try:
         return parse_address(text, 7946)
     except ValueError as error:
@@ -46,7 +46,7 @@ def bind_address(text: str) -> Address:
 
 
 def secret(text: str) -> bytes:
-    """Read a key as `serf keygen` prints it."""
+    """Parse an encryption key in the format that `serf keygen` prints."""
     try:
         return parse_key(text)
     except ValueError as error:
@@ -61,7 +61,7 @@ def text(value: str) -> str:
 
 
 def utf8(value: str) -> str:
-    """Accept a string that is valid UTF-8, as keys must be."""
+    """Accept a string that is valid UTF-8, as store keys must be."""
     try:
         value.encode()
     except UnicodeEncodeError:
@@ -70,7 +70,7 @@ def utf8(value: str) -> str:
 
 
 def add_place(parser: argparse.ArgumentParser) -> None:
-    """Add the flags for the address and the key of a running cluster."""
+    """Add the flags for the address and the encryption key of a running cluster."""
     parser.add_argument(
         "--at",
         type=address,
@@ -91,20 +91,20 @@ def natural(text: str) -> int:
     """Parse a non-negative integer."""
     if not text.isdecimal():
         raise argparse.ArgumentTypeError(f"{text!r} is not a non-negative number")
-    if len(text) > 18:  # the store has 63 bits for it
+    if len(text) > 18:  # the store's numbers have 63 bits
         raise argparse.ArgumentTypeError(f"{text} is too large")
     return int(text)
 
 
 def count(text: str) -> int:
-    """Read a number of members."""
+    """Parse a number of members, from 1 to 100."""
     if not text.isdecimal() or not 1 <= int(text) <= 100:
         raise argparse.ArgumentTypeError(f"{text!r} is not a number from 1 to 100")
     return int(text)
 
 
 def seconds(text: str) -> float:
-    """Read a duration."""
+    """Parse a positive duration in seconds."""
     try:
         value = float(text)
     except ValueError:
@@ -115,7 +115,7 @@ def seconds(text: str) -> float:
 
 
 def parse_peers(text: str) -> dict[str, Address]:
-    """Return addresses by id from `n1=host:port,n2=host:port`.
+    """Parse `n1=host:port,n2=host:port` into a mapping from server ID to address.
 
     >>> parse_peers("n1=10.0.0.1:7001,n2=10.0.0.2:7001")
     {'n1': ('10.0.0.1', 7001), 'n2': ('10.0.0.2', 7001)}

@@ -20,13 +20,15 @@ from shoal.process.exit_codes import SIGNALLED
 #: Seconds that a command has to exit before it is killed.
 GRACE = 5.0
 
-#: The exit code of a shell for a command that doesn't exist, and for one that can't be run.
+#: A shell's exit codes for a command that does not exist and for a command that cannot be executed.
 NOT_FOUND, NOT_EXECUTABLE = 127, 126
 
-#: Seconds between checks of whether a group has exited, and seconds to wait for it after SIGKILL.
+#: Seconds between checks of whether a group has exited, and seconds to wait for the group after
+#: SIGKILL.
 _PAUSE, _REMOVAL = 0.02, 2.0
 
-#: Signals that are followed by SIGKILL if the command keeps running; the others are only forwarded.
+#: Signals that are followed by SIGKILL if the command keeps running. The signals in `_PASSED` are
+#: only forwarded.
 _STOPPING = ("SIGINT", "SIGTERM")
 _PASSED = ("SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGWINCH")
 
@@ -60,10 +62,10 @@ def end_group(group: int, reap: Callable[[], object] = lambda: None) -> None:
 
     Args:
         group: The process group ID, which is the PID of the group leader.
-        reap: Reaps the group leader if nothing else does; the group exists until the leader is
-            reaped.
+        reap: A function that reaps the group leader if no other code does. The group exists until
+            the leader is reaped.
     """
-    if not hasattr(os, "killpg"):  # Windows has no groups
+    if not hasattr(os, "killpg"):  # Windows has no process groups
         with suppress(OSError):
             os.kill(group, signal.SIGTERM)
         return
@@ -75,7 +77,7 @@ def end_group(group: int, reap: Callable[[], object] = lambda: None) -> None:
                 reap()
                 os.killpg(group, 0)
                 time.sleep(_PAUSE)
-        except (ProcessLookupError, PermissionError):  # gone, or now owned by another user
+        except (ProcessLookupError, PermissionError):  # exited, or now owned by another user
             return
 
 
@@ -100,7 +102,8 @@ def _signals_passed_on(group: int) -> Iterator[None]:
         # An ignored signal stays ignored, as with `nohup`.
         if number is None or signal.getsignal(number) is signal.SIG_IGN:
             continue
-        with suppress(NotImplementedError, RuntimeError, ValueError):  # Windows; another thread
+        # Windows, or not the main thread.
+        with suppress(NotImplementedError, RuntimeError, ValueError):
             loop.add_signal_handler(number, stop if name in _STOPPING else pass_on, number)
             added.append(number)
     try:
@@ -114,14 +117,16 @@ def _signals_passed_on(group: int) -> Iterator[None]:
 
 @contextmanager
 def _without_pauses() -> Iterator[int | None]:
-    """Yield the terminal if the command should get it, and ignore Ctrl-Z during the block.
+    """Ignore Ctrl-Z during the block, and yield the terminal's file descriptor.
+
+    Yield None instead if this process is not in the foreground of a terminal.
 
     A command that is suspended while it loses its lock would resume as if it still held the lock.
     """
     try:
         terminal = sys.stdin.fileno()
         is_ours = os.tcgetpgrp(terminal) == os.getpgrp()
-    except (AttributeError, OSError, ValueError):  # not a terminal, or a system without groups
+    except (AttributeError, OSError, ValueError):  # no terminal, or no process groups
         is_ours = False
     if not is_ours:
         yield None
@@ -132,7 +137,7 @@ def _without_pauses() -> Iterator[int | None]:
     try:
         yield terminal
     finally:
-        with suppress(OSError):  # it was closed
+        with suppress(OSError):  # the terminal was closed
             os.tcsetpgrp(terminal, os.getpgrp())
         for number, handler in before.items():
             signal.signal(number, handler)

@@ -9,18 +9,18 @@ from collections.abc import Callable
 from shoal.errors import ShoalError, Unreachable, describe_os_error
 from shoal.parsing.text import printable
 
-#: The exit code after a signal is this plus the signal number, as in a shell.
+#: The exit code after a signal is this value plus the signal number, as in a shell.
 SIGNALLED = 128
 
-#: The codes after Ctrl-C, and after writing to a pipe that nobody reads: SIGINT and SIGPIPE.
+#: The exit codes after Ctrl-C (SIGINT) and after writing to a closed pipe (SIGPIPE).
 INTERRUPTED, UNREAD = SIGNALLED + 2, SIGNALLED + 13
 
 
 def run_and_report(command: Callable[[], int], program: str) -> int:
-    """Run a command and return its exit code, also after an error or a signal.
+    """Run a command and return its exit code, including after an error or a signal.
 
-    Ctrl-C returns 130, and a closed pipe (`| head`) 141, both without a message. An error of the
-    cluster or the system returns 1, with a message of one line.
+    Ctrl-C returns 130 and a closed pipe (`| head`) returns 141, both without a message. A cluster
+    error or system error returns 1, with a one-line message.
 
     Args:
         command: Runs the command, and returns its exit code.
@@ -54,15 +54,15 @@ def run_and_report(command: Callable[[], int], program: str) -> int:
 def _open_missing() -> None:
     """Open `/dev/null` for standard streams that the parent closed, as some supervisors do.
 
-    Otherwise Python sets them to None, and the next socket would get their descriptors.
+    Otherwise Python sets those streams to None, and the next socket would get their descriptors.
     """
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
-            setattr(sys, name, open(os.devnull, mode))  # noqa: PTH123, SIM115 - until we end
+            setattr(sys, name, open(os.devnull, mode))  # noqa: PTH123, SIM115 - open until exit
 
 
 def _code(command: Callable[[], int]) -> int:
-    """Run a command and return its code, also if it raises `SystemExit`, as `argparse` does."""
+    """Run a command and return its exit code, even if it raises `SystemExit` like `argparse`."""
     try:
         return command()
     except SystemExit as end:

@@ -1,4 +1,4 @@
-"""Print the log of `shoal` while a server runs."""
+"""Prints the records of the `shoal` logger while a server runs."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from shoal.process.terminal import say
 
 @contextmanager
 def printed_log(level: str) -> Iterator[None]:
-    """Print the log of `shoal` during the block."""
+    """Print the records of the `shoal` logger during the block."""
     logger, handler = logging.getLogger("shoal"), Lines()
     before = logger.level
     logger.addHandler(handler)

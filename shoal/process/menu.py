@@ -13,13 +13,13 @@ def choose(
     commands: Mapping[str, str],
     call: Callable[[str, Sequence[str]], int],
 ) -> int:
-    """Call the command that the first word names with the other words; return the exit code.
+    """Run the subcommand named by the first argument, and return its exit code.
 
     Args:
         words: The arguments of `program`.
         program: The beginning of the command line, such as `shoal kv`.
-        about: The purpose of all commands, in one line.
-        commands: The purpose of each command, by name.
+        about: A one-line description of the program.
+        commands: A description of each subcommand, by name.
         call: Runs a command, given its name and its arguments.
     """
     match words:
@@ -31,7 +31,7 @@ def choose(
         case [name, *rest] if name in commands:
             return call(name, rest)
         case ["help", name, *_] | [name, *_]:
-            import difflib  # noqa: PLC0415 - nobody else needs it
+            import difflib  # noqa: PLC0415 - needed only here
 
             close = difflib.get_close_matches(name, commands, 1)
             complaint = f"no command {name!r}" + (f", but {close[0]!r}" if close else "")

@@ -1,4 +1,4 @@
-"""Runs a coroutine as a command: cancels it on signals, and reports slow steps."""
+"""Runs a coroutine as a command, cancels the coroutine on signals, and reports slow steps."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ async def _cancelled_by_signals(work: Coroutine[Any, Any, int], came: list[int])
         number = getattr(signal, name, None)
         # An ignored signal stays ignored, as with `nohup`.
         if number is not None and signal.getsignal(number) is not signal.SIG_IGN:
-            with suppress(NotImplementedError):  # Windows has no signal handlers in its loop
+            with suppress(NotImplementedError):  # the Windows event loop has no signal handlers
                 loop.add_signal_handler(number, end, number)
     return await work
 
 
 @contextmanager
 def report_if_slow(text: str) -> Iterator[None]:
-    """Print `text` on standard error if the block takes longer than a moment."""
+    """Print `text` on standard error if the block takes longer than `PATIENCE` seconds."""
     loop = asyncio.get_running_loop()
     timer = loop.call_later(PATIENCE, lambda: print(text, file=sys.stderr, flush=True))
     try:
@@ -77,7 +77,7 @@ def ended_with_its_reader() -> Iterator[None]:
         loop.remove_reader(output)
         task.cancel()
 
-    # For the writing end of a pipe this reports only that the reader has gone.
+    # The write end of a pipe becomes readable only when the reader has closed the pipe.
     loop.add_reader(output, end)
     try:
         yield

@@ -15,42 +15,46 @@ GAP = 2
 #: The minimum width to which a column is wrapped.
 NARROWEST = 8
 
-#: Seconds until the first line of progress, and between two lines.
+#: Seconds before the first progress line, and seconds between progress lines.
 PATIENCE, REPEAT = 2.0, 5.0
 
-#: Cells that are aligned to the right: a number, perhaps with a unit.
+#: Matches the cells that are right-aligned: a number with an optional unit.
 _AMOUNT = re.compile(r"-?[\d.,]+(%| ?[a-zA-Z]{1,2})?")
 
 
 def terminal_width() -> int | None:
     """Return the width of the terminal; None if the output is not a terminal.
 
-    `COLUMNS` is ignored in that case, because it may be set while a program parses the tables.
+    `COLUMNS` is ignored if the output is not a terminal, because the variable may be set while
+    another program parses the tables.
     """
     return columns() if sys.stdout.isatty() else None
 
 
 def columns() -> int:
-    """Return `COLUMNS`, or the width of the terminal; `shutil` has the same, but loads slowly."""
+    """Return `COLUMNS`, or the width of the terminal.
+
+    `shutil.get_terminal_size` does the same, but `shutil` is slow to import.
+    """
     given = os.environ.get("COLUMNS", "")
     if given.isdecimal() and int(given):
         return int(given)
     try:
         return os.get_terminal_size(sys.stdout.fileno()).columns or 80
-    except (OSError, ValueError):  # it isn't a terminal, or is closed
+    except (OSError, ValueError):  # standard output is not a terminal, or is closed
         return 80
 
 
 def say(line: str) -> None:
     """Print and flush a line; if the pipe is closed, terminate the process with SIGTERM.
 
-    This is for long-running programs, which cannot return an exit code from where they print.
+    This function is for long-running programs, whose printing code cannot return an exit code.
     """
     try:
         print(line, flush=True)
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        import signal  # noqa: PLC0415 - only here
+        import signal  # noqa: PLC0415 - needed only here
 
         signal.raise_signal(signal.SIGTERM)
 
@@ -131,17 +135,18 @@ def _fold(text: str, size: int) -> list[str]:
         return [text]
     import textwrap  # noqa: PLC0415 - few tables are folded
 
-    # Some characters are two columns wide: assume that all are.
+    # Some non-ASCII characters are two columns wide, so assume that all characters are.
     return textwrap.wrap(text, size if text.isascii() else max(1, size // 2))
 
 
 class Progress:
-    """Prints the progress of long work on standard error.
+    """Prints the progress of a long operation to standard error.
 
-    In a terminal it rewrites one line; elsewhere it prints a new line now and then.
+    In a terminal, each update overwrites the same line. Otherwise a new line is printed at most
+    every `REPEAT` seconds.
 
     Args:
-        what: The work, such as "importing".
+        what: The name of the operation, such as "importing".
     """
 
     def __init__(self, what: str) -> None:

@@ -29,14 +29,14 @@ class DirectoryInUse(Exception):
 
 
 class DirectoryLock:
-    """Holds the file `lock` in a directory.
+    """An exclusive lock on the file named `lock` in a directory.
 
     Args:
         path: The directory.
 
     Raises:
         DirectoryInUse: The lock is already held.
-        OSError: The file can't be opened, or this system has no such locks.
+        OSError: The file can't be opened, or this system does not support `flock`.
     """
 
     NAME: Final = "lock"
@@ -70,7 +70,8 @@ class DirectoryLock:
     def release(self) -> None:
         """Release the lock. A second call does nothing."""
         if self._file >= 0:
-            fcntl.flock(self._file, fcntl.LOCK_UN)  # also for descriptors inherited by children
+            # Also unlocks descriptors that children inherited.
+            fcntl.flock(self._file, fcntl.LOCK_UN)
             os.close(self._file)
             self._file = -1
             _held.pop(self._key, None)

@@ -1,4 +1,4 @@
-"""The log of one server in a directory: `raft.wal.WalStorage` on real files.
+"""Stores one server's log in a directory, using `raft.wal.WalStorage` on real files.
 
 This module implements the directory lock and the operations of `raft.wal.Files`. `WalStorage`
 decides which files are written, synced and deleted, and is tested on a simulated disk that loses
@@ -38,7 +38,7 @@ SYNCS_BEFORE_ROOM: Final = 8
 #: Bytes to preallocate.
 ROOM_BYTES: Final = 1 << 20
 
-#: Makes a file's content durable, and only the metadata that reading it needs.
+#: Makes a file's content durable, with only the metadata that is needed to read the content.
 _sync = getattr(os, "fdatasync", os.fsync)
 
 
@@ -51,14 +51,14 @@ class LogDirectory(WalStorage):
     Args:
         path: A directory dedicated to the log; created if it doesn't exist.
         segment_bytes: The size at which a new segment begins.
-        trailing: How many entries before a snapshot are kept.
+        trailing: The number of entries before a snapshot that are retained.
 
     Raises:
         DirectoryInUse: Another process uses the directory.
         raft.wal.WalDamaged: Data that was durable is missing or unreadable. The server must not
             start from this directory.
-        raft.wal.WalForeign: A file belongs to another log, or to a later release.
-        OSError: The disk failed, or is full; `write` raises it too.
+        raft.wal.WalForeign: A file belongs to another log, or was written by a later version.
+        OSError: The disk failed, or is full. `write` can also raise this error.
 
     Attributes:
         log_id: The log's unique, random 16-byte ID.
@@ -83,7 +83,10 @@ class LogDirectory(WalStorage):
 
     @property
     def files(self) -> Directory:
-        """The directory, for other files of the server; use it on the same thread."""
+        """The directory, for the server's other files.
+
+        Use it only on the thread that writes the log.
+        """
         return self._directory
 
     def close(self) -> None:
@@ -97,10 +100,10 @@ class LogDirectory(WalStorage):
 
 
 class Directory(Files):
-    """A directory that one process uses at a time, as `raft.wal.Files`.
+    """An implementation of `raft.wal.Files` on a directory that one process uses at a time.
 
     After a crash, a file may end with preallocated zeros, as it might after any crash that lost
-    unsynced data. After a clean close, files end with their content.
+    unsynced data. After a clean close, files contain no preallocated zeros.
 
     Args:
         path: The directory; created if it doesn't exist.
@@ -109,12 +112,12 @@ class Directory(Files):
         DirectoryInUse: Another process uses the directory.
         OSError: The directory can't be created or opened. Every operation may raise this error.
             `filename` names the file.
-        ValueError: From every operation after `close`.
+        ValueError: An operation was called after `close`.
     """
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        # The watermark file and the last other file that was written, which stay open.
+        # The open files: the watermark file, and the most recently written other file.
         self._open: dict[str, _Open] = {}
         # Held during each operation, so that `close` on another thread waits for a write.
         self._busy = Lock()
@@ -126,7 +129,7 @@ class Directory(Files):
         except BaseException:
             self._lock.release()
             raise
-        with suppress(PermissionError):  # owned by another user, but writable
+        with suppress(PermissionError):  # the directory is writable, but owned by another user
             path.chmod(0o700)  # the log may contain passwords and tokens
 
     def close(self) -> None:
@@ -139,12 +142,12 @@ class Directory(Files):
                 self._lock.release()
 
     def names(self) -> list[str]:
-        """Return the names of all files, in order."""
+        """Return the sorted names of all files."""
         self._check_open()
         return sorted(path.name for path in self._path.iterdir() if path.name != DirectoryLock.NAME)
 
     def read(self, name: str, begin: int = 0, size: int | None = None) -> bytes:
-        """Return a file's content from `begin` on, at most `size` bytes of it."""
+        """Return at most `size` bytes of a file, starting at offset `begin`."""
         with self._busy:
             self._check_open()
             self._close_files(name)
@@ -234,7 +237,7 @@ class _Open:
     def close(self) -> None:
         """Close the file, and truncate the unused preallocated space."""
         if self._room_end > self._end:
-            with suppress(OSError):  # zeros may stay
+            with suppress(OSError):  # trailing zeros are harmless
                 os.ftruncate(self._file, self._end)
         os.close(self._file)
 
@@ -245,7 +248,7 @@ class _Open:
 
 
 def sync_path(path: Path) -> None:
-    """Make the content of a file durable, or the list of files in a directory."""
+    """Make a file's content or a directory's entries durable."""
     file = os.open(path, os.O_RDONLY)
     try:
         os.fsync(file)

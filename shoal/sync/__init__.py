@@ -10,8 +10,8 @@
         with node.lock("cron") as hold:
             print(hold.fencing)
 
-The methods are the same as in the asyncio classes, without `await`. Any thread may call them, also
-under gevent. `timeout` limits the calls that block.
+The methods are the same as in the asyncio classes, without `await`. Any thread may call them,
+including under gevent. `timeout` limits the calls that block.
 """
 
 from shoal.sync.blocking import timeout

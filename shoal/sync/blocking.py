@@ -17,7 +17,7 @@ from shoal.errors import NotRunning
 
 __all__ = ["BlockingWrapper", "Items", "timeout"]
 
-#: Seconds that a program may take from the end of its last block to its exit.
+#: Seconds that a failed daemon thread waits for the program to exit after a `with` block has ended.
 EXIT_TIME = 0.5
 
 _T = TypeVar("_T")
@@ -29,12 +29,13 @@ _deadline: ContextVar[float | None] = ContextVar("deadline", default=None)
 
 @contextmanager
 def timeout(seconds: float | None) -> Iterator[None]:
-    """Limit a `with` block: its blocking calls raise `TimeoutError` once `seconds` have passed.
+    """Make blocking calls in the `with` block raise `TimeoutError` once `seconds` have passed.
 
     A call in flight is then cancelled, so a write may or may not have been applied. Releasing a
     lock and stopping a member ignore the timeout. `seconds=None` sets no limit.
     """
-    if not isinstance(seconds, int | float) or not seconds < 0:  # a deadline may have passed
+    # A negative value means that the deadline has passed.
+    if not isinstance(seconds, int | float) or not seconds < 0:
         seconds = check_timeout(seconds)
     ends = _deadline.get(), None if seconds is None else time.monotonic() + seconds
     token = _deadline.set(min((end for end in ends if end is not None), default=None))
@@ -50,7 +51,9 @@ def has_deadline() -> bool:
 
 
 class BlockingWrapper(PublicObject, Generic[_Original]):
-    """Runs an object with the coroutines `start` and `stop`. Any thread may use it.
+    """Runs an asyncio object that has `start` and `stop` coroutines.
+
+    Any thread may use the wrapper.
 
     Args:
         original: The asyncio object.
@@ -59,9 +62,9 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
     def __init__(self, original: _Original) -> None:
         self._original = original
         self._engine: backend.ThreadsEngine | None = None
-        self._last_thread = 0  # the thread that stops it at process exit
-        # Has one item while the object is running. `setdefault` and `pop` decide races between
-        # threads.
+        self._last_thread = 0  # the thread that stops the object at process exit
+        # Contains one item while the object is running. `setdefault` and `pop` are atomic, so only
+        # one thread starts or stops the object.
         self._claims: dict[None, object] = {}
 
     def __enter__(self) -> Self:
@@ -92,11 +95,11 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         except BaseException:
             self.stop()
             raise
-        # Otherwise the background thread would be cut off in the middle of its work.
+        # Without this hook, the process exit would kill the background thread mid-operation.
         atexit.register(self._stop_at_exit)
 
     def stop(self) -> None:
-        """Do what the end of a `with` block does: `leave`, or `close` for a server.
+        """Stop as at the end of a `with` block: call `close` on a server, and `leave` otherwise.
 
         A server remains a member of the cluster, because it is expected to restart.
         """
@@ -104,9 +107,12 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         self._finish(original.stop)
 
     def _finish(self, end: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """End the asyncio object, and release the background thread. A second call does nothing."""
+        """Stop the asyncio object, and release the background thread.
+
+        A second call does nothing.
+        """
         engine = self._engine
-        if engine is None or engine.is_forked:  # the parent ends it
+        if engine is None or engine.is_forked:  # after a fork, the parent stops the object
             return
         try:
             self._clean_up(end())
@@ -124,7 +130,8 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         """Suspend a daemon thread whose call failed because the program is exiting.
 
         Python stops daemon threads silently at exit, so the thread must not print a traceback
-        first. If a `with` block has ended instead, the exit may follow immediately.
+        first. If the call failed because a `with` block has ended, the exit may be imminent, so the
+        thread sleeps for `EXIT_TIME` seconds.
         """
         if self._last_thread not in {0, get_ident()}:
             Event().wait()
@@ -198,7 +205,10 @@ class _Stream(Protocol[_T_co]):
 
 
 class Items(PublicObject, Generic[_T]):
-    """A blocking iterator. Threads that share it receive each item once between them."""
+    """A blocking iterator.
+
+    If several threads share the iterator, each item is delivered to only one thread.
+    """
 
     def __init__(self, wrapper: BlockingWrapper[Any], items: _Stream[_T]) -> None:
         self._wrapper = wrapper
@@ -217,7 +227,7 @@ class Items(PublicObject, Generic[_T]):
         return await anext(self._items)
 
     def close(self) -> None:
-        """End the iteration, also for a thread that is waiting. Any thread may call this."""
+        """End the iteration, including for a waiting thread. Any thread may call this method."""
         self._items.close()
 
     def __enter__(self) -> Self:

@@ -14,7 +14,7 @@ from shoal.sync.store import StoreMethods
 
 _T = TypeVar("_T")
 
-#: The methods that wait for nothing but `read` or `write` of the backend.
+#: The methods that await only the backend's `read` or `write`.
 _REQUESTS = frozenset(
     getattr(client.Client, name).__code__ for name in ("get", "put", "delete", "transact")
 )
@@ -41,11 +41,12 @@ class Client(StoreMethods[client.Client]):
         return self._original.url
 
     def replicated(self, name: str, cls: type[_T]) -> Replicated[_T]:
-        """Return a handle for the replicated object that Shoal's servers run under a name.
+        """Return a handle for the replicated object that Shoal's servers run under `name`.
 
         Raises:
             Refused: The store is etcd.
-            TypeError: The class has no marked methods, or their annotations are not supported.
+            TypeError: The class has no methods decorated with `writes` or `reads`, or their
+                annotations are not supported.
         """
         return Replicated(self._original.replicated(name, cls)._caller, self._run)
 
@@ -62,7 +63,7 @@ def connect(
 ) -> Client:
     """Return a blocking client of a store, for `with`; the arguments are as for `shoal.connect`.
 
-    Any thread may use the client. In a server that forks, connect after the fork.
+    Any thread may use the client. In a pre-fork application server, connect after the fork.
     """
     return Client(
         client.connect(

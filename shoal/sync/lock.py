@@ -14,14 +14,17 @@ from shoal.sync.blocking import BlockingWrapper
 
 
 class Hold(lock.HoldState):
-    """One hold of a lock, of a semaphore's permit, or of leadership."""
+    """One acquisition (hold) of a lock, a semaphore permit or leadership."""
 
     def __init__(self, wrapper: BlockingWrapper[Any], acquisition: Acquisition) -> None:
         super().__init__(acquisition)
         self._wrapper = wrapper
 
     def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait for the loss of the hold; return False if it is released or `timeout` expires."""
+        """Wait until the hold is lost, and return True.
+
+        Return False if the hold is released or `timeout` expires first.
+        """
         acquisition, timeout = self._acquisition, check_timeout(timeout)
         if acquisition.ended.is_set:
             return acquisition.loss is not None
@@ -63,7 +66,7 @@ class Acquirable(PublicObject, Generic[_Handle]):
             if granted := self._wrapper._run(acquisition.acquire(timeout)):
                 self._resource.add(acquisition)
         except BaseException:
-            acquisition.abandon()  # it may have been granted at the last moment
+            acquisition.abandon()  # the hold may have been granted just before the exception
             raise
         return granted
 
@@ -84,8 +87,8 @@ class Acquirable(PublicObject, Generic[_Handle]):
 class Lock(Acquirable[Hold]):
     """A distributed lock: see `Node.lock`. It is reusable, and threads may share it.
 
-    `is_held`, `fencing`, `wait_lost` and `release` refer to the calling thread's own hold. For a
-    thread that has none, they refer to the oldest hold of this object.
+    `is_held`, `fencing`, `wait_lost` and `release` refer to the calling thread's own hold. If the
+    thread has no hold, they refer to the oldest hold of this object.
     """
 
     def __init__(self, wrapper: BlockingWrapper[Any], original: lock.Lock) -> None:
@@ -104,14 +107,16 @@ class Lock(Acquirable[Hold]):
 
     @property
     def fencing(self) -> int:
-        """The fencing token of the hold; 0 before the first hold, and while the hold is lost."""
+        """The fencing token of the hold; 0 before the first acquisition, or if the hold is lost."""
         acquisition = self._resource.current(threading.get_ident())
         return 0 if acquisition is None else acquisition.fencing
 
     def acquire(self, *, timeout: float | None = None) -> bool:
-        """Wait for a hold; return whether it was granted. Call `release` after each success.
+        """Wait to acquire the lock, and return whether it was acquired.
 
-        The caller is not interrupted if the hold is lost: check `is_held`, or use `wait_lost`.
+        Call `release` after each successful call.
+
+        The caller is not interrupted if the hold is lost. Check `is_held`, or use `wait_lost`.
 
         Args:
             timeout: Seconds to wait; 0 for one attempt. By default, the timeout of the lock.
@@ -124,11 +129,11 @@ class Lock(Acquirable[Hold]):
 
         Args:
             timeout: Seconds to wait for the store's acknowledgement; by default the `ttl`. After
-                that the release continues in the background.
+                the timeout, the release continues in the background.
 
         Raises:
             LockLost: The hold was lost before this call.
-            RuntimeError: There is no such hold.
+            RuntimeError: The lock was not acquired by `acquire`, or was already released.
         """
         timeout = check_timeout(timeout)
         acquisition = self._resource.remove(threading.get_ident(), is_block=False)
@@ -137,7 +142,9 @@ class Lock(Acquirable[Hold]):
             raise acquisition.error()
 
     def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait for the loss of the hold; return False if it is released or `timeout` expires.
+        """Wait until the hold is lost, and return True.
+
+        Return False if the hold is released or `timeout` expires first.
 
         Raises:
             RuntimeError: The lock was never acquired.

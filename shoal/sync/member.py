@@ -34,7 +34,7 @@ class Responses(Items[QueryAnswered]):
         self._responses = responses
 
     def __iter__(self) -> Self:
-        aiter(self._responses)  # raises if they were read already
+        aiter(self._responses)  # raises an error if the responses were already read
         return self
 
     @property

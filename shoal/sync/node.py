@@ -28,33 +28,33 @@ _T = TypeVar("_T")
 class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
     """A node for programs without asyncio, with the methods of `shoal.Node`.
 
-    A `with node.lock(...)` block cannot be interrupted when its lock is lost: check `is_held`
+    A `with node.lock(...)` block cannot be interrupted when its lock is lost. Check `is_held`
     before each step that only the holder may take. Exiting the block raises `LockLost`.
 
     Args:
-        name: Unique in the cluster.
-        directory: Where to keep a replica of the store, which makes this node a server. A node
-            without a directory is a client of the servers.
+        name: The node's name, which must be unique in the cluster.
+        directory: The directory for this node's replica of the store. A node with a directory is a
+            server. A node without a directory is a client of the servers.
         expect: Number of servers needed to bootstrap a new cluster. Use the same value on every
-            server, and more than half of the servers you start. By default a node without `join`
-            bootstraps alone, and a node with `join` waits until it is added.
-        store_port: The port that serves the store; 0 for a free port. Other nodes learn it by
-            gossip.
+            server. The value must be more than half of the servers you start. By default a node
+            without `join` bootstraps alone, and a node with `join` waits until it is added.
+        store_port: The port that serves the store; 0 for a free port. Other nodes learn the port
+            through gossip.
         timeout: Seconds after which a request to the store fails.
-        consensus: The configuration of Raft. `reuse_ids` is always on, because a server's ID names
-            its disk.
+        consensus: The Raft configuration. `reuse_ids` is always enabled, because a server's ID
+            identifies its disk.
         bind: As for `Member`.
         advertise: As for `Member`.
         join: As for `Member`.
         tags: As for `Member`, except that the name `shoal` is reserved.
-        key: As for `Member`. It also encrypts and authenticates the connections to the store.
+        key: As for `Member`. The key also encrypts and authenticates the connections to the store.
         profile: As for `Member`.
         limits: As for `Member`.
-        tls: Certificates for connections to the store, instead of those derived from `key`: an
-            `ssl.SSLContext`, or three PEM files, which are reloaded when they change: the
-            certificate authority, this node's certificate, and its private key.
-        advertise_store_port: The port at which others reach the store, if it is not `store_port`,
-            for example behind NAT; 0 to advertise `store_port`.
+        tls: Certificates for connections to the store, instead of the certificates derived from
+            `key`. Pass an `ssl.SSLContext`, or three PEM files: the certificate authority, this
+            node's certificate and its private key. The files are reloaded when they change.
+        advertise_store_port: The port at which other nodes reach the store, if it is not
+            `store_port`, for example behind NAT; 0 to advertise `store_port`.
         replicated: The classes of the replicated objects that this server runs, by object name.
     """
 
@@ -105,15 +105,16 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         """The state machine, for queries that have no method here; see `inspect`.
 
         Raises:
-            NotRunning: The node was not started, or has ended.
+            NotRunning: The node was not started, or has stopped.
         """
         return self._call(lambda: self._original.machine)
 
     def replicated(self, name: str, cls: type[_T]) -> Replicated[_T]:
-        """Return a handle for the replicated object that the servers run under a name.
+        """Return a handle for the replicated object that the servers run under `name`.
 
         Raises:
-            TypeError: The class has no marked methods, or their annotations are not supported.
+            TypeError: The class has no methods decorated with `writes` or `reads`, or their
+                annotations are not supported.
         """
         return Replicated(self._original.replicated(name, cls)._caller, self._run)
 
@@ -121,6 +122,7 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         """Return the cluster's `leader`, `voters` and `learners`, and whether it `has_quorum`.
 
         Args:
-            timeout: Seconds to wait for a quorum, and again for a server's response.
+            timeout: Seconds to wait for a quorum. The same timeout then applies to a server's
+                status response.
         """
         return self._run(self._original.status(timeout=timeout))

@@ -15,7 +15,7 @@ _Run: TypeAlias = Callable[[Coroutine[Any, Any, bytes]], bytes]
 
 
 class StaleReplicated(Generic[_T]):
-    """Reads the nearest replica of a replicated object, which may lack the latest commands."""
+    """Reads a replicated object from a single replica, which may lack the latest commands."""
 
     def __init__(self, caller: Caller, run: _Run) -> None:
         self._caller = caller
@@ -24,7 +24,7 @@ class StaleReplicated(Generic[_T]):
     def call(
         self, method: Callable[Concatenate[_T, _P], _R], /, *args: _P.args, **kwargs: _P.kwargs
     ) -> _R:
-        """Call a method with `@shoal.reads`, without a quorum; otherwise like `Replicated.call`."""
+        """Call a `@shoal.reads` method like `Replicated.call`, but without requiring a quorum."""
         caller = self._caller
         found, request = caller.encode(method, args, kwargs, stale=True)
         result: _R = caller.decode(found, self._run(caller.send(found, request, stale=True)))
@@ -36,7 +36,8 @@ class Replicated(Generic[_T]):
 
     Attributes:
         name: The object's name.
-        stale: Reads the nearest replica, without a quorum.
+        stale: A handle that reads from a single replica, without a quorum. The replica may be out
+            of date.
     """
 
     def __init__(self, caller: Caller, run: _Run) -> None:

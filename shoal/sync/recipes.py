@@ -29,7 +29,7 @@ class _Blocking(PublicObject, Generic[_T]):
 
 
 class Watch(Items[Event]):
-    """Every change of some keys, once and in order: see `Node.watch`."""
+    """An iterator over the changes to a set of keys, in order: see `Node.watch`."""
 
     def __init__(self, wrapper: BlockingWrapper[Any], original: watch.Watch) -> None:
         super().__init__(wrapper, original)
@@ -37,9 +37,12 @@ class Watch(Items[Event]):
 
     @property
     def revision(self) -> int | None:
-        """The last revision whose events were all returned: pass it as `after=` to resume.
+        """The last revision whose events have all been returned.
 
-        A transaction produces several events with one revision. None before the first is complete.
+        Pass the revision as `after=` to resume the watch.
+
+        A transaction can produce several events with the same revision. For a watch without
+        `after=`, the value is None until all events of the first revision have been returned.
         """
         return self._original.revision
 
@@ -56,8 +59,10 @@ class Election(_Blocking[election.Election]):
         """Return a lock whose holder is the leader. Candidates are elected in order of arrival.
 
         Args:
-            value: What observers see, such as the leader's address; by default this node's name.
-            timeout: Seconds after which entering a block raises `LockTimeout`; 0 for one attempt.
+            value: The value that observers see, such as the leader's address; by default this
+                node's name.
+            timeout: Seconds to wait on entering a `with` block before `LockTimeout` is raised; 0
+                for a single attempt.
         """
         return Lock(self._wrapper, self._original.lead(value, timeout=timeout))
 
@@ -66,7 +71,10 @@ class Election(_Blocking[election.Election]):
         return self._wrapper._run(self._original.leader())
 
     def observe(self) -> Items[Leader | None]:
-        """Return an iterator over the current leader and then each new one; None for no leader."""
+        """Return an iterator that yields the current leader and then each new leader.
+
+        The iterator yields None when there is no leader.
+        """
         return Items(self._wrapper, self._original.observe())
 
 
@@ -89,12 +97,13 @@ class Queue(_Blocking[queue.Queue]):
     def take(self, *, timeout: float | None = None) -> Acquirable[Job]:
         """Return a context manager that waits for the oldest available job, and yields it.
 
-        The job is deleted when the block ends normally. After an exception, or the death of the
-        worker, the job is available again at its old position. If the claim on the job is lost, the
-        block ends with `LockLost`, as for a lock.
+        The job is deleted when the block ends normally. If the block raises an exception or the
+        worker dies, the job becomes available again at its original position. If the claim on the
+        job is lost, the block ends with `LockLost`, as for a lock.
 
         Args:
-            timeout: Seconds after which entering the block raises `LockTimeout`; 0 for one attempt.
+            timeout: Seconds to wait for a job before `LockTimeout` is raised; 0 for a single
+                attempt.
         """
         return Acquirable(self._wrapper, self._original.take(timeout=timeout), Job)
 
@@ -119,7 +128,8 @@ class Barrier(_Blocking[barrier.Barrier]):
     def wait(self, timeout: float | None = None) -> None:
         """Wait until `parties` callers are waiting, including this one.
 
-        A caller that times out, is cancelled or dies no longer counts; the others keep waiting.
+        A caller that times out, is cancelled or dies is no longer counted. The other callers
+        continue to wait.
 
         Raises:
             TimeoutError: Too few parties arrived within `timeout` seconds.
@@ -137,14 +147,19 @@ class Registration(_Blocking[registration.Registration]):
 
     @property
     def is_registered(self) -> bool:
-        """Whether the key is in the store for this process now. It is false during an outage."""
+        """Whether the key is currently registered for this process.
+
+        The value is false during an outage.
+        """
         return self._original.is_registered
 
     def update(self, value: bytes) -> None:
-        """Replace the key's value, also for later writes after an outage.
+        """Replace the key's value.
+
+        The new value is also used when the key is written again after an outage.
 
         Raises:
-            RuntimeError: The registration is not entered.
+            RuntimeError: The registration's `with` block is not active.
         """
         self._wrapper._run(self._original.update(value))
 
@@ -160,7 +175,10 @@ class Registration(_Blocking[registration.Registration]):
 
 
 class View(view.Cache[_T], PublicObject):
-    """A read-only mapping that follows the store: see `Node.view`. Any thread may read it."""
+    """A read-only mapping that mirrors keys of the store: see `Node.view`.
+
+    Any thread may read the mapping.
+    """
 
     def __init__(self, wrapper: BlockingWrapper[Any], original: view.View[_T]) -> None:
         super().__init__(original._store, original._prefix, original._decode)
@@ -179,7 +197,7 @@ class View(view.Cache[_T], PublicObject):
         self._end()
 
     def changed(self, *, after: int, timeout: float | None = None) -> int:
-        """Wait until `revision` is greater than `after`, and return it.
+        """Wait until `revision` is greater than `after`, and return the new revision.
 
         Raises:
             TimeoutError: Nothing changed within `timeout` seconds.

@@ -23,11 +23,12 @@ class StoreMethods(BlockingWrapper[_Original]):
     """The keys and recipes of a store, with blocking calls."""
 
     def get(self, key: str, *, stale: bool = False) -> Entry | None:
-        """Return a key's entry, with `value`, `mod_revision` and more; None if it is absent.
+        """Return a key's entry, which includes `value` and `mod_revision`; None for a missing key.
 
         Args:
             key: The key.
-            stale: Read from the nearest replica, which may be out of date.
+            stale: Read from a single replica, which may be out of date. A server reads its own
+                replica. A stale read needs no quorum.
         """
         return self._run(self._original.get(key, stale=stale))
 
@@ -43,13 +44,14 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Args:
             key: The key.
-            value: Its value.
-            if_revision: Write only if the key's `mod_revision` is this; 0 if it must not exist. Of
-                several writes with the same condition, exactly one succeeds.
+            value: The new value.
+            if_revision: Write only if the key's `mod_revision` equals this value. 0 requires that
+                the key does not exist. At most one of several writes with the same condition
+                succeeds.
             ttl: Seconds after which the key is deleted unless it is written again.
 
         Raises:
-            Conflict: The key has another revision.
+            Conflict: The key's `mod_revision` differs from `if_revision`.
         """
         return self._run(self._original.put(key, value, if_revision=if_revision, ttl=ttl))
 
@@ -57,12 +59,12 @@ class StoreMethods(BlockingWrapper[_Original]):
         """Delete a key; return whether it existed.
 
         Raises:
-            Conflict: The key has another revision.
+            Conflict: The key's `mod_revision` differs from `if_revision`.
         """
         return self._run(self._original.delete(key, if_revision=if_revision))
 
     def delete_all(self, prefix: str | None = None, *, everything: bool = False) -> int:
-        """Delete all keys that begin with a prefix; return their number.
+        """Delete all keys that begin with a prefix, and return the number of deleted keys.
 
         Args:
             prefix: The prefix.
@@ -91,7 +93,7 @@ class StoreMethods(BlockingWrapper[_Original]):
         when: Sequence[Check] = (),
         otherwise: Sequence[Operation] = (),
     ) -> TxnOk:
-        """Run operations atomically: all of them or none.
+        """Run operations atomically: either all of them are applied, or none is.
 
         Args:
             operations: Operations from `shoal.txn`, or commands of `kvstore`.
@@ -108,11 +110,12 @@ class StoreMethods(BlockingWrapper[_Original]):
         return self._run(self._original.transact(*operations, when=when, otherwise=otherwise))
 
     def watch(self, key: str, *, after: int | None = None) -> Watch:
-        """Return an iterator over a key's current value and then each change of it.
+        """Return an iterator that yields a key's current value and then each change to the key.
 
-        An absent key has no first event. To wait for the deletion of a key that you have read, pass
-        its `mod_revision` as `after`, because the key may be gone before the watch starts. The
-        iterator raises `WatchLost` if it cannot deliver every change. Its `close` ends it.
+        A missing key produces no initial event. To wait for the deletion of a key that you have
+        read, pass its `mod_revision` as `after`, because the key may be deleted before the watch
+        starts. The iterator raises `WatchLost` if it cannot deliver every change. Call `close` on
+        the iterator to end the watch.
 
         Args:
             key: The key.
@@ -133,18 +136,21 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Args:
             command: The command.
-            actor: The accessor of a token, where access is controlled.
+            actor: The accessor ID of the token whose permissions apply, if access control is
+                enabled.
         """
         return self._run(self._original.execute(command, actor=actor))
 
     def read(self, command: Operation, *, stale: bool = False, actor: str | None = None) -> Result:
-        """Execute any command of `kvstore` that only reads, and return its result.
+        """Execute any read-only `kvstore` command, and return its result.
 
         Args:
             command: The command.
-            stale: Read from the nearest replica, which may be out of date. Otherwise the result
-                includes every write that was acknowledged before the call.
-            actor: The accessor of a token, where access is controlled.
+            stale: Read from a single replica, which may be out of date. A server reads its own
+                replica. If `stale` is false, the result includes every write that was acknowledged
+                before the call.
+            actor: The accessor ID of the token whose permissions apply, if access control is
+                enabled.
         """
         return self._run(self._original.read(command, stale=stale, actor=actor))
 
@@ -159,9 +165,9 @@ class StoreMethods(BlockingWrapper[_Original]):
         """Execute a read once its result may have changed, like Consul's blocking queries.
 
         Args:
-            command: The read.
-            index: The `index` of an earlier result: wait for a later change.
-            timeout: Seconds after which the read is executed in any case.
+            command: The read command.
+            index: The `index` of an earlier result. The call waits for a change after that index.
+            timeout: Seconds after which the read is executed even if nothing has changed.
         """
         return self._run(self._original.wait(command, index, timeout))
 
@@ -174,20 +180,22 @@ class StoreMethods(BlockingWrapper[_Original]):
         timeout: float | None = None,
         shared: bool = False,
     ) -> Lock:
-        """Return a lock that has one holder in the whole cluster, granted in order of arrival.
+        """Return a cluster-wide lock that is granted in request order.
 
-        The lock is reusable and can be shared by tasks or threads; it is not reentrant. If it is
-        lost, an `async with` block is cancelled and raises `LockLost`. A `with` block of
-        `shoal.sync` cannot be interrupted: `is_held` turns false, and exiting the block raises
-        `LockLost`.
+        The lock is reusable, and tasks or threads may share it, but it is not reentrant. If the
+        lock is lost, an `async with` block is cancelled and raises `LockLost`. A `with` block of
+        `shoal.sync` cannot be interrupted. Instead, `is_held` becomes false, and exiting the block
+        raises `LockLost`.
 
         Args:
             name: The key that is locked.
             ttl: Seconds after which the lock of a dead holder is freed; at least 1.
-            value: The key's value while it is locked. By default a stored value stays, and a key
-                that the lock creates has this node's name.
-            timeout: Seconds after which entering a block raises `LockTimeout`; 0 for one attempt.
-            shared: Admit other shared holders at the same time, as for the readers of a resource.
+            value: The key's value while the lock is held. By default, an existing value is
+                unchanged, and a key that the lock creates has this node's name as its value.
+            timeout: Seconds to wait on entering a `with` block before `LockTimeout` is raised; 0
+                for a single attempt.
+            shared: Whether to acquire a shared (read) lock, which several clients can hold
+                together.
         """
         return Lock(
             self, self._original.lock(name, ttl=ttl, value=value, timeout=timeout, shared=shared)
@@ -196,14 +204,15 @@ class StoreMethods(BlockingWrapper[_Original]):
     def semaphore(
         self, name: str, limit: int, *, ttl: float = 5.0, timeout: float | None = None
     ) -> Semaphore:
-        """Return a semaphore that admits `limit` holders, in order of arrival; see `lock`.
+        """Return a semaphore with `limit` permits, which are granted in request order; see `lock`.
 
         Args:
             name: The name of the semaphore.
-            limit: The number of permits. A contender that finds another limit in use gets
-                `ValueError`.
+            limit: The number of permits. Acquiring raises `ValueError` if the semaphore is in use
+                with a different limit.
             ttl: Seconds after which the permit of a dead holder is freed; at least 1.
-            timeout: Seconds after which entering a block raises `LockTimeout`; 0 for one attempt.
+            timeout: Seconds to wait on entering a `with` block before `LockTimeout` is raised; 0
+                for a single attempt.
         """
         return Semaphore(self, self._original.semaphore(name, limit, ttl=ttl, timeout=timeout))
 
@@ -221,9 +230,9 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Args:
             name: The name of the barrier.
-            parties: How many callers pass together. A caller that finds another number in use gets
-                `ValueError`.
-            ttl: Seconds after which a dead caller no longer counts; at least 1.
+            parties: The number of callers that pass the barrier together. `wait` raises
+                `ValueError` if the barrier is in use with a different number.
+            ttl: Seconds after which a dead caller is no longer counted as waiting; at least 1.
         """
         return Barrier(self, self._original.barrier(name, parties, ttl=ttl))
 
@@ -239,11 +248,12 @@ class StoreMethods(BlockingWrapper[_Original]):
     def register(self, key: str, value: bytes, *, ttl: float = 5.0) -> Registration:
         """Return a context manager that keeps a key in the store while this process is alive.
 
-        The key is renewed in the background, and written again after an outage or a deletion.
+        The registration is renewed in the background. The key is written again if it expires during
+        an outage or is deleted.
 
         Args:
             key: The key.
-            value: Its value.
+            value: The new value.
             ttl: Seconds after which the key of a dead process is deleted; at least 1.
         """
         return Registration(self, self._original.register(key, value, ttl=ttl))
@@ -255,19 +265,19 @@ class StoreMethods(BlockingWrapper[_Original]):
     def view(self, prefix: str, *, decode: Callable[[bytes], Any] | None = None) -> View[Any]:
         """Return a context manager for a read-only, cached mapping of the keys with a prefix.
 
-        The mapping is complete on entry, and is kept current in the background.
+        The mapping is fully loaded when the block is entered, and is updated in the background.
 
         Args:
             prefix: The prefix. The mapping's keys include it.
-            decode: Converts a value, such as `json.loads`. A key whose value it rejects is left
-                out, logged, and listed in `errors`.
+            decode: A function that converts a value, such as `json.loads`. If the function raises
+                an exception, the key is omitted, logged, and listed in `errors`.
         """
         return View(self, self._original.view(prefix, decode=decode))
 
     def increment(self, key: str, by: int = 1) -> int:
         """Atomically add to a counter, and return its new value.
 
-        The key holds a decimal number; an absent key counts as 0.
+        The counter is stored as a decimal number. A missing key is treated as 0.
 
         Raises:
             ValueError: The key's value is not a number, or the sum needs more than 64 bits.

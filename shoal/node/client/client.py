@@ -1,9 +1,9 @@
 """Sends the requests of concurrent callers to the servers, and retries until they respond.
 
-The client owns the session. A caller notices a leader change only as a delay: a command is applied
-once however often it is sent, because it has a serial number in the session, and reads have no side
-effects. If a caller is cancelled, its command is applied either before any later command of this
-node, or never.
+The client owns the session. A caller notices a leader change only as a delay. Retries are safe,
+because a command's serial number in the session prevents a second execution, and reads have no side
+effects. If a caller is cancelled, its command is either applied before any later command of this
+node, or never applied.
 
 Source: Raft dissertation 6.3 (sessions).
 """
@@ -153,8 +153,8 @@ class StoreClient:
             on_retry: Otherwise called with a coroutine that continues like `write`.
 
         Returns:
-            A function that abandons the write, and that must also be called when a retry has
-            ended. None if nothing was sent, so `write` is needed.
+            A function that abandons the write. The caller must also call the function when a retry
+            has finished. None if nothing was sent, in which case the caller must use `write`.
         """
         session, server = self._session, self._leader_tracker.leader
         connection = self._connections.find_open(server, self._servers().get(server))
@@ -202,7 +202,10 @@ class StoreClient:
         return await self.write(request, timeout=until - self.clock.time())
 
     def _release(self, session: Session, serial: int) -> None:
-        """Free a command's serial number. The next command prevents a late execution."""
+        """Free a command's serial number.
+
+        The next command then prevents a late execution of the freed command.
+        """
         session.answered(serial)
         self._room.set()
 
@@ -221,7 +224,7 @@ class StoreClient:
             session: The command's session.
             serial: The command's serial number in the session.
             entry: The command, as encoded by the session.
-            until: The deadline. The same exceptions are raised as by `write`.
+            until: The deadline. Failures raise the same exceptions as in `write`.
         """
         return data_of(await self._write_entry(session, serial, entry, until, was_lost=True))
 
@@ -336,7 +339,10 @@ class StoreClient:
             raise NoAnswer("too many commands are in flight", sent=False) from None
 
     async def _open(self, until: float) -> Session:
-        """Return the session, opening it if needed. A duplicate from a retry simply expires."""
+        """Return the session, opening it if needed.
+
+        If a retry opens a duplicate session, the duplicate expires unused.
+        """
         async with self._opening:
             if self._session is None:
                 self._session = await self.register(until)
@@ -374,7 +380,7 @@ class StoreClient:
         raise NoAnswer(self._over or self._explained(why), sent=was_lost or bool(server))
 
     def _explained(self, why: str) -> str:
-        """Return the last failure of a request, with what gossip reveals about its cause."""
+        """Return the reason for a request's last failure, with any cause that gossip reveals."""
         live = [known.server for known in self._servers().values() if known.is_alive]
         if not live:
             return f"{why} ({cause})" if (cause := self.why_alone()) else why

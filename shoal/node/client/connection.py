@@ -99,7 +99,8 @@ class ClientConnection(FramedConnection):
     def _fail(self, error: BaseException) -> None:
         if not self._is_open.done():
             self._is_open.set_exception(ConnectionError(str(error)))
-            self._is_open.exception()  # else asyncio logs it if no request waits
+            # Otherwise asyncio logs the exception if no request awaits it.
+            self._is_open.exception()
 
     async def request(self, kind: RequestKind, data: bytes) -> Answer:
         """Send a request and return its response.
@@ -252,7 +253,7 @@ class ConnectionPool:
         """Send a request and return the response; raises as `ClientConnection.request` does.
 
         Args:
-            server: The server's id.
+            server: The server's ID.
             known: The current gossip information about the server, if any.
             kind: The kind of the request.
             data: The request.

@@ -12,8 +12,9 @@ from shoal.engine.deadlines import DeadlineClock
 from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.wire.messages import RequestKind
 
-#: A server counts as unresponsive if an attempt fails after more than the first number of seconds.
-#: It is then avoided for the second number of seconds, even if others name it as the leader.
+#: A server is considered unresponsive if an attempt fails after more than `SILENT_AFTER` seconds.
+#: The server is then avoided for `SILENT_FOR` seconds, even if other servers report it as the
+#: leader.
 SILENT_AFTER, SILENT_FOR = 0.5, 1.0
 
 
@@ -21,10 +22,10 @@ class LeaderTracker:
     """Tracks the leader and avoids unresponsive servers.
 
     Args:
-        servers: Returns the known servers by their ids.
-        own: The ID of the local server; "" without one.
+        servers: Returns the known servers by their IDs.
+        own: The ID of the local server; "" if there is no local server.
         rng: Chooses the first server to contact.
-        clock: The clock of the requests.
+        clock: The clock for request deadlines.
 
     Attributes:
         leader: The ID of the last known leader; "" if none is known.
@@ -53,7 +54,10 @@ class LeaderTracker:
             self._silent[server] = now + SILENT_FOR
 
     def choose(self, kind: RequestKind, last: str) -> str:
-        """Return the leader, the local server for reads, or any other; "" if none is known.
+        """Return the server to contact; "" if none is known.
+
+        Reads prefer the local server. Otherwise the choice is the leader, or a random server if the
+        leader is unknown.
 
         Args:
             kind: The kind of the request.

@@ -32,11 +32,11 @@ from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, decode_status
 from shoal.node.wire.watch_messages import Cursor, decode_watch_response, encode_wait, encode_watch
 
-#: The fraction of a session's TTL for which a lock stays unavailable after its holder has vanished.
-#: Requests that the holder had sent to other systems may still arrive.
+#: The fraction of a session's TTL for which a lock stays unavailable after the session expires.
+#: During this delay, requests that the holder sent to other systems may still arrive.
 LOCK_DELAY: Final = 0.25
 
-#: The longest name of a recipe that appears in its hidden keys; a longer one is hashed.
+#: Maximum length of a recipe name in hidden keys. A longer name is hashed.
 _NAME_MAX: Final = 200
 
 _REPLACED: Final = "the store was replaced by another one, with another history"
@@ -57,7 +57,10 @@ class ShoalStore(Store):
         self._client = client
 
     def server_started(self) -> None:
-        """Called on the loop of a local server once it listens; subclasses add housekeeping."""
+        """Handle the start of a local server, on the server's event loop.
+
+        Subclasses start their housekeeping tasks here.
+        """
 
     async def send_read(self, request: bytes, kind: RequestKind, wait: float = 0.0) -> bytes:
         """Send an encoded read, which may wait at the server for `wait` seconds."""
@@ -91,7 +94,7 @@ class ShoalStore(Store):
         return decode_result(await self.send_read(request, RequestKind.WAIT, timeout))
 
     def position(self, revision: int) -> Position:
-        """Return the position after a revision of the cluster that is known now."""
+        """Return the position after a revision, with the current cluster IDs as its origin."""
         return Position(revision, self._client().clusters)
 
     async def changes(
@@ -108,7 +111,7 @@ class ShoalStore(Store):
                 raise WatchLost(f"changes after revision {after.revision} are no longer kept")
             events += found.events
             cursor = found.place
-            if not cursor.seen:  # else the revision continues in the next response
+            if not cursor.seen:  # otherwise the revision continues in the next response
                 break
         reached = self.position(cursor.revision - 1)
         if after.origin and reached.origin and after.origin.isdisjoint(reached.origin):
@@ -153,5 +156,5 @@ class ShoalStore(Store):
         return ClusterStatus(None, (), (), has_quorum)
 
     async def append(self, prefix: str, value: bytes) -> None:
-        """Create a key that ends in its revision."""
+        """Create a key whose name ends with its creation revision."""
         expect(await self.write(Create(prefix, value, sequence="revision")), PutOk)

@@ -17,7 +17,7 @@ from shoal.node.wire.watch_messages import WatchResponse, encode_watch_response
 #: Seconds to keep retrying unresponsive servers for changes that the other servers lack.
 SEARCH_TIME: Final = 10.0
 
-#: Seconds between two rounds.
+#: Seconds between two rounds of queries to the servers.
 PAUSE: Final = 0.1
 
 #: The response to a `WATCH` from a server that no longer has the changes.
@@ -34,8 +34,8 @@ async def find_history(
         ask: Requests the changes from one server; raises `ConnectionError` without a response.
 
     Returns:
-        `NO_HISTORY` if every server of the responding cluster lacks the changes or stays silent.
-        The servers of the cluster that it was recovered from are not waited for.
+        `NO_HISTORY` if every server of the responding cluster lacks the changes or does not
+        respond. After a recovery, the search does not wait for the servers of the old cluster.
     """
     now = asyncio.get_running_loop().time
     silent_until = now() + SEARCH_TIME

@@ -1,1 +1,1 @@
-"""Pure decisions about the cluster: bootstrap, autopilot and clone detection."""
+"""Sans-I/O logic for managing the cluster: bootstrap, autopilot and clone detection."""

@@ -1,30 +1,31 @@
-"""Decides which servers vote: the leader's changes to the Raft configuration, one at a time.
+"""Decides which servers vote, by choosing the leader's Raft configuration changes one at a time.
 
 Given the state of Raft and of gossip, the autopilot returns the next change, or None.
 
 - A live server that is not in the configuration becomes a learner.
-- A learner that has caught up is promoted, if `Replica.may_vote` allows it. It replaces a dead
-  voter if there is one, preferably the same member's previous disk. The promotion waits until every
-  voter has either responded or been declared dead, so that a replacement does not increase the
-  number of voters.
+- A learner that has caught up is promoted, if `Replica.may_vote` allows it. The learner replaces a
+  dead voter if there is one, preferably the voter for the same member's previous disk. The
+  promotion waits until every voter has either responded or been declared dead, so that a
+  replacement does not increase the number of voters.
 - A server whose disk has lost entries, for example because an old copy was restored, is demoted to
-  a learner. It is promoted again once it has the whole log.
-- A server that has left is removed, and so are a dead learner and a lost disk whose member votes
-  with another one.
+  a learner. The server is promoted again once it has the whole log.
+- A server that has left is removed, and so is a dead learner. The server of a lost disk is removed
+  once the same member votes with a new disk.
 
-A server is identified by its disk, not by its name: the server ID contains the random ID of its
+A server is identified by its disk, not by its name. The server ID contains the random ID of its
 log. A member that has lost its disk is therefore a new server that has never voted. Until a
 majority of the old voters has committed the replacement, the old ID counts as a voter that is down.
 Every majority that can elect a leader thus still has each committed entry on some disk, and the new
 server does not vote before it has the log.
 
-A lost disk is no longer advertised by any member. Its server counts as dead if gossip does not know
-it and it does not respond to Raft. The same applies to servers that gossip has reaped.
+No member advertises a lost disk. The server of a lost disk is considered dead if gossip does not
+list the server and the server does not respond to Raft messages. The same rule applies to servers
+that gossip has reaped.
 
-A dead server without a replacement remains a voter: it may return, and with one voter fewer the
-cluster would tolerate one failure fewer. If the number of voters is even, a dead voter is removed,
-because fault tolerance then stays the same. This happens when a replacement was promoted before the
-server was known to be dead.
+A dead server without a replacement remains a voter, because the server may return and its removal
+would reduce the cluster's fault tolerance. If the number of voters is even, a dead voter is
+removed, because fault tolerance then stays the same. An even number arises when a replacement was
+promoted before the server was known to be dead.
 
 With a `Roster`, the operator decides instead. Only servers that the roster names as voters are
 promoted. A dead voter stays until the roster changes or the same member returns with a new disk. A
@@ -45,8 +46,9 @@ from serfevents.members import Status as MemberStatus
 from shoal.node.cluster.roster import Assignment, Roster, keeps_quorum
 from shoal.node.cluster.server_tag import ServerInfo, Stage, name_in
 
-#: Election timeouts of Raft silence after which a server unknown to gossip counts as dead. After a
-#: full cluster restart, gossip may discover a server later than Raft does.
+#: The number of election timeouts without a Raft response after which a server that gossip does not
+#: list is considered dead. After a full cluster restart, gossip may discover a server later than
+#: Raft does.
 FORGOTTEN_AFTER: Final = 5
 
 #: Seconds for which a promotion waits for a silent voter that gossip has not declared dead.
@@ -85,7 +87,7 @@ class Autopilot:
 
         Args:
             status: Raft's status at the leader.
-            servers: All servers that gossip knows, by id.
+            servers: All servers that gossip lists, by ID.
             now: The current time.
         """
         configuration = status.configuration
@@ -118,9 +120,11 @@ class Autopilot:
     def _ordered_change(self, status: Status, servers: Mapping[str, ServerInfo]) -> Change | None:
         """Return the next demotion or removal that the roster requires and that is safe now."""
         voters, learners = status.configuration.voters, status.configuration.learners
-        # A new leader has not yet noticed which servers are silent, so require a response to it.
+        # A new leader has not yet detected unresponsive servers, so count only the servers that
+        # have acknowledged its entries.
         reachable = self._reachable(status) - {peer.id for peer in status.peers if not peer.match}
-        # Unreachable servers first, because their removal never costs a vote. The leader is last.
+        # Change unreachable servers first, because their removal never costs a vote. Change the
+        # leader last.
         for id_ in sorted((*voters, *learners), key=lambda x: (x in reachable, x == status.id, x)):
             assignment = self._assignment(id_, servers)
             if assignment is Assignment.VOTER:
@@ -165,7 +169,10 @@ class Autopilot:
         learners: set[str],
         dead: set[str],
     ) -> str | None:
-        """Return a server that has left, or is dead and not needed as a voter; None without one."""
+        """Return a server to remove, or None.
+
+        A server is removed if it has left, or if it is dead and not needed as a voter.
+        """
         is_one_too_many = self._roster is None and len(voters) > 2 and len(voters) % 2 == 0
         voting = {servers[id_].name for id_ in voters if id_ in servers}
         for id_ in sorted(voters | learners):
@@ -211,7 +218,7 @@ class Autopilot:
             name = name_in(id_)
             former = {voter for voter in configuration.voters if name_in(voter) == name}
             if former - dead - servers.keys():
-                continue  # its previous disk is about to be declared dead
+                continue  # the member's previous disk is about to be declared dead
             if not self._may_vote(id_, replaces=bool(former)):
                 continue
             if _awaits_voter(status, dead, now - self._learner_since[id_]):
@@ -225,7 +232,9 @@ class Autopilot:
 
 
 def _awaits_voter(status: Status, dead: set[str], waited: float) -> bool:
-    """Return whether a voter has neither responded since a learner was added, nor been found dead.
+    """Return whether a promotion must wait for an unresponsive voter.
+
+    Such a voter has not responded since the learner was added, and has not been declared dead.
 
     Args:
         status: Raft's status at the leader.

@@ -1,7 +1,7 @@
-"""The bootstrap protocol: how servers without a cluster form exactly one together.
+"""The bootstrap protocol, by which new servers agree to form exactly one cluster.
 
 The rules use neither time nor the network. Each server reads the gossip tags of all other servers
-and derives its next state, which it persists before advertising it in its own tag.
+and derives its next state. The server persists that state before advertising it in its own tag.
 
 Servers that have discovered each other promise to bootstrap a cluster together. When every server
 in the set has made the same promise, each starts Raft with exactly that configuration, and a
@@ -14,18 +14,20 @@ again with a higher ballot. Three rules ensure that no server is part of two clu
    the earlier cluster.
 3. A new promise must include a majority of the set of each of the server's earlier promises.
 
-Proof: assume that two clusters with a common server both elect a leader, and call the one with the
-lower ballot the first. The common servers made both promises (2), in ballot order (1), and none
-returned to the first promise, because the second was complete. So none of them started to bootstrap
-the first cluster. They are a majority of it (3), so it cannot have elected a leader.
+Proof: assume that two clusters with a common server both elect a leader, and call the cluster with
+the lower ballot the first. The common servers made both promises (rule 2), in ballot order (rule
+1). None of them returned to the first promise, because the second promise was complete. None of
+them therefore started to bootstrap the first cluster. They are a majority of the first cluster
+(rule 3), so that cluster cannot have elected a leader.
 
 Two disjoint sets that have not discovered each other can each form a cluster, so `expect` must be
 more than half of the servers that are started.
 
-A server may also accept a mere majority of `expect`, as etcd and ZooKeeper do. The three rules do
-not depend on the size of a set, and any two majorities of `expect` servers intersect.
+A server may also be configured to bootstrap with only a majority of `expect` servers, as etcd and
+ZooKeeper do. The three rules do not depend on the size of a set, and any two majorities of `expect`
+servers intersect.
 
-Source: Consul's `bootstrap_expect` for the task; Paxos made simple (2001) for ballots.
+Source: Consul's `bootstrap_expect` for the requirements; Paxos Made Simple (2001) for ballots.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ class Promise:
     """A server's promise to bootstrap a cluster with exactly these servers.
 
     Attributes:
-        ballot: Higher than in all earlier promises of the server.
+        ballot: The ballot number, which is higher than in all earlier promises of the server.
         servers: The sorted IDs of the initial voters, including this server.
     """
 
@@ -62,7 +64,7 @@ class BootstrapState:
     """A server's cluster ID and bootstrap promises, persisted before they are advertised.
 
     Attributes:
-        id: The server's id.
+        id: The server's ID.
         pledges: All of the server's promises, in ballot order.
         cluster: The cluster that the server permanently belongs to; "" if there is none.
         founds: Whether the server is one of that cluster's initial voters.
@@ -91,7 +93,7 @@ class BootstrapState:
         Args:
             port: The port that serves the store.
             expect: Number of servers needed to bootstrap a cluster.
-            is_led: Whether its cluster has had a leader.
+            is_led: Whether the server's cluster has had a leader.
         """
         pledge = self.pledge
         ballot = 0 if pledge is None else pledge.ballot
@@ -114,8 +116,9 @@ def next_bootstrap_state(
 
     Args:
         memory: The most recently persisted state.
-        expect: Number of servers needed to bootstrap a cluster; 0 if this one only joins.
-        servers: All known servers, itself included, by their ids.
+        expect: Number of servers needed to bootstrap a cluster; 0 if this server only joins an
+            existing cluster.
+        servers: All known servers by ID, including this server.
         accept_majority: Whether a majority of `expect` servers is enough.
     """
     if memory.cluster or not expect:
@@ -131,13 +134,16 @@ def next_bootstrap_state(
 
 
 def is_bootstrapped(servers: Mapping[str, ServerInfo]) -> bool:
-    """Return whether there is a cluster already."""
+    """Return whether any known server already belongs to a cluster."""
     members = (Stage.MEMBER, Stage.REGRESSED, Stage.LOOKING)
     return any(known.server.stage in members for known in servers.values())
 
 
 def is_stuck(memory: BootstrapState, expect: int, servers: Mapping[str, ServerInfo]) -> bool:
-    """Return whether enough servers are alive, but too few from an earlier promise."""
+    """Return whether bootstrap is blocked by missing servers of an earlier promise.
+
+    In that state `expect` servers are alive, but they lack a majority of that promise's set.
+    """
     present = _present(expect, servers)
     return (
         not memory.cluster

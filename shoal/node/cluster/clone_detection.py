@@ -7,12 +7,12 @@ acknowledge entries under one ID, which violates Raft's safety. Two rules preven
    inactive in Raft until its first join attempt has finished.
 2. A server that sees another live, active member with its own ID becomes inactive immediately and
    pings that member. If the member responds, one of the disks is a copy, and the server stays
-   inactive for the life of the process. If the member is declared dead, the server resumes: its
-   disk was moved or its member was renamed.
+   inactive for the life of the process. If the member is declared dead, the server resumes, because
+   its disk was only moved or its member was renamed.
 
 A copy that joins a running cluster therefore stays inactive, while the original continues because
 it ignores members in `Stage.LOOKING`. If both were active before their networks were connected,
-both stop: they may have acknowledged different entries, and only an operator can choose between
+both stop. They may have acknowledged different entries, and only an operator can choose between
 them. Copies with the same member name are resolved by Serf's name conflict vote.
 """
 
@@ -33,7 +33,7 @@ class CloneDetector:
         until: The deadline of the initial check; None for a server with a new disk or no peers.
 
     Attributes:
-        twin: The name of another live, active member with this server's ID; "" without one.
+        twin: The name of another live, active member with this server's ID; "" if there is none.
         has_answered: Whether that member has responded to a ping, which proves that one of the two
             disks is a copy.
     """
@@ -72,7 +72,8 @@ class CloneDetector:
         Args:
             now: The current time.
             is_disputed: Whether this member's name is also known at another address. The check
-                continues until the conflict is resolved, because that member may be the original.
+                continues until the conflict is resolved, because that member may be the original
+                server.
         """
         if not self.has_answered:
             self.twin = self._seen
@@ -81,7 +82,7 @@ class CloneDetector:
             self._until = None
 
     def answered(self, name: str) -> bool:
-        """Record a member's response; return whether it proves that a disk is a copy."""
+        """Record a member's ping response, and return whether it proves that a disk is a copy."""
         shows = bool(self.twin) and name == self.twin and not self.has_answered
         self.has_answered = self.has_answered or shows
         return shows

@@ -1,10 +1,11 @@
 """A member and its replicated store, combined into one state machine.
 
-`NodeMachine` is a `SerfAgent` that also owns a `ReplicatedStore`. It makes the decisions that need
-both: when to bootstrap a cluster, whose Raft messages to accept, which servers vote, and at which
-address each server is reached. A driver or simulator runs it like either part. The outputs of both
-parts come from one queue. Inputs for the store may be passed directly to `store`; the next
-`handle_timeout` does the remaining work.
+`NodeMachine` is a `SerfAgent` that also owns a `ReplicatedStore`. It makes the decisions that
+involve both gossip and Raft. These are when to bootstrap a cluster, which servers' Raft messages to
+accept, which servers vote, and which address each server has. A driver or simulator runs a
+`NodeMachine` through the same interface as either part. The outputs of both parts come from one
+queue. Inputs for the store may be passed directly to `store`. The next `handle_timeout` does the
+remaining work.
 
 Source: Consul's server_serf.go, leader.go and autopilot.
 """
@@ -53,7 +54,7 @@ class ServerOptions:
     Attributes:
         memory: The persisted cluster ID and bootstrap promises.
         port: The TCP port that serves the store.
-        expect: Number of servers needed to bootstrap a cluster; 0 to only join one.
+        expect: Number of servers needed to bootstrap a cluster; 0 to only join an existing cluster.
         config: The configuration of Raft.
         stored: The persisted log.
         compact_every: Minimum number of entries between two snapshots.
@@ -61,9 +62,9 @@ class ServerOptions:
         looks: Whether to check for a clone at startup; see `clone_detection`.
         takes_tls: Whether the port accepts encrypted connections.
         has_objects: Whether the server runs replicated objects.
-        roster: The operator's decisions about who votes; None if the autopilot decides.
-        majority_after: Seconds after startup from which a majority of `expect` servers is enough
-            to bootstrap a cluster; None to wait for all of them.
+        roster: The operator's decisions about which servers vote; None if the autopilot decides.
+        majority_after: Seconds after startup after which a majority of `expect` servers is enough
+            to bootstrap a cluster; None to wait for all `expect` servers.
     """
 
     memory: BootstrapState
@@ -101,7 +102,7 @@ class NodeMachine(SerfAgent):
     """A cluster member that may also be a server of the replicated store.
 
     Args:
-        name: Unique in the cluster.
+        name: The member's name, which must be unique in the cluster.
         address: The advertised gossip address.
         config: The configuration of `memberlist`.
         events: The configuration of `serfevents`.
@@ -113,7 +114,7 @@ class NodeMachine(SerfAgent):
 
     Attributes:
         store: The replicated store; None for a member without one.
-        servers: All known servers of the store, by their ids.
+        servers: All known servers of the store, by ID.
         reconcile_interval: Seconds between comparisons of the known servers with Raft's
             configuration.
 
@@ -151,7 +152,7 @@ class NodeMachine(SerfAgent):
         if keeping is not None:
             self.store = ReplicatedStore(
                 keeping.memory.id,
-                # A server ID names one disk, so a server that left can safely be added again.
+                # A server ID identifies one disk, so a server that left can safely be added again.
                 evolve(keeping.config, reuse_ids=True),
                 rng=Random(rng.getrandbits(64)),
                 now=now,
@@ -177,17 +178,17 @@ class NodeMachine(SerfAgent):
 
     @property
     def is_led(self) -> bool:
-        """Whether our server's cluster has had a leader."""
+        """Whether this server's cluster has had a leader."""
         return self._is_led
 
     def check_invariants(self) -> None:
-        """Assert everything that must always hold; for tests and simulations."""
+        """Assert all invariants, for tests and simulations."""
         super().check_invariants()
         if self.store is not None:
             self.store.raft.check_invariants()
             assert self.cluster or not self.store.raft.term, "Raft started without a cluster ID"
 
-    # --- the contract
+    # --- the sans-I/O interface
 
     def poll(self) -> object | None:
         """Return the oldest output not yet fetched, or None."""
@@ -217,17 +218,18 @@ class NodeMachine(SerfAgent):
         if is_due:
             if self.takes_part:
                 self._care()
-            # After `_care`, as a change of our own tag has just set it to `now`.
+            # Set the deadline after `_care`, because a change to this server's tag resets the
+            # deadline to `now`.
             hurries = self._reconciler is not None and self._reconciler.hurries
             self._reconcile_at = now + (HURRY_INTERVAL if hurries else self.reconcile_interval)
 
-    # --- inputs of the store, as of `ReplicatedStore`
+    # --- inputs of the store, as for `ReplicatedStore`
 
     def admit(self, server: str, cluster: str, now: float) -> bool:
         """Return whether to accept Raft messages from a server of the given cluster.
 
-        If this server has no cluster yet, it joins the given one, provided that cluster has had a
-        leader. The cluster ID is persisted first, so only later messages are accepted.
+        If this server has no cluster yet, the server joins the given cluster, provided that cluster
+        has had a leader. The cluster ID is persisted first, so only later messages are accepted.
         """
         self._advance(now)
         memory, known = self._memory, self.servers.get(server)
@@ -243,7 +245,7 @@ class NodeMachine(SerfAgent):
         return False
 
     def connected(self, server: str, now: float) -> None:
-        """Handle a server's connection: if gossip considers it dead, try to rejoin it."""
+        """Handle a connection from a server, and try to rejoin the server if it is marked dead."""
         known = self.servers.get(server)
         if not self._advance(now) or known is None or known.is_alive:
             return
@@ -254,7 +256,7 @@ class NodeMachine(SerfAgent):
         self._route()
 
     def receive(self, message: Message, now: float) -> None:
-        """Receive a message of another server that `admit` accepted."""
+        """Receive a message from another server that `admit` accepted."""
         assert self.store is not None, "a member without a store has no Raft"
         self.store.receive(message, now)
 
@@ -274,7 +276,7 @@ class NodeMachine(SerfAgent):
             self._announce()
 
     def allow_founding(self, allowed: bool, now: float) -> None:
-        """Allow or forbid bootstrapping; it is forbidden while a join is in progress."""
+        """Allow or forbid bootstrapping, which is forbidden while a join is in progress."""
         self._may_found = allowed
         self._advance(now)
 
@@ -285,7 +287,7 @@ class NodeMachine(SerfAgent):
             self._reconcile_at = self._now
 
     def hand_over(self, now: float) -> None:
-        """Transfer leadership, if this server is the leader, because it is about to stop.
+        """If this server is the leader, transfer leadership before the server stops.
 
         Otherwise the other servers would wait for an election timeout, and in a cluster of two the
         remaining server could never be elected.
@@ -309,7 +311,7 @@ class NodeMachine(SerfAgent):
         return number
 
     def leave(self, now: float) -> None:
-        """Leave the cluster; the next leader removes our server."""
+        """Leave the cluster. The next leader removes this server from the configuration."""
         self.hand_over(now)
         super().leave(now)
 
@@ -369,7 +371,8 @@ class NodeMachine(SerfAgent):
         founders = memory.founders if is_new else ()
         self._outputs.append(ClusterEntered(memory.cluster, founders))
         if founders:
-            with suppress(AlreadyBootstrapped):  # it has voted, and the leader will send the log
+            # This server has voted, and the leader will send the log.
+            with suppress(AlreadyBootstrapped):
                 store.bootstrap(Configuration(voters=founders, cluster_id=memory.cluster), now)
 
     def _care(self) -> None:
@@ -436,7 +439,7 @@ class NodeMachine(SerfAgent):
             self._clone_detector.members_changed(find_clone(members, self._memory.id, self.name))
 
     def _all_tags(self) -> dict[str, str]:
-        """Return the application's tags plus the server tag, which shows only persisted state."""
+        """Return the application's tags plus the server tag, which has only persisted state."""
         if self._memory is None or self._server_options is None:
             return dict(self._tags)
         keeping = self._server_options

@@ -35,11 +35,11 @@ class ClusterEntered:
 
 @frozen
 class BootstrapStuck:
-    """An event: enough servers are alive, but too few from an earlier bootstrap promise.
+    """An event: bootstrap is blocked because servers from an earlier promise are missing.
 
     Attributes:
-        missing: The IDs of the absent servers. If they never return, this server must be restarted
-            with an empty directory.
+        missing: The IDs of the absent servers. If those servers never return, this server must be
+            restarted with an empty directory.
     """
 
     missing: tuple[str, ...]
@@ -63,7 +63,7 @@ class DirectoryCopied:
     """An event: another member is a clone of this server, so this server is now inactive.
 
     Attributes:
-        name: The name of the member.
+        name: The member name of the clone.
         was_first: Whether this server had already been active.
     """
 

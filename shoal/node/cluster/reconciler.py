@@ -1,4 +1,4 @@
-"""Reconciles Raft with gossip membership, which Raft does not know about.
+"""Reconciles the Raft configuration with gossip membership.
 
 The reconciler starts an early election after a bootstrap or a restart, proposes the autopilot's
 configuration changes, and reports servers of other clusters.
@@ -25,7 +25,7 @@ class Reconciler:
     Args:
         store: The server's store.
         memory: The server's bootstrap state.
-        roster: The operator's decisions about who votes; None if the autopilot decides.
+        roster: The operator's decisions about which servers vote; None if the autopilot decides.
 
     Attributes:
         hurries: Whether `care` is due again immediately.
@@ -38,7 +38,7 @@ class Reconciler:
         self._memory = memory
         timeout = store.raft.config.election_timeout
         self._autopilot = Autopilot(memory.cluster, timeout, store.replica.may_vote, roster)
-        self._knew_leader = False  # since the start
+        self._knew_leader = False  # whether a leader has been known since startup
         # The index of the last configuration whose commit was announced to all servers. The initial
         # configuration is at index 1.
         self._confirmed = 1

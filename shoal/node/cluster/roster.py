@@ -1,8 +1,9 @@
 """The operator's decisions about which servers vote.
 
 `shoal.Node` and the Consul server leave these decisions to the autopilot. etcd and ZooKeeper take
-them from the operator: from `member add` and `member remove`, or from `zoo.cfg`. Their servers give
-the autopilot a `Roster`, and the autopilot then only carries the decisions out, in a safe order.
+these decisions from the operator: from `member add` and `member remove`, or from `zoo.cfg`. Their
+servers give the autopilot a `Roster`, and the autopilot then only applies the decisions in a safe
+order.
 """
 
 from __future__ import annotations
@@ -16,20 +17,20 @@ class Assignment(Enum):
     """The role that the operator has assigned to a server."""
 
     VOTER = auto()
-    """The server votes once it has caught up, and keeps its vote while it is down."""
+    """The server votes once it has caught up, and remains a voter while it is down."""
     OBSERVER = auto()
     """The server receives the log, but neither votes nor becomes the leader."""
     REMOVED = auto()
     """The server is removed from Raft's configuration and is not added again."""
 
 
-#: Returns the assignment of a server, given its Raft id and its member name. Only the leader's
+#: Returns the assignment of a server, given its Raft ID and its member name. Only the leader's
 #: roster has an effect. The function must be pure and fast.
 Roster: TypeAlias = Callable[[str, str], Assignment]
 
 
 def keeps_quorum(voters: Collection[str], reachable: Collection[str], without: str) -> bool:
-    """Return whether a majority of the remaining voters is reachable if one server loses its vote.
+    """Return whether a majority of the voters other than `without` is reachable.
 
     >>> keeps_quorum("abc", reachable="ab", without="c")
     True

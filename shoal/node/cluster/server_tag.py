@@ -32,7 +32,10 @@ class Stage(Enum):
     MEMBER = "member"
     """The server's cluster has had a leader."""
     REGRESSED = "regressed"
-    """The server's log has lost entries; it must catch up as a learner before it votes again."""
+    """The server's log has lost entries.
+
+    The server must catch up as a learner before it votes again.
+    """
     LOOKING = "looking"
     """The server has existing data and is checking for a clone."""
 
@@ -48,9 +51,10 @@ class ServerTag(NamedTuple):
         cluster: The cluster that the server belongs to or is about to bootstrap; "" if there is
             none.
         ballot: The ballot of the server's latest promise; 0 if there is none.
-        takes_tls: Whether the port accepts encrypted connections; encoded as a 0 before the port,
-            which older servers parse as the same number.
-        has_objects: Whether the server runs replicated objects; encoded as a 0 before `expect`.
+        takes_tls: Whether the port accepts encrypted connections. The flag is encoded as a leading
+            0 in the port number, which older servers ignore.
+        has_objects: Whether the server runs replicated objects. The flag is encoded as a leading 0
+            in `expect`.
 
     >>> tag = ServerTag("n1.8f03", 8300, 3, Stage.PLEDGED, "c4d2", 1).encode()
     >>> tag, parse_server(tag).cluster, parse_server("nonsense")
@@ -113,7 +117,7 @@ def _number(text: str) -> int:
 
 
 class ServerInfo(NamedTuple):
-    """A server and its member.
+    """A server's tag, together with the gossip state of its member.
 
     Attributes:
         server: The contents of the server tag.
@@ -146,8 +150,8 @@ class ServerInfo(NamedTuple):
 def known_servers(members: Iterable[Member | RemoteMember]) -> dict[str, ServerInfo]:
     """Return the servers among the members, keyed and sorted by ID.
 
-    If two members have the same ID, the live one wins, because the server has moved or was renamed.
-    If both are alive, the one that is active in Raft wins.
+    If two members have the same ID, the live member takes precedence, because the server has moved
+    or was renamed. If both are alive, the member that is active in Raft takes precedence.
     """
     found: dict[str, ServerInfo] = {}
     for member in members:

@@ -1,12 +1,12 @@
 """Replicated objects: an application's own classes as replicated state machines.
 
-Commands share the log and the client sessions of the store. The I/O thread only decides that a
-command is new; one thread per object executes it, so that slow code delays neither Raft nor the
-store.
+Commands share the log and the client sessions of the store. The I/O thread only checks that a
+command is not a duplicate. Each object has a dedicated thread that executes its commands, so that
+slow code delays neither Raft nor the store.
 
 | module | purpose |
 |---|---|
-| `definition` | `writes`, `reads`, and the codecs that follow from a class's annotations |
+| `definition` | `writes`, `reads`, and the codecs that are derived from a class's annotations |
 | `context` | the time and the random numbers of the current command |
 | `handle` | `Replicated`, through which applications call methods |
 | `batching` | combines concurrent calls into one log entry |
@@ -15,6 +15,6 @@ store.
 | `state_codec` | snapshots and checksums of a state, in small steps |
 | `instance` | one server's copy of one object |
 | `replica` | the store's replica with the objects, and their common snapshot |
-| `manifests` | which server has which methods |
+| `manifests` | the methods that each server supports |
 | `service` | threads, admission of commands, and divergence checks |
 """

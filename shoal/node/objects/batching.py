@@ -29,7 +29,7 @@ class _Batch:
 
 
 class Batcher:
-    """Batches the commands of one object. Any event loop may use it.
+    """Batches the commands of one object. Any event loop may use the batcher.
 
     Args:
         send: Sends a request, and returns its response.
@@ -40,7 +40,10 @@ class Batcher:
         self._open: dict[object, _Batch] = {}
 
     async def submit(self, call: Body, calls_max: int) -> bytes:
-        """Return the response to a call, which shares an entry with at most `calls_max` calls."""
+        """Submit a call, and return its response.
+
+        A log entry contains at most `calls_max` calls.
+        """
         loop = asyncio.get_running_loop()
         key = loop, call.method, call.parameters
         batch = self._open.get(key)

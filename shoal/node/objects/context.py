@@ -1,4 +1,4 @@
-"""The time and the random numbers of the current command, which are equal on all servers."""
+"""Provides the current command's time and random numbers, which are the same on all servers."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from attrs import define
 
 @define
 class CommandContext:
-    """What the leader has written into a command's log entry."""
+    """The timestamp and random seed that the leader wrote into a command's log entry."""
 
     time: float
     seed: int

@@ -1,4 +1,4 @@
-"""`writes` and `reads`, and everything that follows from the annotations of a replicated class."""
+"""The `writes` and `reads` decorators, and the codecs derived from a class's annotations."""
 
 from __future__ import annotations
 
@@ -31,14 +31,16 @@ def writes(method: _F, /) -> _F: ...
 @overload
 def writes(*, raises: Raises = ()) -> Callable[[_F], _F]: ...
 def writes(method: Any = None, /, *, raises: Raises = ()) -> Any:
-    """Mark a method as a command: a call goes through the log and runs once on every server.
+    """Mark a method as a command, which is replicated in the log and runs once on every server.
 
-    The method must be deterministic; use `command_time` and `command_random`. The method itself is
-    returned, so the class also works without a cluster.
+    The method must be deterministic, so use `command_time` and `command_random` for time and
+    randomness. The decorator returns the original method, so the class also works without a
+    cluster.
 
     Args:
         method: The method, when the decorator is used without arguments.
-        raises: The application's exception classes that keep their class at the caller.
+        raises: Application exception classes that the caller receives unchanged, instead of as
+            `MethodFailed`.
     """
     return _decorate(method, raises, is_write=True)
 
@@ -48,11 +50,12 @@ def reads(method: _F, /) -> _F: ...
 @overload
 def reads(*, raises: Raises = ()) -> Callable[[_F], _F]: ...
 def reads(method: Any = None, /, *, raises: Raises = ()) -> Any:
-    """Mark a method as a read: a call runs on one server, and must not change the object.
+    """Mark a method as a read, which runs on one server and must not modify the object.
 
     Args:
         method: The method, when the decorator is used without arguments.
-        raises: The application's exception classes that keep their class at the caller.
+        raises: Application exception classes that the caller receives unchanged, instead of as
+            `MethodFailed`.
     """
     return _decorate(method, raises, is_write=False)
 
@@ -73,7 +76,7 @@ def _decorate(method: Any, raises: Raises, *, is_write: bool) -> Any:
 
 
 class Signature(msgspec.Struct, array_like=True, frozen=True):
-    """What other servers need to know about a method."""
+    """The description of a method that a server publishes to other servers."""
 
     writes: bool
     parameters: tuple[str, ...]
@@ -81,7 +84,7 @@ class Signature(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Method:
-    """A marked method, with the codecs of its arguments and its result.
+    """A method decorated with `writes` or `reads`, and the codecs of its arguments and result.
 
     Raises:
         TypeError: An annotation is missing or not supported.
@@ -144,10 +147,11 @@ class Method:
 
 
 class Definition:
-    """The marked methods of a class.
+    """The methods of a class that are decorated with `writes` or `reads`.
 
     Raises:
-        TypeError: `cls` is not a class, has no marked method, or has an invalid one.
+        TypeError: `cls` is not a class, has no decorated method, or has an invalid decorated
+            method.
     """
 
     def __init__(self, cls: type) -> None:
@@ -162,7 +166,7 @@ class Definition:
         }
         if not self.methods:
             raise TypeError(f"{cls.__name__} has no method with @shoal.writes or @shoal.reads")
-        # A method of a base class stands for its override.
+        # A caller may pass a base class's method to call its override.
         self._by_function = {
             vars(base)[name]: method
             for name, method in self.methods.items()
@@ -171,10 +175,10 @@ class Definition:
         }
 
     def find(self, function: Callable[..., Any]) -> Method:
-        """Return the method that a caller has named.
+        """Return the `Method` for the function that a caller passed.
 
         Raises:
-            TypeError: The function is not a marked method of the class.
+            TypeError: The function is not a decorated method of the class.
         """
         method = self._by_function.get(function)
         if method is None:
@@ -186,7 +190,7 @@ class Definition:
 
 
 class ServerDefinition(Definition):
-    """A class as a server needs it: with the codec of its state."""
+    """A `Definition` with the codec of the class's state, which only servers need."""
 
     def __init__(self, cls: type) -> None:
         super().__init__(cls)
@@ -194,7 +198,7 @@ class ServerDefinition(Definition):
 
 
 def check_name(name: str) -> str:
-    """Return the name of a replicated object, if it is valid."""
+    """Validate and return the name of a replicated object."""
     if not isinstance(name, str):
         raise TypeError(f"the name of a replicated object must be a str, not {name!r}")
     if not 0 < len(name) <= _NAME_MAX or not name.isprintable():

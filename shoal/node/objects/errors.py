@@ -12,8 +12,8 @@ class NotDeployed(Refused):
 class MethodFailed(ShoalError):
     """A method raised an exception that is neither built in nor declared with `raises=`.
 
-    Also raised if the method's result does not match its annotation. In both cases the method has
-    run, and its changes remain.
+    This error is also raised if the method's result does not match its annotation. In both cases
+    the method has run, and its changes remain.
 
     Attributes:
         type_name: The qualified name of the original exception's class.

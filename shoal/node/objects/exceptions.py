@@ -1,4 +1,4 @@
-"""Carries a method's exception to its caller, without importing anything that a peer names."""
+"""Transfers a method's exception to the caller, without importing any module that a peer names."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from msgspec.msgpack import decode, encode
 
 from shoal.node.objects.errors import MethodFailed
 
-#: Maximum number of characters of a message, and of bytes of an exception's arguments.
+#: Maximum size of an exception's message in characters, and of its encoded arguments in bytes.
 _SIZE_MAX: Final = 1 << 16
 
 
 class _Raised(msgspec.Struct, array_like=True):
-    """An exception; `declared` names its nearest declared class, if it has one."""
+    """An encoded exception. `declared` names its closest class in `raises=`, if there is one."""
 
     type_name: str
     message: str
@@ -32,7 +32,7 @@ def type_name(kind: type) -> str:
 
 
 def encode_exception(error: BaseException, declared: Sequence[type[Exception]]) -> bytes:
-    """Return an exception as bytes; arguments that cannot be encoded are replaced by its text."""
+    """Encode an exception. If its arguments cannot be encoded, its message replaces them."""
     message = "(the exception has no text)"
     with suppress(Exception):
         message = str(error)[:_SIZE_MAX].encode(errors="backslashreplace").decode()

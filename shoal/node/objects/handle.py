@@ -22,19 +22,19 @@ _T = TypeVar("_T")
 _R = TypeVar("_R")
 _P = ParamSpec("_P")
 
-#: Seconds between the attempts of a refused call: a server that has just started needs a moment to
+#: Seconds between retries of a rejected call. A server that has just started needs a short time to
 #: publish its methods.
 PAUSES: Final = (0.05, 0.05, 0.1, 0.2, 0.4, 0.8, 1.4)
 
 _EXECUTED: Final = (messages.RETURNED, messages.RAISED, messages.TOO_LARGE)
 
 
-#: Applications may create a handle for each call.
+#: Definitions are cached, because applications may create a handle for each call.
 _define: Final = lru_cache(maxsize=64)(Definition)
 
 
 class Caller:
-    """The three steps of a call, for the asyncio handle and the blocking handle."""
+    """Encodes, sends and decodes calls for both the asyncio handle and the blocking handle."""
 
     def __init__(self, store: ShoalStore, name: str, cls: type) -> None:
         self.name = check_name(name)
@@ -71,7 +71,7 @@ class Caller:
         raise NotDeployed(f"{method.title} of {self.name!r} was not executed: {reason}")
 
     def decode(self, method: Method, response: bytes) -> Any:
-        """Return the result in a response, or raise the exception in it."""
+        """Return the result that a response contains, or raise the exception that it contains."""
         data = response[1:]
         if response.startswith(messages.RAISED):
             raise decode_exception(data, method.raises)
@@ -85,7 +85,7 @@ class Caller:
 
 
 class StaleReplicated(Generic[_T]):
-    """Reads the nearest copy of a replicated object, which may lack the latest commands."""
+    """Reads a replicated object from a single replica, which may lack the latest commands."""
 
     def __init__(self, caller: Caller) -> None:
         self._caller = caller
@@ -93,7 +93,7 @@ class StaleReplicated(Generic[_T]):
     async def call(
         self, method: Callable[Concatenate[_T, _P], _R], /, *args: _P.args, **kwargs: _P.kwargs
     ) -> _R:
-        """Call a method with `@shoal.reads`, without a quorum; otherwise like `Replicated.call`."""
+        """Call a `@shoal.reads` method like `Replicated.call`, but without requiring a quorum."""
         caller = self._caller
         found, request = caller.encode(method, args, kwargs, stale=True)
         result: _R = caller.decode(found, await caller.send(found, request, stale=True))
@@ -105,7 +105,8 @@ class Replicated(Generic[_T]):
 
     Attributes:
         name: The object's name.
-        stale: Reads the nearest copy, without a quorum.
+        stale: A handle that reads from a single replica, without a quorum. The replica may be out
+            of date.
     """
 
     def __init__(self, caller: Caller) -> None:
@@ -124,12 +125,13 @@ class Replicated(Generic[_T]):
         A command runs exactly once on every server. A read is linearizable.
 
         Raises:
-            TypeError: The method is not marked, or the arguments do not match its annotations.
+            TypeError: The method is not decorated with `writes` or `reads`, or the arguments do not
+                match its annotations.
             NotDeployed: A server lacks the class or the method; nothing was executed.
             MethodFailed: The method raised an exception that is neither built in nor declared.
             ResponseTooLarge: The method ran, but its result is too large.
             NoAnswer: No server responded within the node's timeout; nothing was changed.
-            OutcomeUnknown: The timeout passed, and the command may have run or may still run.
+            OutcomeUnknown: The timeout expired, and the command may have run or may still run.
         """
         caller = self._caller
         found, request = caller.encode(method, args, kwargs, stale=False)

@@ -1,7 +1,8 @@
 """One server's copy of one replicated object. All methods run on the object's thread, in log order.
 
-A copy never guesses. If it lacks the class, a method or a migration, it keeps its state and all
-later entries, and passes both on in snapshots, until a restart with the right code executes them.
+If a copy lacks the class, a method or a migration, the copy stops executing entries. It retains its
+state and all later entries, and includes both in snapshots. The entries are executed after a
+restart with the required code.
 """
 
 from __future__ import annotations
@@ -54,8 +55,8 @@ class Header(msgspec.Struct, array_like=True):
         time: The time of the last command.
         history: A checksum of the results since the last divergence check.
         is_lost: Whether the state is missing.
-        results: The responses that clients may request again.
-        backlog: The entries that the state does not include.
+        results: The responses that are retained for client retries.
+        backlog: The entries that have not been applied to the state yet.
     """
 
     version: int = 0
@@ -73,10 +74,11 @@ class Instance:
 
     Attributes:
         definition: The class; None if this server lacks it.
-        problem: Why this copy cannot execute entries; "" if it can.
+        problem: Why this copy cannot execute entries; "" if there is no problem.
         digest: The log index, the schema and the checksum of the last divergence check.
         check_duration: Seconds that the last checksum took.
-        diverged_at: The log index at which this copy differed from the leader's; 0 if it did not.
+        diverged_at: The log index at which this copy differed from the leader's copy; 0 if the
+            copies agree.
         snapshot_problem: Why the last snapshot or checksum failed; "" if it succeeded.
     """
 
@@ -99,7 +101,7 @@ class Instance:
         self._version, self._time, self._history = header.version, header.time, header.history
         self._is_lost = header.is_lost
         self._results: dict[CommandId, bytes] = {}
-        # The commands whose results still take memory, oldest first.
+        # The commands whose results are still held in memory, oldest first.
         self._sizes: OrderedDict[CommandId, int] = OrderedDict()
         self._retained = 0
         for command, response in header.results:
@@ -109,7 +111,7 @@ class Instance:
         self.load()
 
     def load(self) -> None:
-        """Decode the state with its class, and execute the entries that have waited for it."""
+        """Decode the state with the object's class, and execute the entries in the backlog."""
         definition = self.definition
         if definition is None or self._is_lost:
             self.problem = _LOST if self._is_lost else "the class is not in `replicated=`"
@@ -130,7 +132,7 @@ class Instance:
     # --- entries
 
     def apply(self, entry: Entry, body: Body) -> None:
-        """Execute an entry, or keep it if this copy cannot."""
+        """Execute an entry, or add it to the backlog if this copy cannot execute it."""
         if self.problem or not self._try(entry, body):
             self._backlog.append(entry)
 
@@ -171,7 +173,7 @@ class Instance:
         return True
 
     def _call(self, method: Method, arguments: dict[str, Any], limit: int) -> tuple[bytes, bytes]:
-        """Return a call's response, and a summary of it that is equal in all processes."""
+        """Return a call's response, and a summary of it that is the same on all servers."""
         try:
             result = method.function(self._value, **arguments)
         except BaseException as error:  # noqa: BLE001 - the exception belongs to the caller
@@ -216,7 +218,10 @@ class Instance:
     # --- requests
 
     def response(self, command: CommandId) -> bytes | None:
-        """Return a command's response; b"" if it was refused; None if it waits in the backlog."""
+        """Return a command's response.
+
+        The result is b"" for a rejected command, and None for a command in the backlog.
+        """
         response = self._results.get(command)
         if response is None and not any(entry.command == command for entry in self._backlog):
             return b""

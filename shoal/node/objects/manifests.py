@@ -1,7 +1,7 @@
-"""Which server has which methods.
+"""Records which replicated objects and methods each server supports.
 
 Each server publishes a manifest under a hidden key of the store. The manifests are replicated, so a
-leader also knows the methods of a voter that is down. A server of version 0.1 publishes none.
+leader also knows the methods of a voter that is down. A version 0.1 server publishes no manifest.
 """
 
 from __future__ import annotations
@@ -20,11 +20,12 @@ from shoal.node.objects.messages import Body
 #: The prefix of the manifests, by server ID.
 MANIFESTS: Final = "\0shoal/objects/servers/"
 
-#: The prefix of one key for each object that has received a command. Version 0.1 preserves these
-#: keys, so they reveal a snapshot from which it has omitted the objects.
+#: The prefix of the marker keys, one for each object that has received a command. Version 0.1
+#: preserves these keys but omits the objects from its snapshots, so the keys reveal that an
+#: object's state was lost.
 IN_USE: Final = "\0shoal/objects/used/"
 
-#: By object: its methods, or the reason why the server cannot execute them.
+#: Maps each object name to its methods, or to the reason why the server cannot execute them.
 Manifest: TypeAlias = Mapping[str, dict[str, Signature] | str]
 
 _DECODER: Final = msgspec.msgpack.Decoder(dict[str, dict[str, Signature] | str])
@@ -50,7 +51,7 @@ def has_object(store: Store, server: str, name: str) -> bool:
 
 
 def find_obstacle(manifest: Manifest | None, server: str, call: Body, *, writes: bool) -> str:
-    """Return why a server cannot execute a call; "" if it can."""
+    """Return the reason why a server cannot execute a call; "" if the server can execute it."""
     subject = f"server {name_in(server)}"
     if manifest is None:
         return f"{subject} has no replicated objects: it lacks `replicated=`, or runs version 0.1"

@@ -3,9 +3,9 @@
     request    `PREFIX`, kind (1 byte), time (8 bytes), seed (8 bytes), a MessagePack body
     response   kind (1 byte), data
 
-No command of `kvstore` begins with `PREFIX`, so the store of every release rejects these entries in
+No command of `kvstore` begins with `PREFIX`, so the store of every version rejects these entries in
 the same way. Only a leader turns a `CALL` into a `COMMAND`, after it has verified that all voters
-have the method. A leader of version 0.1 appends the `CALL` unchanged, and no server executes it.
+have the method. A version 0.1 leader appends the `CALL` unchanged, and no server executes it.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def join_responses(responses: list[bytes]) -> bytes:
 
 
 def split_response(response: bytes, calls: int) -> list[bytes]:
-    """Return the response to each call of a request; a refusal applies to all of them."""
+    """Return the response to each call in a request. A rejection applies to all calls."""
     if response.startswith(BATCH):
         return msgspec.msgpack.decode(response[1:], type=list[bytes])
     return [response] * calls

@@ -1,9 +1,10 @@
 """The store's replica with replicated objects.
 
-The store and the session table treat an object's entry exactly as version 0.1 does: as an unknown
-command. In addition, the entry is queued for the object's thread.
+The store and the session table treat an object's entry as an unknown command, exactly as version
+0.1 does. In addition, the entry is queued for the object's thread.
 
-A snapshot without objects keeps version 0. A snapshot with objects, which version 0.1 rejects, is:
+A snapshot without objects uses format version 0. A snapshot with objects uses the following format,
+which Shoal 0.1 rejects:
 
     version (1 byte, 1), number of objects (8 bytes)
     for each object: its name, its header and its state, each after its size (8 bytes)
@@ -34,7 +35,8 @@ _UNKNOWN: Final = read_command(messages.COMMAND)[0]
 _REJECTION: Final = encode_result(Store().apply(_UNKNOWN).result)
 _INTERNAL_KINDS: Final = (messages.CHECK, messages.VERIFY)
 
-#: Commands of this total size cause a snapshot, unless the objects are larger.
+#: A snapshot is due when the commands since the last snapshot exceed both this many bytes and the
+#: size of the objects.
 GROWTH_BYTES: Final = 64 << 20
 
 #: For the snapshot policy, this many bytes of objects count as one key.
@@ -47,9 +49,10 @@ class ObjectReplica(Replica):
     """One copy of the store and of all objects.
 
     Attributes:
-        instances: The objects by name. Only tasks may call their methods.
-        tasks: By object, the work that its thread has not yet received; None while no service runs
-            the tasks, as during startup and recovery. Tasks then run immediately.
+        instances: The objects by name. Only tasks queued with `schedule` may call their methods.
+        tasks: For each object, the tasks that have not been passed to its thread yet. The value is
+            None while no service runs the tasks, as during startup and recovery. Tasks then run
+            immediately.
         in_use: The objects that have received commands.
         unchecked: The objects that have received commands since their last divergence check.
     """
@@ -64,7 +67,7 @@ class ObjectReplica(Replica):
         self._has_new_object = False
 
     def instance(self, name: str) -> Instance:
-        """Return an object, which is created if necessary."""
+        """Return the named object's instance, creating the instance if necessary."""
         if name not in self.instances:
             self.instances[name] = Instance()
         return self.instances[name]
@@ -102,7 +105,7 @@ class ObjectReplica(Replica):
         self.schedule(name, partial(self.instance(name).apply, entry, body))
 
     def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
-        """Apply a command to the store; a shortcut for objects, with the same effect."""
+        """Apply a command to the store, with an equivalent fast path for object commands."""
         if milliseconds is None or milliseconds > TIME_MAX or not data.startswith(messages.COMMAND):
             return super()._change(index, data, milliseconds)
         store = self.store
@@ -110,7 +113,7 @@ class ObjectReplica(Replica):
         return _REJECTION
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002
-        """Deny a vote to a server that lacks an object which is in use on other servers."""
+        """Return False for a server that lacks an object which is in use on other servers."""
         store = self.store
         names = keys_under(store, IN_USE)
         if names and read_manifest(store, server) is None:
@@ -131,11 +134,14 @@ class ObjectReplica(Replica):
 
     @property
     def snapshot_cost(self) -> int:
-        """The cost of a snapshot, in keys."""
+        """The cost of a snapshot, expressed as an equivalent number of keys."""
         return super().snapshot_cost + self._size // _BYTES_PER_KEY
 
     def snapshot_pieces(self) -> Iterator[bytes]:
-        """Return the current state in pieces, which are empty while an object is being encoded."""
+        """Return the current state in chunks.
+
+        The iterator yields empty chunks while an object is still being encoded.
+        """
         store_pieces = super().snapshot_pieces()
         self._growth, self._has_new_object = 0, False
         names = sorted(self.in_use.union(keys_under(self.store, IN_USE)))
@@ -169,7 +175,7 @@ class ObjectReplica(Replica):
         """Replace the store and all objects with a snapshot.
 
         Raises:
-            CannotRestore: `data` is not a snapshot, or only a later release can read it.
+            CannotRestore: `data` is not a snapshot, or only a later version can read it.
         """
         objects: dict[str, tuple[Header, memoryview]] = {}
         if data[:1] == _VERSION:
@@ -199,7 +205,7 @@ def _sized(data: bytes) -> bytes:
 
 
 def _regrouped(pieces: list[Any]) -> Iterator[bytes]:
-    """Yield pieces of about `_PIECE_BYTES`, and free the originals."""
+    """Yield chunks of about `_PIECE_BYTES` bytes, and free the input chunks."""
     group = bytearray()
     pieces.reverse()
     while pieces:

@@ -1,8 +1,9 @@
 """Serves the replicated objects of one server, on the I/O thread.
 
-Owns the objects' threads, the admission of commands, the server's manifest, and the divergence
-checks. For a check, the leader proposes an entry at which every copy computes a checksum, and then
-an entry with its own checksum, which the other copies compare with theirs.
+The service owns the objects' threads, admits commands, publishes the server's manifest, and runs
+the divergence checks. For a check, the leader proposes an entry that makes every copy compute a
+checksum. The leader then proposes a second entry with its own checksum, and each other copy
+compares the two checksums.
 """
 
 from __future__ import annotations
@@ -38,11 +39,12 @@ from shoal.node.wire.responses import Answer, Done, Retry
 
 LOGGER = logging.getLogger("shoal.node")
 
-#: Seconds between two rounds of housekeeping; and the same until the manifest is published.
+#: Seconds between two housekeeping rounds, and the shorter interval that applies until the manifest
+#: is published.
 INTERVAL: Final = 0.5
 STARTUP_INTERVAL: Final = 0.05
 
-#: Checksums take at most 1/50 of an object's time.
+#: Checksums use at most 1/50 of the time of an object's thread.
 CHECK_SHARE: Final = 50
 
 _VERDICTS_MAX: Final = 1024
@@ -54,7 +56,7 @@ class ObjectService:
     Args:
         machine: The node's state machine, whose replica must be an `ObjectReplica`.
         definitions: The classes by object name.
-        write: Applies a command of the store, through the leader.
+        write: Applies a store command through the leader.
         schedule_flush: Schedules the handling of the store's outputs, and a call of `flush`.
 
     Attributes:
@@ -78,12 +80,14 @@ class ObjectService:
         self._schedule_flush = schedule_flush
         self._loop = asyncio.get_running_loop()
         self._workers: dict[str, Worker] = {}
-        # By object: the responses of the current batch. Only the object's thread uses its list.
+        # For each object, the responses of the current batch. Only the object's thread uses that
+        # object's list.
         self._responses: dict[str, list[tuple[Reply, Answer]]] = {}
         self._housekeeping: list[asyncio.Task[None]] = []
         self._is_closed = False
         self._seeds: Random | None = None
-        # The obstacles to calls, valid for one revision of the store and one set of servers.
+        # The cached reasons for rejecting calls, valid for one store revision and one set of
+        # servers.
         self._verdicts: dict[tuple[str, str, tuple[str, ...]], str] = {}
         self._verdicts_for: object = None
         self._checked_at: dict[str, float] = {}
@@ -105,7 +109,7 @@ class ObjectService:
             worker.end()
 
     def metrics(self) -> Iterator[Family]:
-        """Yield the number of objects that need an operator."""
+        """Yield gauges that count the diverged objects and the blocked objects."""
         if instances := self._replica.instances.values():
             diverged = sum(bool(each.diverged_at) for each in instances)
             blocked = sum(bool(each.problem or each.snapshot_problem) for each in instances)
@@ -147,7 +151,7 @@ class ObjectService:
             reply(answer)
 
     def _ask(self, name: str, reply: Reply, compute: Callable[[], Answer]) -> None:
-        """Compute a response on an object's thread, after all entries that are committed."""
+        """Compute a response on an object's thread, after all committed entries are applied."""
         self._replica.schedule(
             name, lambda: self._responses.setdefault(name, []).append((reply, compute()))
         )
@@ -156,7 +160,7 @@ class ObjectService:
     # --- requests
 
     def intercept(self, kind: int, data: bytes, reply: Reply) -> tuple[bytes, Reply]:
-        """Return the request for the store and the receiver of its response."""
+        """Return the request to pass to the store, and the callback for its response."""
         if kind == RequestKind.WRITE:
             return self._intercept_write(data, reply)
         if kind not in {RequestKind.READ, RequestKind.STALE} or not data.startswith(messages.QUERY):
@@ -176,7 +180,8 @@ class ObjectService:
             return b"", reply  # the session table rejects an empty request
         if self._store.raft.role is not Role.LEADER:
             return data, reply
-        # A refused call is appended too: only the session table knows whether it is a retry.
+        # A rejected call is appended to the log too, because only the session table can detect that
+        # the call is a retry.
         obstacle = self._admit(body)
         if not obstacle:
             self._seeds = self._seeds or Random(SystemRandom().getrandbits(128))
@@ -188,7 +193,7 @@ class ObjectService:
         return data, partial(self._committed, body.name, command, obstacle, reply)
 
     def _admit(self, call: Body) -> str:
-        """Return why a call must not be executed; "" if it may."""
+        """Return the reason why a call must be rejected; "" if the call is allowed."""
         store, configuration = self._replica.store, self._store.raft.configuration
         key = call.name, call.method, call.parameters
         epoch = store.revision, configuration, self._machine.servers
@@ -203,7 +208,7 @@ class ObjectService:
             method = self._definitions[call.name].methods[call.method]
             for data in (call.data, *call.more):
                 method.decode_arguments(data)
-        except KeyError:  # the manifest belongs to an earlier process
+        except KeyError:  # the manifest was published before this server restarted
             return f"server {self._machine.name} lacks the method"
         except Exception as error:  # noqa: BLE001 - `__post_init__` may raise anything
             return f"server {self._machine.name} does not accept the arguments: {error}"
@@ -213,7 +218,7 @@ class ObjectService:
         return ""
 
     def _obstacle(self, server: str, call: Body, *, writes: bool) -> str:
-        """Return why a server cannot execute a call; "" if it can."""
+        """Return the reason why a server cannot execute a call; "" if the server can execute it."""
         known = self._machine.servers.get(server)
         # The manifest is outdated if the server has restarted without objects, or as version 0.1.
         is_withdrawn = known is not None and not known.server.has_objects
@@ -241,7 +246,7 @@ class ObjectService:
             self._ask(call.name, finish, lambda: Done(instance.read(call)))
 
     def _redirect(self, call: Body, reply: Reply, answer: Answer) -> None:
-        """Pass on a read's response, unless this server lacks a method that another server has."""
+        """Deliver a read's response, or redirect the read if only other servers have the method."""
         if type(answer) is Done and answer.result.startswith(messages.NOT_DEPLOYED):
             reason = f"on server {self._machine.name}, {answer.result[1:].decode()}"
             answer = _not_deployed(reason)

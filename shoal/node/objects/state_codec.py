@@ -1,7 +1,7 @@
 """Encodes, decodes and checksums the state of an object in small steps.
 
-One call of msgspec holds the GIL until it returns, and would stop the heartbeats of a server with a
-large state. Dictionaries, lists, sets and deques are therefore split into batches.
+A msgspec call holds the GIL until it returns, so encoding a large state in one call would stop the
+server's heartbeats. Dictionaries, lists, sets and deques are therefore split into batches.
 
 An encoded state is a sequence of frames, each a length (8 bytes, big-endian) and MessagePack:
 
@@ -30,7 +30,7 @@ from msgspec.msgpack import Decoder, Encoder, encode
 
 _FIELD, _WHOLE, _DICT, _LIST, _BATCH, _ITEM, _END = range(7)
 
-#: The intended size of a batch in bytes, and the maximum number of its items.
+#: The target size of a batch in bytes, and the maximum number of items in a batch.
 BATCH_BYTES: Final = 1 << 18
 BATCH_ITEMS: Final = 2048
 
@@ -74,7 +74,7 @@ def check_annotation(annotation: Any, subject: str) -> None:
 
 
 class _Shape:
-    """How the values of an annotation are split.
+    """Describes how the values of an annotated type are split into batches.
 
     Attributes:
         container: The class of a container that is split; None for any other value.
@@ -100,11 +100,11 @@ class _Shape:
 
 
 class StateCodec:
-    """The codec of a class's state: its annotated attributes, or its own snapshot.
+    """The codec of a class's state, which is its annotated attributes or a custom snapshot.
 
     Attributes:
         version: The class's `snapshot_version`.
-        schema: Equal for two classes whose checksums can be compared.
+        schema: A string that is equal for two classes if their checksums can be compared.
 
     Raises:
         TypeError: The class needs constructor arguments, or its state cannot be encoded.
@@ -160,7 +160,9 @@ class StateCodec:
         return {name: getattr(instance, name) for name in self._types if hasattr(instance, name)}
 
     def encode(self, instance: object) -> list[bytes]:
-        """Return the state in pieces. Each piece is decoded once, to prove that it is readable.
+        """Return the encoded state in chunks.
+
+        Each chunk is decoded once, to verify that it is readable.
 
         Raises:
             TypeError: A value does not match its annotation.
@@ -177,7 +179,7 @@ class StateCodec:
                 raise TypeError(f"{subject} does not match its annotation: {error}") from None
 
     def decode(self, version: int, data: memoryview) -> Any:
-        """Return an instance with a state that `encode` has returned, migrated if it is older."""
+        """Create an instance from the output of `encode`, migrating an older state if needed."""
         cls, frames = self._cls, _frames(data)
         if version > self.version:
             raise ValueError(f"the snapshot has version {version}, and the class {self.version}")
@@ -208,7 +210,9 @@ class StateCodec:
                 yield from _frames(memoryview(part.frame))
 
     def checksum(self, instance: object) -> int:
-        """Return a checksum of the state as a snapshot would restore it, where `0` may be `0.0`.
+        """Return a checksum of the state as it would be restored from a snapshot.
+
+        For example, `0` may be restored as `0.0`.
 
         The checksum depends neither on the order of sets nor on the boundaries of batches.
         """
@@ -279,7 +283,7 @@ def _write(value: Any, annotation: Any) -> Iterator[_Part]:
 
 
 def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:
-    """Read a value. A container like `initial` keeps its `default_factory` or its `maxlen`."""
+    """Read a value. A container keeps the `default_factory` or `maxlen` of `initial`."""
     kind, raw = next(frames)
     if kind == _WHOLE:
         return _decoder(annotation).decode(raw)

@@ -1,10 +1,10 @@
-"""A server's cluster and bootstrap promises (`BootstrapState`), in two files next to its log.
+"""Stores a server's cluster ID and bootstrap promises in two files next to the server's log.
 
 Each change appends a record to `cluster` and then to `cluster.copy`, so a crash can only lose a
 record that was not announced yet. A torn record stays in the file and is skipped. If one file is
-damaged, outdated or missing, it is completed from the other.
+damaged, outdated or missing, it is repaired from the other file.
 
-The files are accessed through `Files`, as the log is, so tests can simulate a crash for both.
+The files are accessed through `Files`, like the log, so tests can simulate crashes for both.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class BootstrapFile:
         log_id: The ID of the log. A state that was written for another log is replaced.
 
     Raises:
-        OSError: The disk failed; `write` raises it too.
+        OSError: The disk failed. `write` can also raise this error.
 
     Attributes:
         memory: The state that was written last.
@@ -44,7 +44,8 @@ class BootstrapFile:
         history = _newest(*copies)
         for file, states in zip(_NAMES, copies, strict=True):
             if history:
-                # Also syncs: what a killed process wrote can be read, but may not be durable yet.
+                # Sync even if nothing is appended, because data from a killed process may be
+                # readable but not yet durable.
                 self._append(file, [] if states[-1:] == history[-1:] else history)
         self.was_there = bool(history) and history[-1].id.endswith(id_suffix(log_id))
         if self.was_there:
@@ -72,7 +73,7 @@ def id_suffix(log_id: bytes) -> str:
 
 
 def read_bootstrap_state(files: Files) -> BootstrapState | None:
-    """Return the state that was written last, or None; nothing is written."""
+    """Return the most recently written state, or None, without modifying the files."""
     history = _newest(*(_read(files, each) for each in _NAMES))
     return history[-1] if history else None
 

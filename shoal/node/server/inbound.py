@@ -1,8 +1,8 @@
 """An inbound connection from a server or a client, with its resource limits.
 
 A new connection must complete the handshake within `HANDSHAKE_TIMEOUT` seconds. If the cluster has
-an encryption key, only peers that hold the key can complete it. `ConnectionLimiter` enforces the
-limits that apply across connections.
+an encryption key, only peers that hold the key can complete the handshake. `ConnectionLimiter`
+enforces the limits that apply across connections.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ FRAME_TIME: Final = 60.0
 
 
 class Host(Protocol):
-    """What a connection needs from its server; `StoreServer` implements it."""
+    """The interface that a connection requires of its server; `StoreServer` implements it."""
 
     security: TlsPolicy
     limiter: ConnectionLimiter
@@ -55,10 +55,10 @@ class Host(Protocol):
         """Receive a server's message."""
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:
-        """Return the response that rejects a request; None if the request is allowed."""
+        """Return an error response if a request is denied; None if the request is allowed."""
 
     def cover(self, kind: int, answer: Answer) -> Answer:
-        """Return a response with the data removed that a connection may not see."""
+        """Return a response without the data that a remote client is not permitted to see."""
 
     def submit(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
         """Start a request and return its number, for `forget`. `reply` is called once."""
@@ -81,7 +81,7 @@ class InboundConnection(FramedConnection):
         self._requests: dict[int, int] = {}
         # Closes the connection if the handshake, or a frame, is not complete in time.
         self._deadline: asyncio.TimerHandle | None = None
-        self._gathered = 0  # the parser's count when the incomplete frame began
+        self._gathered = 0  # the value of `FrameParser.gathered` when the incomplete frame began
 
     @property
     def host(self) -> str:
@@ -92,7 +92,7 @@ class InboundConnection(FramedConnection):
 
     @property
     def number(self) -> int:
-        """The file descriptor; -1 without one."""
+        """The socket's file descriptor; -1 if there is no socket."""
         own = None if self.transport is None else self.transport.get_extra_info("socket")
         return -1 if own is None else int(own.fileno())
 
@@ -108,7 +108,7 @@ class InboundConnection(FramedConnection):
         self._server.connected(self)
         self._close_in(HANDSHAKE_TIMEOUT)
 
-    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's API
         """Drop all pending requests (called by asyncio)."""
         self._close_in(None)
         self._server.disconnected(self)
@@ -186,7 +186,7 @@ class InboundConnection(FramedConnection):
         self._parser.limit = FRAME_BYTES_MAX
         self._server.limiter.greeted(self)
         if greeting.role == "server" and not self._server.admit(greeting):
-            self.close()  # the peer reconnects; this server may have joined by then
+            self.close()  # the peer reconnects, and this server may have joined the cluster by then
 
     def _request(self, kind: int, number: int, data: bytes) -> None:
         requests = self._requests

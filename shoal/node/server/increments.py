@@ -1,8 +1,9 @@
-"""Lets concurrent increments of a counter succeed at their first attempt.
+"""Rewrites concurrent increments of a counter so that each succeeds on its first attempt.
 
-Before the leader proposes an attempt, it replaces the client's guess of the counter's value with
-the value after the entries that are already in its log. The entry remains a compare-and-swap: a
-wrong prediction only costs another attempt, and servers of every version apply it identically.
+Before the leader proposes an increment, the leader replaces the client's guess of the counter's
+value. The new guess is the value that the entries already in the leader's log will produce. The
+entry remains a compare-and-swap, so a wrong prediction only costs another attempt, and servers of
+every version apply the entry identically.
 """
 
 from __future__ import annotations
@@ -29,15 +30,16 @@ class IncrementPredictor:
 
     def __init__(self, store: ReplicatedStore) -> None:
         self._store = store
-        # By key, oldest first: the predicted value, and the index of the entry that writes it.
+        # For each key, oldest first: the predicted value, and the index of the entry that writes
+        # the value.
         self._pending: dict[str, tuple[bytes, int]] = {}
         self._term = 0
 
     def rebase(self, request: bytes) -> bytes:
-        """Return the request to propose next: unchanged, unless it is an increment."""
+        """Return the request to propose. Only an increment is rewritten."""
         if len(request) > _REQUEST_MAX or _MARK not in request:
             return request
-        with suppress(ValueError):  # malformed, or not a number: the store and the client report it
+        with suppress(ValueError):  # the store or the client reports a malformed request or value
             outer = decode_request(request)
             if isinstance(outer, Command) and self._store.raft.role is Role.LEADER:
                 payload = self._rebased(outer.payload)

@@ -1,4 +1,4 @@
-"""Evicts a server's inbound connections when there are too many or they buffer too much.
+"""Evicts inbound connections when there are too many, or when they buffer too much data.
 
 | connections | limit |
 |---|---|
@@ -19,8 +19,8 @@ from typing import Final, Protocol
 from shoal.net.limiter import Evictor, files_max, files_reserved
 from shoal.node.wire.framing import FRAME_BYTES_MAX
 
-#: Maximum number of connections before the handshake. A thousand members may connect concurrently
-#: after a restart.
+#: Maximum number of connections that have not completed the handshake. A thousand members may
+#: connect concurrently after a restart.
 UNAUTHENTICATED_MAX: Final = 1000
 
 #: Maximum total size of the incomplete frames of all connections, in bytes.
@@ -28,15 +28,15 @@ PARTS_BYTES_MAX: Final = 4 * FRAME_BYTES_MAX
 
 
 class Limited(Protocol):
-    """What the limiter needs from a connection."""
+    """The interface that the limiter requires of a connection."""
 
     @property
     def number(self) -> int:
-        """The file descriptor; -1 without one."""
+        """The socket's file descriptor; -1 if there is no socket."""
 
     @property
     def is_idle(self) -> bool:
-        """Whether the connection is a client's and has no request in flight."""
+        """Whether this is a client connection with no request in flight."""
 
     def close(self) -> None:
         """Close the connection."""
@@ -50,7 +50,8 @@ class ConnectionLimiter:
         self._evictor = Evictor(
             lambda: len(self._strangers) > unauthenticated_max(), self._oldest_surplus, self._end
         )
-        # Connections before the handshake, with their start time; and connections after it.
+        # The connections that await the handshake, with their start times, and the connections that
+        # have completed it.
         self._strangers: dict[Limited, float] = {}
         self._guests: dict[Limited, None] = {}
         # The size of each connection's incomplete frame, with the most recently active last.
@@ -85,7 +86,7 @@ class ConnectionLimiter:
             self._end(next(iter(self._parts)))
 
     def left(self, connection: Limited) -> None:
-        """Forget a connection."""
+        """Unregister a connection."""
         self._strangers.pop(connection, None)
         self._guests.pop(connection, None)
         self.holds(connection, 0)

@@ -1,4 +1,4 @@
-"""Queues for the lock clients of version 0.1, which wait at a server instead of in the store.
+"""Queues for version 0.1 lock clients, which wait at a server instead of in the store.
 
 When a lock becomes free, only the first waiter is notified. Otherwise each release would make every
 waiter write to the log, and all but one of those writes would fail.
@@ -23,13 +23,13 @@ from shoal.node.wire.responses import Answer, Done
 #: Seconds that the first waiter has to acquire a free lock before the next waiter is notified.
 TURN: Final = 0.5
 
-#: The first number for queued clients, above the number of any wait or watch.
+#: The first request number for queued clients, above the number of any blocking query or watch.
 _NUMBERS: Final = 1 << 48
 
 
 @define(eq=False)
 class _Queue:
-    """The clients that wait for one lock, by their numbers, in order of arrival.
+    """The clients that wait for one lock, keyed by request number, in order of arrival.
 
     An `OrderedDict` finds its first entry in constant time; a `dict` scans the removed entries.
     """
@@ -60,7 +60,9 @@ class LockQueues:
     def join(
         self, look: Get, index: int, actor: str | None, reply: Callable[[Answer], None]
     ) -> int:
-        """Queue a client, to be notified when it may try to acquire a lock; return its number.
+        """Queue a client, and return its request number.
+
+        The client is notified when it may try to acquire the lock.
 
         Args:
             look: The read of the lock's key.
@@ -83,7 +85,7 @@ class LockQueues:
         return number
 
     def leave(self, number: int) -> bool:
-        """Forget a client; return whether it was waiting here."""
+        """Remove a client, and return whether the client was queued."""
         queue = self._by_client.pop(number, None)
         if queue is None:
             return False

@@ -19,7 +19,7 @@ REPEAT_INTERVAL: Final = 60.0
 
 
 def narrate(event: object) -> str:
-    """Return a line about an event, or "" for a routine event.
+    """Return the log message for an event, or "" for a routine event.
 
     >>> narrate(LeaderChanged("n2", 7))
     'the leader is n2 in term 7'

@@ -1,4 +1,4 @@
-"""How a server writes to its disk: on one thread, with one fsync for all pending log writes.
+"""Writes a server's log on a dedicated thread, with one fsync for all pending writes.
 
 The event loop never writes, however fast the disk is, because a stalled disk would stop all members
 and nodes of the process. `InlineLogWriter` is the exception for servers that own their process.
@@ -23,10 +23,10 @@ from shoal.storage.log_directory import LogDirectory
 
 _T = TypeVar("_T")
 
-#: Seconds in which a fast disk completes a write, unless the CPU is busy.
+#: Maximum seconds that a write takes on a fast disk, unless the CPU is busy.
 FAST: Final = 0.002
 
-#: Seconds after which a write counts as stalled.
+#: Seconds after which a write is considered stalled.
 STALLED: Final = 0.1
 
 #: The number of recent writes that decide whether the disk is fast.
@@ -34,7 +34,10 @@ WINDOW: Final = 8
 
 
 class Worker:
-    """A thread with a queue. An executor would cost a future and a second wake-up per write."""
+    """A thread with a work queue.
+
+    An executor would cost a future and an extra wake-up for each write.
+    """
 
     def __init__(self, name: str) -> None:
         self._work: SimpleQueue[tuple[Callable[[Any], None], Any] | None] = SimpleQueue()
@@ -171,8 +174,8 @@ class InlineLogWriter(LogWriter):
     """Writes on the event loop while the disk is fast, for a server that owns its process.
 
     Handing a write to a thread takes longer than a fast write, especially on a shared CPU. A disk
-    that stalls blocks the loop once, as if the process were paused; after that the thread writes
-    until the disk is fast again. The thread always writes snapshots.
+    that stalls blocks the loop once, as if the process were paused. After that, the writer thread
+    handles all writes until the disk is fast again. Snapshots are always written by the thread.
     """
 
     def __init__(self, *arguments: Any) -> None:

@@ -19,9 +19,9 @@ class Timings:
         commits: Time from a write request to its response, including replication. Only one request
             is measured at a time, because the requests of a batch take equally long.
         elections: Time from the loss of a leader until the next one was known.
-        request: The request that is measured, or None.
-        sent: Bytes of Raft messages to other servers, by their IDs.
-        received: Bytes of Raft messages from other servers, by their IDs.
+        request: The number of the request that is being measured, or None.
+        sent: Bytes of Raft messages sent, by server ID.
+        received: Bytes of Raft messages received, by server ID.
     """
 
     def __init__(self, now: float) -> None:
@@ -43,7 +43,7 @@ class Timings:
     def answered(self, answer: Answer, now: float) -> None:
         """Record the response to `request`."""
         self.request = None
-        if isinstance(answer, Done):  # else the entry was not committed
+        if isinstance(answer, Done):  # otherwise the entry was not committed
             self.commits.observe(now - self._requested_at)
 
     def leader_changed(self, event: LeaderChanged, now: float) -> None:

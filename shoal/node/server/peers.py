@@ -23,8 +23,8 @@ from shoal.node.wire.framing import FrameParser, WireError
 from shoal.node.wire.messages import Hello, encode_hello
 from shoal.node.wire.tls import TlsStream
 
-#: Seconds before an unreachable store port is logged. If the server has crashed, gossip suspects it
-#: by then.
+#: Seconds before an unreachable store port is logged. If the server has crashed, gossip suspects
+#: the server by then, and nothing is logged.
 UNREACHED: Final = 5.0
 
 
@@ -36,11 +36,11 @@ class PeerConnection(FramedConnection):
         find: Returns the server's address, or None.
         on_lost: Called when the connection breaks.
         encrypt: Returns the TLS stream for the next connection, or None for plaintext.
-        on_failed: Called when the server could not be reached, with its address, the seconds since
-            the first of the consecutive failed attempts, and the reason.
+        on_failed: Called when the server could not be reached. The arguments are the server's
+            address, the seconds since the first consecutive failure, and the reason.
 
     Attributes:
-        dropped: Frames that could not be sent.
+        dropped: The number of frames that could not be sent.
     """
 
     def __init__(
@@ -62,7 +62,7 @@ class PeerConnection(FramedConnection):
         self._attempt: asyncio.Task[None] | None = None
         self._address: Address | None = None
         self._next_at = 0.0
-        # Done when the current attempt has succeeded, or its connection is lost.
+        # A future that completes when the current attempt succeeds or its connection is lost.
         self._begun: asyncio.Future[None] = self._loop.create_future()
         # Frames queued while connecting, such as the first vote request.
         self._early: list[bytes] = []
@@ -124,7 +124,7 @@ class PeerConnection(FramedConnection):
         if not self._begun.done():
             self._begun.set_result(None)
 
-    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's API
         """Report the lost connection (called by asyncio)."""
         self.transport = None
         if not self._begun.done():
@@ -170,10 +170,10 @@ class PeerConnections:
     """The connections of one server to all others.
 
     Args:
-        machine: The node's state machine, which knows the servers.
+        machine: The node's state machine, which tracks the servers.
         security: Decides which connections are encrypted.
         logger: The logger for warnings about unreachable servers.
-        on_lost: Called with the id of a server whose connection broke.
+        on_lost: Called with the ID of a server whose connection broke.
     """
 
     def __init__(
@@ -236,7 +236,7 @@ class PeerConnections:
         return None if known is None else known.address
 
     def _tell_unreached(self, server: str, at: Address, seconds: float, reason: str) -> None:
-        """Log once that the store of a server can't be reached though gossip reaches it."""
+        """Log once that a server's store port is unreachable although gossip reaches the server."""
         known = self._machine.servers.get(server)
         member = None if known is None else self._machine.membership.member(known.name)
         if known is None or member is None or member.state is not NodeState.ALIVE:

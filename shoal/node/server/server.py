@@ -2,7 +2,7 @@
 
 The state machine makes every decision. Its outputs are fetched once per event-loop iteration
 (`_flush`), after any number of inputs, so that disk writes, messages and responses are batched. A
-lone request is handled without waiting for the next iteration.
+single pending request is handled without waiting for the next iteration.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Answering(Protocol):
 
 
 class StoreServer:
-    """The part of a node that only servers have.
+    """The server-only part of a node.
 
     Args:
         machine: The node's state machine.
@@ -61,9 +61,9 @@ class StoreServer:
         memory: The file with the server's cluster ID and bootstrap promises.
         pump: Handles the member's outputs, and arms its timer.
         wake_by: Schedules `handle_timeout` for no later than the given time.
-        logger: Where events of the store are logged.
+        logger: The logger for the store's events.
         on_failure: Called with the error if a write to the disk fails.
-        relay: Handles requests for another cluster; it never raises.
+        relay: Handles requests for another cluster. The callback must not raise an exception.
         security: Decides which connections are encrypted.
         log_writer: The class that writes to the disk.
 
@@ -71,7 +71,7 @@ class StoreServer:
         timings: The latencies of disk syncs, writes and elections.
         is_over: Whether the server has been halted.
         limiter: Limits the resources of inbound connections.
-        warnings: Logs why a connection was closed, each reason once a minute.
+        warnings: Logs why connections were closed, at most once a minute for each reason.
         objects: Serves the replicated objects; None if the replica has no support for them.
     """
 
@@ -125,8 +125,8 @@ class StoreServer:
         self._server = await self._loop.create_server(
             lambda: InboundConnection(self), sock=listener
         )
-        # asyncio has just set the backlog to 100. Unauthenticated connections could fill that, and
-        # members would then wait for seconds.
+        # asyncio has just set the backlog to 100. Unauthenticated connections could fill that
+        # backlog, and members would then wait for seconds.
         listener.listen(BACKLOG)
 
     def hand_over(self) -> None:
@@ -195,7 +195,7 @@ class StoreServer:
         return self._store.replica.query(data)
 
     def _status(self) -> ClusterStatus:
-        """Return the cluster as this server knows it; the client checks the quorum."""
+        """Return this server's view of the cluster. The client checks the quorum."""
         raft, servers = self._store.raft, self._machine.servers
 
         def name(server: str) -> str:
@@ -231,7 +231,7 @@ class StoreServer:
         """Relay a request to another cluster."""
         reply(await self._relay(data))
 
-    # --- the machine
+    # --- the state machine
 
     def schedule_flush(self) -> None:
         """Schedule one `_flush` for all inputs of this event-loop iteration."""
@@ -279,7 +279,7 @@ class StoreServer:
 
     def _send_outputs(self) -> None:
         """Fetch all outputs, send the responses and messages, and queue the disk writes."""
-        self._is_scheduled = True  # outputs that come meanwhile are handled below
+        self._is_scheduled = True  # outputs produced in the meantime are handled below
         try:
             store = self._store
             while (output := store.poll()) is not None:
@@ -357,7 +357,7 @@ class StoreServer:
         return admitted
 
     def receive(self, server: str, body: bytes) -> None:
-        """Receive a message of a server; its `source` must be that server."""
+        """Receive a message from a server. The message's `source` must be that server."""
         try:
             message = decode(body)
         except DecodeError as error:
@@ -377,11 +377,11 @@ class StoreServer:
             self.limiter.entered(connection)
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:
-        """Return the replica's rejection of a connection's request; None if it is allowed."""
+        """Return the replica's error response to a remote request; None to allow the request."""
         return self._store.replica.refuse(kind, data)
 
     def cover(self, kind: int, answer: Answer) -> Answer:
-        """Return a response with the data removed that a connection may not see."""
+        """Return a response without the data that a remote client is not permitted to see."""
         is_covered = kind == RequestKind.WAIT and not self._store.replica.tells_waiting
         return Done(b"") if is_covered and isinstance(answer, Done) else answer
 

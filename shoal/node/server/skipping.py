@@ -1,9 +1,9 @@
-"""Makes a recovered cluster continue above every number that the lost cluster can have issued.
+"""Advances a recovered cluster past every number that the lost cluster may have issued.
 
 Revisions, fencing tokens, zxids and the IDs of sessions and leases all derive from the log index or
-the store's index. `shoal store recover` does not know which kind of server owns a directory, so it
-only leaves a marker file. At the next start the server applies its whole log, advances the state,
-and replaces the log by a snapshot at the new index.
+the store's index. `shoal store recover` cannot determine which kind of server owns a directory, so
+the command only writes a marker file. At the next start the server applies its whole log, advances
+the state, and replaces the log by a snapshot at the new index.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ def skip_lost_numbers(log: LogDirectory, server: str, replica: Replica) -> None:
     """Replace the log by a snapshot at a much higher index. The log must be reopened afterwards.
 
     Args:
-        log: The log, all of which is committed.
+        log: The log. All of its entries must be committed.
         server: The server's ID.
-        replica: An empty state of the server's kind.
+        replica: An empty replica of the class that the server uses.
     """
     stored, alone = log.stored, Configuration(voters=[server])
     if last_configuration(stored) == alone:  # otherwise the recovery was interrupted

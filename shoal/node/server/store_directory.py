@@ -1,10 +1,10 @@
-"""Opens a server's `store` directory, and decides what happens if it is damaged.
+"""Opens a server's `store` directory, and handles damage to the directory.
 
-A server whose log has lost data must never vote under its old ID again: it may have acknowledged
-entries, or voted, in the part that is lost. If the other voters form a majority, the damaged
-directory is renamed and the server continues under a new ID with an empty log. The leader then
-treats it like any server with a new disk: as a learner, until it has caught up. Otherwise the
-server does not start. No file is deleted in either case.
+A server whose log has lost data must never vote under its old ID again, because the lost data may
+include acknowledged entries or a vote. If the other voters form a majority, the damaged directory
+is renamed and the server continues under a new ID with an empty log. The leader then adds the
+server as a learner until it has caught up, like any server with a new disk. If the other voters do
+not form a majority, the server does not start. No file is deleted in either case.
 
     store/             the log and the bootstrap state
     store.new/         a replacement that is being written
@@ -42,7 +42,7 @@ VOTERS_TO_REPAIR: Final = 3
 def open_store(
     path: Path, name: str, replica: Callable[[], Replica]
 ) -> tuple[LogDirectory, BootstrapFile]:
-    """Open or create the directory of a server. This blocks.
+    """Open or create the directory of a server. The call blocks.
 
     Args:
         path: The directory.
@@ -52,7 +52,7 @@ def open_store(
     Raises:
         CannotStart: The directory is damaged, and other servers cannot replace its contents.
         DirectoryInUse: Another server uses the directory.
-        raft.wal.WalForeign: A file belongs to another log, or to a later release.
+        raft.wal.WalForeign: A file belongs to another log, or was written by a later version.
         OSError: The disk failed.
     """
     finish_replacement(path)
@@ -86,11 +86,12 @@ def check_bootstrap_state(state: BootstrapState | None, log_id: bytes, stored: S
 def replacing(path: Path, name: str, cluster: str) -> Iterator[tuple[LogDirectory, BootstrapFile]]:
     """Yield a new directory that replaces `path` atomically when the block ends.
 
-    The old directory is kept as the last of `damaged_directories`. The caller holds its lock.
+    The old directory is kept as the last of `damaged_directories`. The caller must hold the old
+    directory's lock.
     """
     path = path.resolve()
     staged = _staged(path)
-    if staged.exists():  # incomplete, and never used by a server
+    if staged.exists():  # an incomplete replacement that no server has used
         shutil.rmtree(staged)
     with closing(LogDirectory(staged)) as log:
         bootstrap = BootstrapFile(log.files, name, log.log_id)
@@ -102,7 +103,7 @@ def replacing(path: Path, name: str, cluster: str) -> Iterator[tuple[LogDirector
 
 
 def finish_replacement(path: Path) -> None:
-    """Move a complete replacement into place, also after a crash between the two renames."""
+    """Move a complete replacement into place, including after a crash between the two renames."""
     path = path.resolve()
     if not path.exists() and _staged(path).exists():
         _staged(path).rename(path)
@@ -127,7 +128,7 @@ def _number(damaged: Path) -> int:
 def _open(path: Path, name: str) -> tuple[LogDirectory, BootstrapFile]:
     with closing(Directory(path)) as files:
         state = read_bootstrap_state(files)
-        # Opening the log writes to it, so the usual kinds of mismatch are checked before that.
+        # Opening the log writes to the directory, so check for the common mismatches first.
         if not _has_log(files):
             check_bootstrap_state(state, b"no log", Stored())
         elif state is None or not state.cluster:
@@ -173,7 +174,7 @@ def _replace_damaged(path: Path, name: str, damage: WalDamaged) -> None:
 
 
 def _refusal(path: Path, damage: WalDamaged) -> str:
-    """Return the message of a server that cannot start: the file, and the remedies."""
+    """Return the error message for a damaged directory, with the file name and the remedies."""
     salvage = f"`shoal store recover --accept-data-loss {path.parent}`"
     remedy = f"restore a backup, or keep the readable part with {salvage}"
     match damage.voters:

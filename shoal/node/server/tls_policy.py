@@ -1,9 +1,9 @@
 """Decides which store connections are encrypted, and when plaintext is still accepted.
 
 With certificates, both sides of a connection authenticate each other. Older servers support only
-plaintext. Plaintext connections to and from them are allowed while encrypted gossip shows that such
-a server is alive, so that a rolling upgrade works. Once all voters support TLS, plaintext between
-servers is disabled permanently; see `is_sealed`.
+plaintext. Plaintext connections to and from older servers are allowed while encrypted gossip shows
+that such a server is alive, so that a rolling upgrade works. Once all voters support TLS, plaintext
+between servers is disabled permanently; see `is_sealed`.
 """
 
 from __future__ import annotations
@@ -26,10 +26,11 @@ class TlsPolicy:
     """The encryption policy for the connections of one node.
 
     Args:
-        certificates: None if the cluster has neither a key nor certificates: anyone may connect.
-        machine: The node's state machine, which knows the members.
-        mark: A tag that all members with TLS support have. If it is set, plaintext is also accepted
-            from older clients, not only while older servers exist.
+        certificates: The certificates. None if the cluster has neither a key nor certificates, in
+            which case anyone may connect.
+        machine: The node's state machine, which tracks the members.
+        mark: A tag that all members with TLS support have. If the tag is set, plaintext is accepted
+            from older clients even when no older server exists.
         others: Returns the members of other clusters that may connect, too.
     """
 
@@ -95,7 +96,7 @@ class TlsPolicy:
         return None
 
     def admits_plain(self, greeting: Hello, host: str) -> bool:
-        """Return whether to accept a plaintext connection, as from a member of an older version."""
+        """Return whether to accept a plaintext connection, such as from an older member."""
         if self._certificates is None or self._certificates.allows_plain:
             return True
         if greeting.role == "server":
@@ -111,7 +112,7 @@ class TlsPolicy:
         )
 
     def _awaits_upgrades(self) -> bool:
-        """Whether any member may still need plain connections."""
+        """Return whether any member may still need plaintext connections."""
         return self._has_earlier_server() or any(
             map(self._is_earlier, (*self._machine.events.members, *self._others()))
         )

@@ -32,8 +32,8 @@ from shoal.node.wire.watch_messages import (
 #: Maximum size of an event in bytes, excluding its key and value.
 _EVENT_BYTES: Final = 128
 
-#: Maximum seconds that a watch waits at a server that has not reached its position. The client
-#: then checks whether the store was replaced.
+#: Maximum seconds that a watch waits at a server whose replica is behind the watch's position. The
+#: client then checks whether the store was replaced.
 AHEAD_TIME: Final = 1.0
 
 Reply: TypeAlias = Callable[[Answer], None]
@@ -44,13 +44,13 @@ def next_response(watches: Watches, number: int, place: Cursor) -> WatchResponse
 
     Args:
         watches: The replica's watches; the call may end this watch.
-        number: The watch, which begins with the revision of `place`.
+        number: The watch's number. The watch starts at the revision of `place`.
         place: The cursor of the client's next change.
     """
     known = place.seen
     while (batch := watches.poll(number)) is not None:
         assert isinstance(batch, WatchBatch)
-        if batch.final:  # the store no longer keeps the next changes
+        if batch.final:  # the next changes have been compacted
             return WatchResponse((), None)
         if batch.kind == "progress":
             if batch.more:

@@ -1,1 +1,1 @@
-"""The pure replicated state: Raft with the key-value store, snapshots and expiry."""
+"""The sans-I/O replicated state: Raft with the key-value store, snapshots and expiry."""

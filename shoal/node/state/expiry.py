@@ -1,7 +1,7 @@
 """The entries that a leader proposes so that keys and sessions expire.
 
 All replicas take the time from the log. A new leader first aligns the store's clock with its own
-(`Rebase`), and then proposes a `Tick` whenever a deadline is due.
+clock (`Rebase`), and then proposes a `Tick` whenever a deadline is due.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class ExpiryProposer:
 
     Args:
         machine: The server's replicated state machine.
-        replica: The replica, which knows the deadlines.
+        replica: The replica, which stores the deadlines.
         now: The current time.
 
     Attributes:
@@ -40,7 +40,7 @@ class ExpiryProposer:
         # The last term in which this server proposed `Rebase`, which aligns the store's clock.
         self._rebased_term = 0
         self.due: float | None = None
-        # No `Tick` before this time: the last one takes a while to apply.
+        # The earliest time for the next `Tick`, which leaves time to apply the previous one.
         self._from = now
 
     def tick(self, now: float) -> bool:

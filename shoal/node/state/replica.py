@@ -1,12 +1,13 @@
 """The replicated state: a key-value store behind the session table of `raft.statemachine`.
 
-The same entries lead to the same state on all replicas. `raft.statemachine.state` defines the
-formats of entries and snapshots. The commands inside them are encoded by `kvstore.encode_command`,
-and the application's part of a snapshot is the store's own snapshot. A command runs at the time
-that its entry carries, because a replica must not read a clock.
+The same entries produce the same state on all replicas. `raft.statemachine.state` defines the
+formats of entries and snapshots. The commands in the entries are encoded by
+`kvstore.encode_command`, and the application's part of a snapshot is the store's own snapshot. A
+command uses the timestamp in its entry as the current time, because a replica must not read a
+clock.
 
-The session table, the commands and the store's snapshot have their own versions. A server writes a
-new version only when all servers can read it.
+The session table, the commands and the store's snapshot have separate format versions. A server
+writes a new version only when all servers can read it.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ ANSWER_BYTES_MAX: Final = 1 << 20
 
 
 class CannotRestore(ShoalError, ValueError):
-    """The data is not a snapshot of the store, or only a later release can read it."""
+    """The data is not a snapshot of the store, or only a later version can read it."""
 
 
 class CannotSnapshot(ShoalError):
@@ -85,7 +86,8 @@ class Replica(SessionState):
 
     __slots__ = ("store",)
 
-    #: Whether a remote blocking query receives its result; otherwise it only learns of a change.
+    #: Whether a remote blocking query receives its result. If false, the client is only notified of
+    #: a change.
     tells_waiting = True
 
     def __init__(self) -> None:
@@ -118,7 +120,7 @@ class Replica(SessionState):
         return True
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:  # noqa: ARG002 - for subclasses
-        """Return the response that rejects another node's request; None to allow it."""
+        """Return an error response to deny another node's request; None to allow the request."""
         return None
 
     def query(self, data: bytes) -> Answer:
@@ -137,7 +139,7 @@ class Replica(SessionState):
 
     @property
     def snapshot_cost(self) -> int:
-        """The cost of a snapshot, in keys."""
+        """The cost of a snapshot, expressed as a number of keys."""
         return self.store.stats.keys
 
     @property
@@ -156,10 +158,10 @@ class Replica(SessionState):
         return b"".join(self.snapshot_pieces())
 
     def restore(self, data: bytes) -> None:
-        """Replace the state by one that `snapshot` returned.
+        """Replace the state with a snapshot that `snapshot` returned.
 
         Raises:
-            CannotRestore: `data` is not such a state, or is of a later release.
+            CannotRestore: `data` is not a snapshot, or was written by a later version.
         """
         if data[:1] != bytes([VERSION]):
             found = f"of version {data[0]}" if data else "empty"
@@ -178,8 +180,9 @@ class Replica(SessionState):
     def skip_to(self, index: int) -> None:
         """Continue at a much higher index, above all numbers that a lost cluster has issued.
 
-        Called once, on the only server of a recovered cluster, before it takes a snapshot. The
-        history and the clients' sessions are discarded, because both lack the lost writes.
+        This method is called once, on the only server of a recovered cluster, before that server
+        takes a snapshot. The history and the clients' sessions are discarded, because both lack the
+        lost writes.
         """
         self.store.skip_to(index)
         self.sessions = Sessions()
@@ -189,7 +192,8 @@ class Replica(SessionState):
 
     def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
         """Execute a command at its proposer's timestamp; return the encoded result."""
-        index = max(index, self.store.applied_index + 1)  # the store is ahead after a skip
+        # After `skip_to` the store's index is ahead of the log index.
+        index = max(index, self.store.applied_index + 1)
         if data.startswith(SKIP):
             self.store.apply(Noop(), index=max(index, decode_skip(data)))
             return SKIP
@@ -204,7 +208,7 @@ class Replica(SessionState):
 
 
 def answer_max(store: Store, request: bytes) -> int:
-    """Return the maximum response size: enough to read any value or echo the request."""
+    """Return the maximum response size, which is enough to read any value or echo the request."""
     return max(ANSWER_BYTES_MAX, 2 * store.config.value_size_max, 2 * len(request))
 
 

@@ -1,10 +1,11 @@
-"""The key-value store as an application of `raft.statemachine`, under the same contract.
+"""The key-value store as a `raft.statemachine` application, with the same sans-I/O interface.
 
 The replicated state machine orders the work, matches results to requests and compacts the log. This
-module runs its tasks on the `Replica`, converts the outcomes to the responses of the wire protocol,
-and adds what is specific to the store: watches and expiry. It has no sockets, disk or clock, so
-`raft.testing` runs it like a plain `Raft`. `SendMessage`, `Persist` and Raft's events are passed
-on; `EntriesCommitted` and `SnapshotInstalled` after they have taken effect.
+module runs the state machine's tasks on the `Replica`, and converts the outcomes to wire protocol
+responses. It also adds watches and expiry, which are specific to the store. The module uses no
+sockets, disk or clock, so `raft.testing` runs it like a plain `Raft`. `SendMessage`, `Persist` and
+Raft's events are passed to the driver. `EntriesCommitted` and `SnapshotInstalled` are passed only
+after they have taken effect.
 """
 
 from __future__ import annotations
@@ -51,7 +52,8 @@ from shoal.node.wire.responses import Answer, Answered, Refused, Retry
 #: Maximum number of client reads that share one query of the state machine.
 JOINED_MAX: Final = 64
 
-#: Clients find the leader themselves, and tasks run immediately, so nothing waits for the replica.
+#: Forwarding is off, because clients find the leader themselves. Tasks run immediately, so no queue
+#: limits are needed.
 _SETTINGS: Final = Settings(forwarding=False, requests_max=1 << 40, unapplied_max=1 << 40)
 
 ReplicatedOutput: TypeAlias = Output | Answered
@@ -65,18 +67,19 @@ class ReplicatedStore:
         config: As for `Raft`.
         rng: As for `Raft`.
         now: The current time.
-        stored: The log on disk; the state begins with its snapshot.
-        compact_every: Minimum number of entries between two snapshots; a large state waits for
-            more, so that snapshots cost no more than the entries.
+        stored: The persisted log. The state is initialised from the log's snapshot.
+        compact_every: Minimum number of entries between two snapshots. A large state waits for more
+            entries, so that snapshots cost no more than the entries.
         replica: The initial state; a subclass may support additional commands.
 
     Attributes:
-        machine: The replicated state machine. The context of a write is its request number; the
+        machine: The replicated state machine. The context of a write is its request number. The
             context of a query is a list of request numbers with their commands.
-        raft: The server's Raft: for queries only, inputs go through the methods here.
-        replica: The state: for queries only.
-        watches: The watches of this server's replica. They have their own timers, which
-            `next_timeout` leaves out: a driver that offers watches calls them itself.
+        raft: The server's `Raft`. Use it only for queries, and pass inputs to this class's methods.
+        replica: The replicated state. Use it only for queries.
+        watches: The watches of this server's replica. The watches have separate timers that
+            `next_timeout` does not include, so a driver that offers watches must handle those
+            timers.
     """
 
     def __init__(
@@ -104,10 +107,11 @@ class ReplicatedStore:
         self.raft = self.machine.raft
         self.watches = Watches(self.replica.store)
         self._outputs: deque[ReplicatedOutput] = deque()
-        # Above all numbers before a restart, so that no response is matched to an old request.
+        # Start above all request numbers from before a restart, so that no response is matched to
+        # an old request.
         self._count = milliseconds(now) << 20
-        # The reads of the last query. More reads may join until the machine is polled, because
-        # nothing was sent and no write was acknowledged since the query began.
+        # The reads of the last query. More reads may join until the state machine is polled,
+        # because nothing was sent and no write was acknowledged since the query began.
         self._joinable: list[tuple[int, bytes]] | None = None
         # The term of the last entry that was applied since startup.
         self._applied_term = 0
@@ -118,13 +122,13 @@ class ReplicatedStore:
             self._handle(self.machine.poll())  # `Restore`: an unreadable snapshot aborts startup
             self.watches = Watches(self.replica.store)
 
-    # --- the contract
+    # --- the sans-I/O interface
 
     def poll(self) -> ReplicatedOutput | None:
         """Return the oldest output not yet fetched, or None.
 
-        The machine is polled only now, and not at each input, so that its messages carry as many
-        entries as possible. Timers that follow from applied entries are set at the next input.
+        The state machine is polled here and not at each input, so that its messages carry as many
+        entries as possible. Timers that result from applied entries are set at the next input.
         """
         while not self._outputs:
             self._joinable = None
@@ -136,7 +140,7 @@ class ReplicatedStore:
                 return output
             if type(output) is not RequestCompleted:
                 self._handle(output)
-            elif output.result is not None:  # reads have had their responses
+            elif output.result is not None:  # responses to reads were already emitted
                 return Answered(output.context, output.result)
         return self._outputs.popleft()
 
@@ -160,7 +164,7 @@ class ReplicatedStore:
     # --- inputs from network and disk, as for `Raft`
 
     def receive(self, message: Message, now: float) -> None:
-        """Receive a message of a peer."""
+        """Receive a message from a peer."""
         self.machine.receive(message, now)
         self._upkeep()
 
@@ -190,11 +194,11 @@ class ReplicatedStore:
     def confirm_change(self, now: float) -> bool:
         """Make all servers persist that the last membership change is committed.
 
-        Servers persist the commit index only with the next entry. If all of them lost power before
+        Servers persist the commit index only with the next entry. If all servers lost power before
         then, they would still need the votes of the old configuration, whose disks may be gone.
 
         Returns:
-            Whether the entry was accepted.
+            Whether the additional entry was accepted.
         """
         now, last_index = max(now, self.machine.now), self.raft.last_index
         self._expiry.propose(Tick(), now)
@@ -244,11 +248,11 @@ class ReplicatedStore:
     def query(self, command: bytes, now: float) -> int:
         """Start a linearizable read from this server's replica.
 
-        Reads between two polls share one read index, and the timeout of the first of them.
+        All reads between two polls share one read index and the first read's timeout.
 
         Args:
-            command: A command that only reads, as `kvstore.encode_command` encodes it. Malformed
-                bytes also get a response.
+            command: A read-only command, as `kvstore.encode_command` encodes it. Malformed bytes
+                also get a response.
             now: The current time.
 
         Returns:
@@ -272,7 +276,7 @@ class ReplicatedStore:
 
     @property
     def is_alone(self) -> bool:
-        """Whether this server is the only voter, is the leader, and has applied its term.
+        """Whether this server is the leader and only voter, and has applied an entry of its term.
 
         Every acknowledged write is then applied here, so reading `replica` directly is
         linearizable.
@@ -284,11 +288,12 @@ class ReplicatedStore:
     # --- outputs
 
     def _handle(self, output: Any) -> None:
-        """Run a task of the machine, or convert an event for the driver."""
+        """Run a task of the state machine, or convert an event for the driver."""
         kind = type(output)
         if kind is SnapshotInstalled:
             self._outputs.append(output)
-            if output.snapshot.index > self.machine.applied_index:  # else restored at startup
+            # Otherwise the snapshot was restored at startup.
+            if output.snapshot.index > self.machine.applied_index:
                 self._handle(self.machine.poll())  # the event's task comes next
         elif kind is Query:
             for number, command in output.context:
@@ -330,7 +335,7 @@ class ReplicatedStore:
         self._count += 1
         return self._count
 
-    # --- upkeep, after every input
+    # --- housekeeping, after every input
 
     def _upkeep(self) -> None:
         """Set the time of the next `Tick`, and continue the snapshot."""

@@ -1,4 +1,4 @@
-"""The store's snapshot policy, and the encoding of a snapshot in pieces between other work.
+"""Decides when the store takes a snapshot, and encodes the snapshot incrementally.
 
 Source: Raft dissertation 5.1 (memory-based snapshots).
 """
@@ -15,10 +15,10 @@ from shoal.node.state.replica import CannotSnapshot, Replica
 #: Default minimum number of entries between two snapshots.
 COMPACT_EVERY: Final = 10_000
 
-#: A snapshot uses at most 1/5 of the time, so that writes do not wait for it.
+#: Encoding a snapshot uses at most 1/5 of the server's time, so that writes are not delayed.
 SNAPSHOT_SHARE: Final = 5
 
-#: Seconds from the start of a piece to the timeout that measures how long the piece took.
+#: Seconds from the start of a chunk to the timer that measures how long the chunk took to encode.
 PIECE_TIME_MIN: Final = 0.001
 
 
@@ -69,7 +69,7 @@ class Snapshots:
             self._writing, self.is_writing = None, False
 
     def resume(self, machine: ReplicatedStateMachine) -> None:
-        """Encode one more piece if it is due, and finish the task after the last piece."""
+        """Encode one more chunk if it is due, and finish the task after the last chunk."""
         writing = self._writing
         if writing is None or not writing.is_due(machine.now):
             return
@@ -98,15 +98,16 @@ class _Writing:
     def __init__(self, task: TakeSnapshot, source: Iterator[bytes]) -> None:
         self.task = task
         self.source = source
-        self.data = BytesIO()  # unlike a list of pieces, it returns the whole without a copy
-        # When the last piece, or the snapshot, was started; None once its duration is known.
+        self.data = BytesIO()  # unlike a list of chunks, this returns the data without copying
+        # When the last chunk or the snapshot was started; None once that step's duration is known.
         self._begun: float | None = None
         self.due: float | None = None
 
     def is_due(self, now: float) -> bool:
-        """Return whether to encode a piece at `now`.
+        """Return whether to encode a chunk at `now`.
 
-        There is no clock, so the first call after a piece gives an upper bound for its duration.
+        This class cannot read a clock, so the time of the first call after a chunk serves as an
+        upper bound for the chunk's duration.
         """
         if self.due is None:
             self._begun, self.due = now, now + PIECE_TIME_MIN

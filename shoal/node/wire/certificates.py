@@ -1,7 +1,7 @@
 """Certificates for connections between nodes, derived from the cluster key or read from files.
 
-Every holder of the cluster key derives the same certificate authority (CA) from it, and signs its
-own certificate with that CA. Nodes with the same key therefore trust each other without any
+Every holder of the cluster key derives the same certificate authority (CA) from that key, and signs
+its own certificate with that CA. Nodes with the same key therefore trust each other without any
 certificate files. During a key rotation, a node's certificate comes from its primary key, and the
 node trusts certificates from any of its keys.
 
@@ -175,7 +175,7 @@ def read_tls(tls: object, *, serves: bool) -> Certificates:
 
 
 def encrypting(certificates: Certificates | None) -> Callable[[ServerInfo], TlsStream | None]:
-    """Return a function that gives the TLS stream for a server, or None if it lacks TLS."""
+    """Return a function that returns a server's TLS stream, or None for a plaintext server."""
 
     def encrypt(known: ServerInfo) -> TlsStream | None:
         takes = certificates is not None and known.server.takes_tls
@@ -189,7 +189,7 @@ def mutual_contexts() -> tuple[ssl.SSLContext, ssl.SSLContext]:
     contexts = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     for context in contexts:
         context.minimum_version = ssl.TLSVersion.TLSv1_3
-        context.check_hostname = False  # addresses change; the CA signs only nodes
+        context.check_hostname = False  # addresses change, and the CA signs only node certificates
         context.verify_mode = ssl.CERT_REQUIRED
     contexts[0].num_tickets = 0  # sessions are never resumed
     return contexts
@@ -199,7 +199,7 @@ def certify(context: ssl.SSLContext, key: bytes) -> None:
     """Load a new certificate, signed by the CA of a cluster key, into a context."""
     signed, private = _signed_by(key)
     password = os.urandom(32).hex().encode()
-    with tempfile.TemporaryDirectory() as folder:  # `ssl` reads only files
+    with tempfile.TemporaryDirectory() as folder:  # `ssl` loads keys only from files
         file = Path(folder) / "node.pem"
         file.write_bytes(_encrypted(private, password) + _text(signed).encode())
         context.load_cert_chain(file, password=password)
@@ -211,7 +211,7 @@ def trust(context: ssl.SSLContext, keys: Sequence[bytes]) -> None:
     context.load_verify_locations(cadata="".join(_text(_authority(key)) for key in keys))
 
 
-# --- the authority of a key
+# --- the certificate authority of a cluster key
 
 
 def _private(key: bytes) -> Ed25519PrivateKey:

@@ -34,7 +34,7 @@ CONNECT_TIMEOUT: Final = 2.0
 #: the kernel would retransmit for 15 minutes.
 SILENCE_MAX: Final = 2.0
 
-#: Seconds from one attempt to reach a server to the next.
+#: Seconds between two attempts to connect to a server.
 RECONNECT: Final = 0.2
 
 
@@ -103,7 +103,7 @@ class FramedConnection(asyncio.Protocol):
             self.transport.write(self.session.take())
 
     def ready(self) -> None:
-        """Called after the TLS handshake, or immediately on a plaintext connection."""
+        """Handle readiness to send: after the TLS handshake, or immediately for plaintext."""
 
     def data_received(self, data: bytes) -> None:
         """Receive bytes, and close the connection if they are malformed (called by asyncio)."""
@@ -135,11 +135,11 @@ class FramedConnection(asyncio.Protocol):
         return data
 
     def received(self, body: bytes) -> None:
-        """Handle one frame; `WireError` ends the connection."""
+        """Handle one frame. Raising `WireError` closes the connection."""
         raise NotImplementedError
 
     def malformed(self, error: WireError) -> None:
-        """Called with the reason before the connection is closed."""
+        """Handle a protocol error, just before the connection is closed."""
 
     def pause_writing(self) -> None:
         """Stop reading, because the peer has stopped reading (called by asyncio)."""

@@ -37,14 +37,14 @@ def frame(body: bytes) -> bytes:
 class FrameParser:
     """Splits a stream of bytes into the bodies of frames.
 
-    It keeps at most one incomplete frame.
+    The parser buffers at most one incomplete frame.
 
     Args:
         limit: Maximum size of a frame, in bytes.
 
     Attributes:
         limit: Maximum size of a frame, in bytes; may be changed.
-        gathered: The number of bodies that came in several pieces, or with others.
+        gathered: The number of frames that arrived in several parts, or together with other frames.
 
     >>> parser = FrameParser()
     >>> [*parser.feed(frame(b"one") + frame(b"two")[:3])], [*parser.feed(frame(b"two")[3:])]
@@ -58,14 +58,14 @@ class FrameParser:
 
     @property
     def waiting(self) -> int:
-        """The number of bytes received of an incomplete frame."""
+        """The number of bytes buffered for an incomplete frame."""
         return len(self._buffer)
 
     def feed(self, data: bytes) -> Iterator[bytes]:
         """Add received bytes, and yield the bodies that are complete now.
 
         A new `limit` applies from the next body, because a large request may arrive together with
-        the handshake that allows it.
+        the handshake that raises the limit.
 
         Raises:
             WireError: A frame is too long.
@@ -91,11 +91,11 @@ class FrameParser:
 if TYPE_CHECKING:
     from raft import Config
 
-#: The default maximum size of a log entry in bytes. It fits into the smaller frames of older
-#: servers, which may be in the same cluster.
+#: The default maximum size of a log entry in bytes. An entry of this size fits into the smaller
+#: frames of older servers, which may be in the same cluster.
 ENTRY_BYTES_MAX: Final = (4 << 20) - (1 << 16)
 
-#: Maximum overhead of an entry in addition to the client's command: the time and the session.
+#: Maximum bytes that an entry adds to the client's command, for the timestamp and the session.
 ENTRY_HEAD_MAX: Final = 64
 
 #: Bytes reserved in a frame in addition to an entry or a snapshot chunk.
@@ -103,7 +103,7 @@ _ROOM: Final = 1 << 16
 
 
 def clamp_to_frame_size(config: Config | None) -> Config:
-    """Return Raft's configuration with messages that fit into frames.
+    """Return Raft's configuration with its size limits reduced so that messages fit into frames.
 
     >>> from raft import Config
     >>> clamp_to_frame_size(None).payload_size_max == ENTRY_BYTES_MAX
@@ -115,7 +115,7 @@ def clamp_to_frame_size(config: Config | None) -> Config:
 
     if config is None:
         return Config(payload_size_max=ENTRY_BYTES_MAX)
-    if config.payload_size_max == Config().payload_size_max:  # the caller has chosen no limit
+    if config.payload_size_max == Config().payload_size_max:  # the caller has not set a limit
         config = evolve(config, payload_size_max=ENTRY_BYTES_MAX)
     largest = FRAME_BYTES_MAX - _ROOM
     return evolve(

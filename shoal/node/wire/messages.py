@@ -39,7 +39,7 @@ class RequestKind(IntEnum):
     """The kinds of requests."""
 
     WRITE = 0
-    """A request of a session, as `raft.sessions` encodes it; the leader executes it once."""
+    """A session request, encoded by `raft.sessions`, which the leader executes once."""
     EXECUTE = WRITE  # the name in version 0.1
     READ = 1
     """A linearizable read, which any server can serve."""
@@ -52,7 +52,7 @@ class RequestKind(IntEnum):
     PING = 5
     """A liveness check, to which the server replies immediately."""
     WATCH = 6
-    """A request for the changes after a cursor, which waits for them; see `encode_watch`."""
+    """A long poll for the changes after a cursor; see `encode_watch`."""
     RELAY = 7
     """A request for another cluster; the application defines how a server handles it."""
 
@@ -62,7 +62,7 @@ class Hello(NamedTuple):
 
     Attributes:
         role: "server" for Raft's messages, "client" for requests.
-        id: The sender: a server's id, or a member's name.
+        id: The sender's server ID or member name.
         cluster: The server's cluster; "" for a client.
     """
 

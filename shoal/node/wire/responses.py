@@ -85,11 +85,11 @@ class Refused(_Answer):
 
 
 class Retry(_Answer):
-    """This attempt failed: send the same request of the session again, perhaps to another server.
+    """This attempt failed. Resend the same session request, possibly to another server.
 
     Attributes:
         reason: Why the attempt failed.
-        leader: The id of the leader, if it is known.
+        leader: The ID of the leader, if it is known.
     """
 
     __slots__ = __match_args__ = ("reason", "leader")

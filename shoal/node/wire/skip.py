@@ -1,17 +1,19 @@
-"""The request that makes a running store continue at a higher revision, as after an import.
+"""The request that advances a running store to a higher revision, for example after an import.
 
-As a write, the request advances the store. As a read, it only asks whether a server knows the
-request: servers of earlier releases would ignore the write, and their revisions would then differ.
+As a write, the request advances the store. As a read, the request only tests whether a server
+supports it. The test is needed because an older server would ignore the write, and its revisions
+would then differ.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-#: The first bytes of the request, and the whole response. No command of `kvstore` begins with them.
+#: The prefix of the request, which is also the whole response. No `kvstore` command begins with
+#: these bytes.
 SKIP: Final = b"\xc1skip"
 
-#: Seven bytes leave enough revisions after any request.
+#: The revision is limited to seven bytes, so that enough revisions remain after any request.
 _REVISION_BYTES: Final = 7
 
 

@@ -1,7 +1,7 @@
 """The status of a cluster, and the request for it.
 
-The request is a stale read with a reserved payload. A server of version 0.1 refuses it like any
-unknown command, whereas it would close the connection for a new kind of request.
+The request is a stale read with a reserved payload. A version 0.1 server rejects the payload like
+any unknown command. A new request kind would make such a server close the connection.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ STATUS_REQUEST: Final = b"\xc1shoal status"
 
 @frozen
 class ClusterStatus:
-    """The servers of a cluster, by their names.
+    """The servers of a cluster, identified by name.
 
     Attributes:
         leader: The Raft leader; None if none is known.
-        voters: The servers that vote, in order; empty if no server responded.
-        learners: The servers that copy the log without voting.
+        voters: The servers that vote, sorted by name; empty if no server responded.
+        learners: The servers that replicate the log without voting.
         has_quorum: Whether a linearizable read has just succeeded.
     """
 
@@ -37,7 +37,7 @@ def encode_status(status: ClusterStatus) -> bytes:
 
 
 def decode_status(data: bytes, *, has_quorum: bool) -> ClusterStatus | None:
-    """Return the status in a response; None if the server does not know the request.
+    """Return the status in a response; None if the server does not support the request.
 
     >>> status = ClusterStatus("n1", ("n1", "n2"), (), has_quorum=True)
     >>> decode_status(encode_status(status), has_quorum=True) == status

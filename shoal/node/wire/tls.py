@@ -21,7 +21,7 @@ class TlsStream:
     """One side of a TLS connection.
 
     Args:
-        context: The certificates.
+        context: The SSL context with the certificates.
         accepts: Whether this is the server side of the connection.
         name: The host name that the peer's certificate must contain; None for any.
 

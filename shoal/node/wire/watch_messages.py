@@ -21,8 +21,8 @@ from shoal.node.wire.framing import WireError
 #: Maximum time that a request may wait, in seconds.
 WAIT_MAX: Final = 86400.0
 
-#: The timeout value that marks a wait for a lock. An older server reads it as one day and notifies
-#: every waiter at each change, which is also correct.
+#: The timeout value that marks a wait for a lock. An older server reads the value as one day and
+#: notifies every waiter at each change, which is also correct.
 _FOR_LOCK: Final = 1 << 63
 
 
@@ -44,8 +44,8 @@ class WatchResponse:
     """The response to a watch request.
 
     Attributes:
-        events: The changes, in order; () if there were none in time.
-        place: Where the next request begins; None if the next changes are no longer kept.
+        events: The changes, in order; () if there were none before the timeout.
+        place: The cursor for the next request; None if the next changes have been compacted.
     """
 
     events: tuple[Event, ...]
@@ -56,10 +56,10 @@ def encode_wait(index: int, timeout: float | None, command: bytes) -> bytes:
     """Return the data of a `WAIT`.
 
     Args:
-        index: The `index` of an earlier result: wait for a later change.
-        timeout: Seconds after which the server responds in any case; None to wait until a lock is
-            free and this client is first in its queue.
-        command: The read, encoded.
+        index: The `index` of an earlier result. The call waits for a change after that index.
+        timeout: Seconds after which the server responds even if nothing has changed. None means to
+            wait until a lock is free and this client is first in its queue.
+        command: The encoded read.
 
     >>> decode_wait(encode_wait(7, 2.5, b"get a"))
     (7, 2.5, b'get a')
