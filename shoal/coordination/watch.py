@@ -53,7 +53,7 @@ class Feed(PublicObject, Generic[_Item, _State]):
             async with self._closed.interrupting():
                 items, state = await self._fetch(state)
                 with self._guard:
-                    # Otherwise another reader finished its fetch first.
+                    # Discard the result if another reader finished its fetch first.
                     if self._fetches == fetches:
                         self._items.extend(items)
                         self._state, self._fetches = state, fetches + 1

@@ -169,7 +169,7 @@ class Driver(Generic[_M]):
         while (output := self.machine.poll()) is not None:
             match output:
                 case SendDatagram(to, data):
-                    # Treat the error as packet loss, which the protocol tolerates.
+                    # Treat a send error as packet loss, which the protocol tolerates.
                     with suppress(OSError):
                         self._udp.sendto(data, seen_from(self.address, to))
                 case OpenStream(stream, to, timeout):

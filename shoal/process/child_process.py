@@ -102,7 +102,7 @@ def _signals_passed_on(group: int) -> Iterator[None]:
         # An ignored signal stays ignored, as with `nohup`.
         if number is None or signal.getsignal(number) is signal.SIG_IGN:
             continue
-        # Windows, or not the main thread.
+        # Adding a handler fails on Windows and outside the main thread.
         with suppress(NotImplementedError, RuntimeError, ValueError):
             loop.add_signal_handler(number, stop if name in _STOPPING else pass_on, number)
             added.append(number)

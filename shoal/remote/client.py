@@ -96,11 +96,12 @@ class Client(CoordinationAPI, PublicObject):
         await asyncio.shield(close())
 
     def replicated(self, name: str, cls: type[_T]) -> Replicated[_T]:
-        """Return a handle for the replicated object that Shoal's servers run under a name.
+        """Return a handle for the replicated object that Shoal's servers run under `name`.
 
         Raises:
             Refused: The store is etcd.
-            TypeError: The class has no marked methods, or their annotations are not supported.
+            TypeError: The class has no methods decorated with `writes` or `reads`, or their
+                annotations are not supported.
         """
         from shoal.node.client.store import ShoalStore  # noqa: PLC0415 - slow to load
         from shoal.node.objects.handle import Caller, Replicated  # noqa: PLC0415

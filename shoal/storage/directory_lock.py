@@ -70,7 +70,7 @@ class DirectoryLock:
     def release(self) -> None:
         """Release the lock. A second call does nothing."""
         if self._file >= 0:
-            # Also unlocks descriptors that children inherited.
+            # Unlock explicitly, because children may have inherited the descriptor.
             fcntl.flock(self._file, fcntl.LOCK_UN)
             os.close(self._file)
             self._file = -1

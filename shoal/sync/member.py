@@ -67,7 +67,7 @@ class MemberMethods(BlockingWrapper[_Original]):
 
     @property
     def members(self) -> tuple[Peer, ...]:
-        """All members that are alive, including this one."""
+        """All members that are alive, including this member."""
         return self._call(lambda: self._original.members)
 
     @property
@@ -115,7 +115,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         return self._call(self._original.metrics)
 
     def wait_for(self, count: int) -> None:
-        """Wait until at least `count` members are alive, including this one.
+        """Wait until at least `count` members are alive, including this member.
 
         Use `shoal.sync.timeout` to limit the wait.
         """
@@ -174,10 +174,10 @@ class MemberMethods(BlockingWrapper[_Original]):
         self._run(self._original.respond(query, payload))
 
     def events(self, *, limit: int = EVENTS_MAX) -> Items[Event]:
-        """Return the events from now on, for `for`: see `Events`.
+        """Return an iterator over the events from now on: see `Events`.
 
-        The stream ends when this member has left. It raises `NameTaken` if another member has the
-        same name.
+        The stream ends when this member has left. It raises `NameTaken` if this member loses its
+        name to another member.
 
         Args:
             limit: The maximum number of buffered events. Beyond it the oldest are dropped, and the
@@ -240,7 +240,8 @@ class Member(MemberMethods[member.Member]):
         key: Encrypts all traffic: 16, 24 or 32 bytes, or their base64 as `serf keygen` prints it.
             All members need the same key.
         directory: Where to save the members' addresses, to find the cluster after a restart.
-        profile: The timing: `lan`, `wan`, `local` (all on one host), or a configuration.
+        profile: The timing preset: `lan`, `wan` or `local` (all members on one host); or a
+            configuration.
         limits: Limits of events and queries; by default Serf's, scaled to the profile.
 
     Raises:

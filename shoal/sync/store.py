@@ -253,7 +253,7 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Args:
             key: The key.
-            value: The new value.
+            value: The key's value.
             ttl: Seconds after which the key of a dead process is deleted; at least 1.
         """
         return Registration(self, self._original.register(key, value, ttl=ttl))

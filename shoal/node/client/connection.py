@@ -99,7 +99,7 @@ class ClientConnection(FramedConnection):
     def _fail(self, error: BaseException) -> None:
         if not self._is_open.done():
             self._is_open.set_exception(ConnectionError(str(error)))
-            # Otherwise asyncio logs the exception if no request awaits it.
+            # Retrieve the exception, so that asyncio does not log it if no request awaits it.
             self._is_open.exception()
 
     async def request(self, kind: RequestKind, data: bytes) -> Answer:

@@ -371,7 +371,7 @@ class NodeMachine(SerfAgent):
         founders = memory.founders if is_new else ()
         self._outputs.append(ClusterEntered(memory.cluster, founders))
         if founders:
-            # This server has voted, and the leader will send the log.
+            # If this server has already voted, the leader will send the log.
             with suppress(AlreadyBootstrapped):
                 store.bootstrap(Configuration(voters=founders, cluster_id=memory.cluster), now)
 

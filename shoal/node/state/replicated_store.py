@@ -292,7 +292,7 @@ class ReplicatedStore:
         kind = type(output)
         if kind is SnapshotInstalled:
             self._outputs.append(output)
-            # Otherwise the snapshot was restored at startup.
+            # Skip a snapshot that was already restored at startup.
             if output.snapshot.index > self.machine.applied_index:
                 self._handle(self.machine.poll())  # the event's task comes next
         elif kind is Query:
