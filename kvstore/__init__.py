@@ -5,22 +5,23 @@ outputs or timers. Its contract:
 
 1. `apply` is the only input. The same commands with the same indexes and times produce the same
    results, changes, digests and snapshots, byte for byte, on every replica.
-2. Every command from a log produces a result. A command that fails returns a refusal, which
-   describes the cause as data, and changes no data. An exception indicates a bug in the calling
-   program, such as a field of the wrong type in a command applied without an index, and also
+2. Every command from a log produces a result. A command that fails changes no data and returns a
+   refusal, a value that describes the cause. An exception indicates a bug in the calling program,
+   such as a field of the wrong type in a command applied without an index. A call that raises also
    changes nothing.
-3. Time comes from `now`, the milliseconds that the proposer wrote into the log. Sessions and keys
-   expire only when a `Tick` is applied; `next_tick` is the time to propose one.
+3. Time comes from `now`, the timestamp in milliseconds that the proposer wrote into the log.
+   Sessions and keys expire only when a `Tick` is applied; `next_tick` is the time to propose the
+   next `Tick`.
 4. The log index serves as the compare-and-set token, the revision in the history, the index of a
-   blocking query, the fencing token and the position of a snapshot. It never decreases.
-5. Reads have no side effects. `query` uses the permissions of an actor; the other read methods
-   bypass access control.
+   blocking query, the fencing token and the position of a snapshot. The index never decreases.
+5. Reads have no side effects. `query` enforces the permissions of an actor (the caller's access
+   token). The other read methods bypass access control.
 6. Every limit that can change a result is in `Config`, which is part of the state.
 
-`Watches` is a separate state machine, local to one replica: publish each applied command to it,
-poll it, and call `handle_timeout` at `next_timeout`. `SnapshotWriter` serialises a store while
-writes continue, and `SnapshotReader` restores it. `kvstore.dialects` provides the APIs of Consul,
-etcd and ZooKeeper.
+`Watches` is a separate state machine, local to one replica. Publish the result of each `apply` to
+`Watches`, poll the watches, and call `handle_timeout` at `next_timeout`. `SnapshotWriter`
+serialises a store while writes continue, and `SnapshotReader` restores the store.
+`kvstore.dialects` provides the APIs of Consul, etcd and ZooKeeper.
 
 >>> from kvstore import Put, Store
 >>> store = Store()
@@ -449,5 +450,5 @@ def __dir__() -> list[str]:
     return sorted({*globals(), *__all__})
 
 
-if not TYPE_CHECKING:  # a type checker would accept any name then
+if not TYPE_CHECKING:  # otherwise a type checker would accept any name
     __getattr__ = _load

@@ -1,6 +1,7 @@
-"""A change to one key: a tuple internally, and an `Event` in the public API.
+"""The representations of a change to one key: a tuple internally, an `Event` in the API.
 
-The history is a list of changes. Like records, changes are plain tuples, not tuple subclasses.
+The history is a list of changes. Like records (see `kvstore.entry`), changes are plain tuples, not
+tuple subclasses.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from kvstore.entry import Entry, Record, make_entry
 
 
 class Cause(IntEnum):
-    """Why a key changed."""
+    """The reason for a change to a key."""
 
     COMMAND = 0
     LOCK = 1
@@ -42,7 +43,7 @@ Kind: TypeAlias = Literal["put", "delete"]
 
 @attrs.frozen
 class Event:
-    """One change as watches report it.
+    """A change to one key, as reported by a watch.
 
     Attributes:
         kind: "put" or "delete".
@@ -50,7 +51,7 @@ class Event:
         revision: The index of the command that changed the key.
         entry: The entry after the change; None for a deletion.
         previous: The entry before the change, if it was requested and the key existed.
-        cause: Why the key changed.
+        cause: The reason for the change.
     """
 
     kind: Kind
@@ -67,7 +68,7 @@ def make_event(change: Change, *, previous: bool = False, keys_only: bool = Fals
     Args:
         change: The change.
         previous: Whether to include the previous entry.
-        keys_only: Whether to leave values out.
+        keys_only: Whether to omit values.
     """
     revision, key, new, old, cause, _ = change
     return Event(

@@ -10,7 +10,8 @@ constructor costs a third as much; never assign to their fields.
 
 To add a command, add the following. Tests that iterate over all commands fail if a step is missing.
 
-1. its class here, in `Command`, and in `Operation` if transactions may contain it;
+1. its class, defined here and listed in `Command` (and in `Operation` if transactions may contain
+   the command);
 2. a function in `kvstore.applying` that executes it, listed in `OPERATIONS` (transactions.py) or in
    `_HANDLERS` (store.py);
 3. its number and its fields in `kvstore.codec.command_forms`, and any new result type in
@@ -18,9 +19,9 @@ To add a command, add the following. Tests that iterate over all commands fail i
 4. its required permission in `_RIGHTS` of `kvstore.acl.access`;
 5. a simple reference implementation in `kvstore.testing.naive_store`.
 
-Every command selects keys in the same way: either with `prefix` (a plain string; "" selects
-everything), or with the range from `start` (inclusive) to `end` (exclusive; None for no upper
-bound).
+A selection is the set of keys that a command operates on. Specify it either with `prefix` (a plain
+string; "" selects everything), or with the range from `start` (inclusive) to `end` (exclusive; None
+for no upper bound).
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ class Keep(Enum):
 
 
 KEEP: Final = Keep.KEEP
-"""Leaves a field of an entry unchanged; a new entry gets the field's default."""
+"""A sentinel that leaves a field of an entry unchanged. A new entry gets the field's default."""
 
 OnEnd: TypeAlias = Literal["release", "delete"]
 SequenceMode: TypeAlias = Literal["counter", "revision"]
@@ -68,7 +69,8 @@ class Put(Plain):
             its owner ends.
         ttl: Milliseconds after which the key is deleted unless it is written or touched again. None
             means no TTL; KEEP restarts the existing TTL.
-        keep_value: Change everything but the value; refused if the key is absent.
+        keep_value: Whether to update only the metadata and keep the value. The command is then
+            refused if the key is absent.
         force: Create a revision even if nothing changes.
         want_previous: Return the entry that was replaced.
 
@@ -98,9 +100,9 @@ class Create(Plain):
         flags: Opaque number, 0 to 2**64 - 1.
         owner: The session that owns the key, or None. The key is deleted when its owner ends.
         ttl: Milliseconds after which the key is deleted unless written or touched, or None.
-        sequence: "counter" appends the next value of the counter of the key's directory. That
-            counter counts the sequential keys created there, and starts above the counters of
-            deleted directories. "revision" appends the index of the command as 20 digits.
+        sequence: "counter" appends the next value of the directory's counter, which counts the
+            sequential keys created in the key's directory. A new counter starts above the counters
+            of deleted directories. "revision" appends the index of the command as 20 digits.
         width: Minimum number of digits of the counter, which is zero-padded; 1 to 20.
 
     Result: `PutOk` with the final key. Refusals: `Exists`, and the refusals of `Put`.
@@ -121,8 +123,10 @@ class Delete(Plain):
 
     Attributes:
         key: The key.
-        cas: Delete only if the key's `mod_revision` equals this. An absent key passes.
-        if_version: Delete only if the key's `version` equals this. An absent key passes.
+        cas: Delete only if the key's `mod_revision` equals this. The condition is ignored if the
+            key is absent.
+        if_version: Delete only if the key's `version` equals this. The condition is ignored if the
+            key is absent.
         want_previous: Return the entry that was deleted.
 
     Result: `DeleteOk`. Refusals: `CasMismatch`, `VersionMismatch`, `Denied`, `Malformed`.
@@ -136,7 +140,7 @@ class Delete(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class DeleteRange(Plain):
-    """Delete every key of a selection, as one revision, in key order.
+    """Delete all selected keys in key order, as a single revision.
 
     Attributes:
         prefix: Select the keys that begin with this string; or use `start` and `end`.
@@ -217,9 +221,9 @@ class Unlock(Plain):
 class Check(Plain):
     """Compare a field of a key with an expected value. Valid only in a transaction.
 
-    With a selection, every key must pass. For an absent key or an empty selection, numeric fields
-    are 0 and sessions are "". Such a key has no value, so every comparison of its value fails, even
-    "!=".
+    If the check selects several keys, the comparison must hold for every key. For an absent key or
+    an empty selection, numeric fields are 0 and sessions are "". An absent key has no value, so
+    every comparison of its value fails, even "!=".
 
     Attributes:
         key: The key; or use a selection.
@@ -275,7 +279,7 @@ class Range(Plain):
             sorting by key.
         max_bytes: Maximum total size of keys and values in bytes, or None. The first entry is
             always returned.
-        keys_only: Leave the values out.
+        keys_only: Whether to omit the values.
         sort: The field to sort by. Ties stay in key order.
         descending: Sort in descending order.
         min_mod_revision: Omit keys last modified before this revision; None for no filter.
@@ -309,7 +313,7 @@ class Range(Plain):
 
 @attrs.define(eq=False, repr=False)
 class Count(Plain):
-    """Count the keys of a selection, without visiting them.
+    """Count the selected keys without iterating over them.
 
     Attributes:
         prefix: Select the keys that begin with this string; or use `start` and `end`.
@@ -332,7 +336,8 @@ class Keys(Plain):
     """List keys, grouped at a separator like the names in a directory.
 
     A key that contains the separator after the prefix is truncated after that separator, and each
-    truncated name is returned once. The keys grouped under such a name are skipped, not visited.
+    truncated name is returned once. The store does not iterate over the keys that are grouped under
+    such a name.
 
     Attributes:
         prefix: Select the keys that begin with this string.
@@ -357,9 +362,9 @@ class Txn(Plain):
 
     The `when` checks of all nesting levels are evaluated first, against the state before the
     transaction, and select the branches. The operations then run in order and see each other's
-    effects. If one is refused, the whole transaction is rolled back; the remaining operations still
-    run, so that every refusal is returned. Several writes to one key produce at most one change,
-    one version and one event.
+    effects. If an operation is refused, the whole transaction is rolled back. The remaining
+    operations still run, so that every refusal is returned. Several writes to one key produce at
+    most one change, one version and one event.
 
     Attributes:
         when: Checks that choose the branch: `then` if all pass, else `otherwise`.
@@ -384,12 +389,12 @@ class SessionOpen(Plain):
         id: The session ID, or None to derive one from the index of the command.
         ttl: Milliseconds of logical time after which the session expires unless it is renewed; None
             for no expiry.
-        on_end: What happens to the keys that the session has locked when it ends: "release" or
-            "delete". Keys that it owns are always deleted.
+        on_end: The action to take on the session's locked keys when the session ends: "release" or
+            "delete". Keys that the session owns are always deleted.
         lock_delay: Milliseconds for which the session's locks cannot be acquired after the session
             ends. The value is capped at `Config.lock_delay_max`.
-        bindings: Names of things that the session depends on, such as "node:web-1". An `Invalidate`
-            of any of them ends the session.
+        bindings: Names of resources that the session depends on, such as "node:web-1". An
+            `Invalidate` of any of them ends the session.
         name: A human-readable name.
         meta: Opaque pairs of strings.
 
@@ -436,7 +441,7 @@ class Invalidate(Plain):
     """End every session that has one of these bindings, in the order of their IDs.
 
     Attributes:
-        bindings: Names of things that failed or were removed, such as "node:web-1".
+        bindings: Names of resources that failed or were removed, such as "node:web-1".
 
     Result: `CloseOk`. Refusals: `Denied`, `Malformed`.
     """
@@ -448,14 +453,14 @@ class Invalidate(Plain):
 class Tick(Plain):
     """Expire the sessions and keys whose deadlines have passed.
 
-    Every deadline is compared with the logical clock when the command is applied: a stale or
+    Every deadline is compared with the logical clock when the command is applied, so a stale or
     repeated tick changes nothing.
 
     Attributes:
         limit: Maximum number of sessions and keys to expire; a session counts as one plus the
-            number of its keys. At least one due session or key always expires. Sessions come first:
-            while a due session does not fit within the limit, due keys wait too. The result reports
-            whether more are due.
+            number of its keys. At least one due session or key always expires. Sessions expire
+            first, and no key expires while a due session does not fit within the limit. The result
+            reports whether more are due.
 
     Result: `TickOk`. Refusals: `Malformed`.
     """
@@ -468,9 +473,9 @@ class Rebase(Plain):
     """Continue logical time from its current value, using the clock of a new proposer.
 
     This must be the first command of a new leader. Without it, a leader whose clock is ahead would
-    expire sessions early, and a leader whose clock is behind would stop logical time. It requires
-    `now`, but no permission, because every leader has to propose it. Never accept it from clients:
-    they could hold logical time back.
+    expire sessions early, and a leader whose clock is behind would stop logical time. The command
+    requires `now`, but no permission, because every leader has to propose it. Never accept `Rebase`
+    from clients, because they could use it to delay logical time.
 
     Result: `RebaseOk`. Refusals: `Malformed`.
     """
@@ -531,7 +536,7 @@ class SetPolicy(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class DropPolicy(Plain):
-    """Remove a policy by its name; tokens and roles that name it lose its rules.
+    """Remove a policy by name. Tokens and roles that refer to the policy lose its rules.
 
     Result: `Ok`. Refusals: `Denied`, `Malformed`.
     """
@@ -551,7 +556,7 @@ class SetRole(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class DropRole(Plain):
-    """Remove a role by its name; tokens that name it lose its policies.
+    """Remove a role by name. Tokens that refer to the role lose its policies.
 
     Result: `Ok`. Refusals: `Denied`, `Malformed`.
     """
@@ -571,7 +576,7 @@ class SetToken(Plain):
 
 @attrs.frozen(eq=False, repr=False)
 class DropToken(Plain):
-    """Remove a token by its accessor.
+    """Remove a token by its accessor ID.
 
     Result: `Ok`. Refusals: `Denied`, `Malformed`.
     """
@@ -604,10 +609,10 @@ class Unknown(Plain):
     Decoders return this command, so that every replica refuses such an entry in the same way.
 
     Attributes:
-        kind: The kind of command that it seems to be.
-        reason: Why it cannot be read.
+        kind: The apparent kind of the command.
+        reason: The reason why the entry cannot be decoded.
 
-    Always refused with `Unsupported`.
+    The store always refuses this command with `Unsupported`.
     """
 
     kind: str

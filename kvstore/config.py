@@ -1,8 +1,8 @@
-"""The replicated configuration: every limit and switch that can change a result.
+"""The replicated configuration: every limit and option that can change a result.
 
 The configuration is part of the state: only the `Configure` command changes it, and snapshots
-include it. Otherwise, replicas with different limits would compute different results from the same
-log. Local limits, such as those on watches, are arguments of the classes that they limit.
+include it. Without this rule, replicas with different limits would compute different results from
+the same log. Local limits, such as those on watches, are arguments of the classes that they limit.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from kvstore.acl.access import AclMode
 FEATURE_LEVEL: Final = 2
 """The highest `feature_level` that this release supports; a higher one is refused.
 
-Level 2 has counted revisions, writes that reset locks, keys beyond 64 KiB and transactions more
-than 32 deep.
+Level 2 adds consecutive revisions (`counted_from`), `writes_reset_locks`, keys longer than 64 KiB,
+and transactions nested more than 32 levels deep.
 """
 
 KEY_SIZE_LIMIT: Final = 4 * 1024 * 1024
@@ -27,17 +27,20 @@ INTEGER_MAX: Final = 2**63 - 1
 UNSIGNED_MAX: Final = 2**64 - 1
 
 TIME_MAX: Final = 2**62
-"""The greatest `now` that is accepted: far beyond any clock, with room for adding a TTL."""
+"""The maximum accepted `now`. It exceeds any real clock value and leaves room to add a TTL."""
 
 
 @attrs.frozen(kw_only=True)
 class Config:
-    """Limits and switches of one store.
+    """The limits and options of a store.
 
-    The configuration does not limit the following, so permissions or your program must: the number
-    of keys, sessions, policies and tokens (`SetQuota` limits keys and bytes), the number of
-    directories with a sequence counter, the size of the history in bytes (only its number of
-    changes is limited), and how much of the store one command may select.
+    The configuration does not limit the following, so restrict them with permissions or in your
+    program:
+
+    - the number of keys, sessions, policies and tokens (`SetQuota` limits keys and bytes);
+    - the number of directories with a sequence counter;
+    - the size of the history in bytes (only the number of changes is limited);
+    - the number of keys that one command may select.
 
     Attributes:
         key_size_max: Maximum size of a new key in UTF-8 bytes; 1 to 65,536, or to 2**22 at feature
@@ -72,14 +75,14 @@ class Config:
             supports the new level; it cannot be lowered.
         counted_from: If 0, a revision is the log index of a command. Otherwise revisions are
             consecutive numbers, as in etcd, and the first is one more than this value (etcd: 1). A
-            store that has already applied commands continues from its applied index instead.
-            Requires feature level 2, and cannot be changed once it is set.
+            store that has already applied commands continues from its applied index instead. This
+            option requires feature level 2, and cannot be changed once it is set.
         writes_reset_locks: Whether a plain write resets the key's `lock_count` to 0, even while the
             lock is held, as in Consul. Requires feature level 2.
 
     Raises:
-        TypeError: A field has the wrong type; the message names it.
-        ValueError: A field is out of its range; the message names it.
+        TypeError: A field has the wrong type; the message names the field.
+        ValueError: A field is out of its range; the message names the field.
     """
 
     key_size_max: int = 1024

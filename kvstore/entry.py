@@ -10,13 +10,13 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple, TypeAlias
 
-# The rarer fields of an entry: (lock_count, lock_session, lock_revision, owner, ttl).
+# The less common fields of an entry: (lock_count, lock_session, lock_revision, owner, ttl).
 LockAndTtl: TypeAlias = tuple[int, str, int, str, int | None]
 
 # The stored form of an entry: (key, value, flags, create_revision, mod_revision, version,
 # lock_and_ttl, sequence, directory). The sequence is the position of the change in the history,
-# counted from the first ever. The directory is a local number (`Directories`), the one field in
-# which replicas differ.
+# counted from the store's first change. The directory is a local number (see `Directories`) and is
+# the only field that may differ between replicas.
 Record: TypeAlias = tuple[str, bytes, int, int, int, int, LockAndTtl | None, int, int]
 
 KEY: Final = 0
@@ -37,7 +37,7 @@ TTL: Final = 4
 
 NO_LOCK_AND_TTL: Final[LockAndTtl] = (0, "", 0, "", None)
 
-# The last fields of an `Entry` whose record has neither lock nor TTL, and so no deadline either.
+# The trailing fields of an `Entry` that has no lock, no TTL and therefore no deadline.
 BARE: Final = (*NO_LOCK_AND_TTL, None)
 
 #: The tuple constructor. `Entry(...)` takes twice as long, because it binds its arguments.
@@ -55,10 +55,11 @@ class Entry(NamedTuple):
             `kvstore.keys`).
         value: Opaque bytes.
         flags: An opaque number set by the client, 0 to 2**64 - 1.
-        create_revision: Index of the command that created this incarnation of the key.
-        mod_revision: Index of the last command that changed the key; `cas` is compared with it.
-        version: Number of revisions that changed this incarnation; 1 at its creation.
-        lock_count: How often the key was locked since it was created.
+        create_revision: Index of the command that most recently created the key.
+        mod_revision: The index of the last command that changed the key. A `cas` condition is
+            compared with this value.
+        version: Number of revisions that changed the key since its creation, starting at 1.
+        lock_count: Number of times that the key has been locked since its creation.
         lock_session: The session that holds the lock, or "".
         lock_revision: Index of the command that acquired the current lock, or 0. This is the
             fencing token.
@@ -103,7 +104,7 @@ def make_lock_and_ttl(
 
 
 def ttl_of(record: Record | None) -> int | None:
-    """Return the TTL of a key, None if it has none or is absent."""
+    """Return the TTL of a key, or None if the key has no TTL or is absent."""
     lock_and_ttl = None if record is None else record[LOCK_AND_TTL]
     return None if lock_and_ttl is None else lock_and_ttl[TTL]
 

@@ -13,7 +13,7 @@ class KvstoreError(Exception):
 
 
 class StaleIndex(KvstoreError):
-    """A command came with an index that is not above the last one applied.
+    """The index of a command is not greater than the last applied index.
 
     Attributes:
         index: The index that was given.
@@ -58,7 +58,7 @@ class WatchExists(KvstoreError):
     """A watch was registered with an ID that is already in use.
 
     Attributes:
-        watch: The id.
+        watch: The watch ID.
     """
 
     def __init__(self, watch: int) -> None:
@@ -70,7 +70,7 @@ class UnknownWatch(KvstoreError):
     """No watch has this ID: it never existed, was cancelled, or has returned its final batch.
 
     Attributes:
-        watch: The id.
+        watch: The watch ID.
     """
 
     def __init__(self, watch: int) -> None:
@@ -79,7 +79,7 @@ class UnknownWatch(KvstoreError):
 
 
 class TooManyWatches(KvstoreError):
-    """The hub has reached its limit on watches and waits.
+    """A `Watches` hub has reached its limit on watches and blocking queries.
 
     Attributes:
         limit: The maximum number of watches and waits.
@@ -91,7 +91,7 @@ class TooManyWatches(KvstoreError):
 
 
 class ImportRefused(KvstoreError):
-    """The rows are not a valid state: one is malformed, missing, duplicated or out of order."""
+    """The imported rows are invalid: a row is malformed, missing, duplicated or out of order."""
 
 
 class DecodeError(KvstoreError):

@@ -1,10 +1,10 @@
 r"""Key order (by code point), prefix ranges and hidden keys.
 
-A server built on a store often has its own state that must be replicated with the store, such as
-counters, a catalog or tokens. It can write that state under hidden keys, which begin with NUL and
-are inside a directory, such as "\0catalog/nodes/web-1". Hidden keys support every operation.
-However, selections (the prefix "", or a range that starts at ""), watches, indexes and quotas that
-cover the whole store exclude them.
+A server built on a store often has its own state, such as counters, a catalog or tokens, that must
+be replicated with the store. The server can write that state under hidden keys, which begin with
+NUL and are inside a directory, such as "\0catalog/nodes/web-1". Hidden keys support every
+operation. However, selections, watches, indexes and quotas that cover the whole store (the prefix
+"", or a range that starts at "") exclude hidden keys.
 
 >>> from kvstore import Put, Store, Txn
 >>> store = Store()
@@ -44,8 +44,8 @@ def first_of(low: str) -> str:
 def prefix_end(prefix: str) -> str | None:
     """Return the exclusive end of the range of keys that begin with `prefix`; None if unbounded.
 
-    That is `prefix` with its last character raised to the next code point, after removing any
-    U+10FFFF at its end. Surrogates are skipped, as no key has them.
+    To compute the end, strip any trailing U+10FFFF from `prefix` and increment the last code point.
+    Surrogates are skipped, because keys cannot contain them.
 
     >>> prefix_end("web/")
     'web0'

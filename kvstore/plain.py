@@ -12,7 +12,7 @@ from attrs import Attribute
 
 
 class Plain:
-    """Base of classes that attrs makes with `eq=False, repr=False`.
+    """Base class for attrs classes that are defined with `eq=False, repr=False`.
 
     >>> from kvstore.commands import Get
     >>> Get("a"), Get("a") == Get("a"), Get("a") == Get("b")
@@ -21,7 +21,7 @@ class Plain:
 
     __slots__ = ()
 
-    if TYPE_CHECKING:  # else it would count as a field where fields are looked up by annotations
+    if TYPE_CHECKING:  # at run time, the annotation would be mistaken for a field
         __attrs_attrs__: ClassVar[tuple[Attribute[Any], ...]]
 
     def _values(self) -> tuple[object, ...]:

@@ -139,7 +139,7 @@ class Delayed(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class NotHeld(Refusal):
-    """The session does not hold the lock that it wants to release.
+    """The session tried to release a lock that it does not hold.
 
     Attributes:
         key: The key.
@@ -261,7 +261,7 @@ class TooLarge(Refusal):
     """A key, a value or a list is larger than the configuration allows.
 
     Attributes:
-        what: What is too large.
+        what: A description of the item that is too large.
         size: The actual size, in bytes or items.
         limit: The maximum size, in bytes or items.
     """
@@ -282,8 +282,8 @@ class QuotaExceeded(Refusal):
     Attributes:
         prefix: The quota's prefix.
         what: "keys" or "bytes".
-        limit: How much the subtree may hold.
-        wanted: How much it would hold.
+        limit: The maximum number of keys or bytes that the quota allows.
+        wanted: The number of keys or bytes that the subtree would hold after the command.
     """
 
     code = "quota"
@@ -311,8 +311,8 @@ class OverAlready(Refusal):
     Attributes:
         prefix: The quota's prefix.
         what: "keys" or "bytes".
-        limit: How much the quota would allow.
-        current: How much the subtree holds.
+        limit: The number of keys or bytes that the new quota would allow.
+        current: The number of keys or bytes that the subtree holds.
     """
 
     code = "over_already"
@@ -333,7 +333,7 @@ class Denied(Refusal):
         operation: The denied operation, such as "put".
         label: The target: a key, the first key of a range, or a session's node. Empty for an
             operation on the whole store.
-        reason: A description of the rule and policy that decided.
+        reason: A description of the rule and policy that denied the operation.
     """
 
     code = "denied"
@@ -351,7 +351,8 @@ class TooManyOperations(Refusal):
 
     Attributes:
         limit: The maximum number, including nested operations and checks.
-        got: The number found; counting proceeds level by level and stops above the limit.
+        got: The number counted. Counting proceeds level by level and stops once the limit is
+            exceeded.
     """
 
     code = "too_many_operations"
@@ -379,11 +380,11 @@ class TooDeep(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Malformed(Refusal):
-    """A field of the command has the wrong type, out of range, or contradicts another.
+    """A field of the command has the wrong type, is out of range, or conflicts with another.
 
     Attributes:
-        field: The field.
-        reason: What is wrong with the field.
+        field: The name of the field.
+        reason: A description of the error.
     """
 
     code = "malformed"
@@ -396,7 +397,7 @@ class Malformed(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Unsupported(Refusal):
-    """The store does not know this command, or may not use it yet.
+    """The store does not recognise this command, or is not yet allowed to use it.
 
     Attributes:
         kind: The command's kind.
@@ -439,7 +440,8 @@ class TxnFailed(Refusal):
     """A transaction had no effect, because at least one of its operations was refused.
 
     Attributes:
-        errors: Every refusal in the order of execution. Later ones may follow from earlier ones.
+        errors: Every refusal in the order of execution. A later refusal may be caused by an earlier
+            one.
     """
 
     code = "txn_failed"

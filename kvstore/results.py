@@ -44,7 +44,7 @@ class PutOk:
 
     @property
     def key(self) -> str:
-        """The final key."""
+        """The key that was written, including any sequence number."""
         return self.record[KEY]
 
     @property
@@ -64,7 +64,7 @@ class DeleteOk:
 
     Attributes:
         count: The number of keys deleted, 0 or more.
-        previous_records: Their records, if they were requested.
+        previous_records: The records of the deleted keys, if they were requested.
         next: The first key not deleted because of the limit, or None. Pass it as `start` to
             continue.
     """
@@ -96,8 +96,9 @@ class Fencing:
 
     Attributes:
         key: The key of the lock.
-        lock_count: How often the lock was acquired since its key was created. The count restarts
-            when the key is deleted, so use `revision` to order the holders of such a key.
+        lock_count: Number of times that the lock has been acquired since its key was created. The
+            count restarts when the key is deleted, so use `revision` to order the holders of such a
+            key.
         session: The session that holds the lock.
         revision: The index of the command that acquired the lock. It increases with every
             acquisition, however the previous lock ended and even if the key was deleted.
@@ -115,7 +116,7 @@ class LockOk:
 
     Attributes:
         record: The record of the locked key.
-        fresh: Whether the session did not already hold the lock.
+        fresh: Whether the lock was newly acquired; False if the session already held it.
         expires: Logical time in milliseconds at which the key expires, or None.
     """
 
@@ -142,7 +143,7 @@ class UnlockOk:
     """The lock was released.
 
     Attributes:
-        record: The record of the key; the last one if the key was deleted.
+        record: The record of the key, or its final record if the key was deleted.
         deleted: Whether the key was deleted.
         expires: Logical time in milliseconds at which the key expires, or None.
     """
@@ -153,7 +154,7 @@ class UnlockOk:
 
     @property
     def entry(self) -> Entry:
-        """The entry of the key; the last one if the key was deleted."""
+        """The entry of the key, or its final entry if the key was deleted."""
         return make_entry(self.record, self.expires)
 
 
@@ -179,9 +180,9 @@ class GetOk:
     """The result of reading one key.
 
     Attributes:
-        record: Its record, or None if it is absent.
+        record: The key's record, or None if the key is absent.
         expires: Logical time in milliseconds at which the key expires, or None.
-        index: The index of the last change of the key, as `Store.index_of` gives it.
+        index: The index of the last change of the key, as returned by `Store.index_of`.
         revision: The revision that was read.
     """
 
@@ -261,7 +262,7 @@ class CountOk:
 
 @attrs.frozen
 class KeysOk:
-    """Names under a prefix.
+    """The result of listing the names under a prefix.
 
     Attributes:
         names: Keys, and truncated names that each represent a group of keys, in order.
@@ -281,11 +282,11 @@ class KeysOk:
 
 @attrs.frozen
 class TxnOk:
-    """A transaction was applied. The result is true if its checks passed.
+    """A transaction was applied. The result is truthy only if the `when` checks passed.
 
     Attributes:
         branch: Whether the checks passed and `then` was run; False for `otherwise`.
-        results: One for each operation of the branch, by position.
+        results: The result of each operation of the executed branch, in order.
     """
 
     branch: bool
@@ -324,10 +325,10 @@ class RenewOk:
 
 @attrs.frozen
 class CloseOk:
-    """Sessions ended.
+    """The result of closing or invalidating sessions.
 
     Attributes:
-        sessions: Their ids in order; empty if there were none.
+        sessions: The IDs of the sessions that ended, in order; empty if no session ended.
         released: The number of locks released.
         deleted: The number of keys deleted.
     """
@@ -342,7 +343,7 @@ class TickOk:
     """Sessions and keys whose deadlines had passed were expired.
 
     Attributes:
-        sessions: The ids of the sessions that ended, in order.
+        sessions: The IDs of the sessions that ended, in order.
         keys: The number of keys deleted because their own TTL expired.
         more: Whether more sessions or keys are due; if so, apply another `Tick`.
     """
@@ -357,7 +358,7 @@ class RebaseOk:
     """Logical time now follows the clock of the new proposer.
 
     Attributes:
-        offset: Milliseconds added to `now` from here on.
+        offset: The offset in milliseconds that is added to the `now` of later commands.
     """
 
     offset: int
@@ -389,7 +390,7 @@ class ConfigureOk:
 
 @attrs.frozen
 class Ok:
-    """The command was carried out."""
+    """The command succeeded."""
 
 
 @attrs.frozen
@@ -450,7 +451,7 @@ class Applied:
 
     @property
     def ok(self) -> bool:
-        """Whether the command was not refused."""
+        """Whether the command succeeded, which means that its result is not a refusal."""
         return not isinstance(self.result, Refusal)
 
     def __bool__(self) -> bool:

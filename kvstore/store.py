@@ -1,4 +1,4 @@
-"""The store: one deterministic state, changed by commands and read directly.
+"""The store: a deterministic state machine that applies commands and serves direct reads.
 
 This module defines only the order in which a command is checked, applied and reported. The commands
 are implemented in applying/, and the data structures in state/.
@@ -44,7 +44,7 @@ from kvstore.state.state import State
 CommandT = TypeVar("CommandT")
 ResultT = TypeVar("ResultT")
 
-# The arguments of `range` that most calls leave out.
+# The default values of the arguments of `range` that most calls omit.
 _NOTHING: Final = (None,) * 5
 
 
@@ -103,7 +103,7 @@ class Store:
         self._state = State(config)
         self._records = self._state.tree.records
         self._digest = EntriesDigest()
-        # None once a command has carried `now`.
+        # This is set to None after the first command that has a `now`.
         self._first_time: FirstTime | None = FirstTime()
 
     # --- the one input
@@ -127,8 +127,9 @@ class Store:
             index: The command's log index: greater than the last applied index, and at most 2**63 -
                 1. None uses the next index and marks the command as coming from your own program,
                 so a field of the wrong type raises `TypeError` instead of causing a refusal.
-            now: The proposer's time in milliseconds, 0 to 2**62; None leaves logical time alone.
-                A TTL counts from logical time, so pass `now` with every command that sets one.
+            now: The proposer's time in milliseconds, 0 to 2**62; None leaves logical time
+                unchanged. A TTL counts from logical time, so pass `now` with every command that
+                sets one.
             actor: The accessor ID of the token whose permissions apply; None for the anonymous
                 token. Ignored while access control is disabled.
             answer_max: Maximum size of the result in bytes, for programs that send results to
@@ -185,7 +186,7 @@ class Store:
         if not changed:
             applied = Applied(index, False, result, ())
         else:
-            # None of this command's changes is freed yet.
+            # The history has not freed any of this command's changes yet.
             made: list[Any] = history.changes
             changes = (made[-1],) if changed == 1 else tuple(made[-changed:])
             applied = Applied(index, True, result, changes)
@@ -195,16 +196,18 @@ class Store:
         return applied
 
     def skip_to(self, revision: int, *, compact: bool = True) -> None:
-        """Continue above `revision`, after this store was restored from an outdated copy.
+        """Advance the revision past `revision` after restoring this store from an outdated backup.
 
-        The lost cluster may have issued revisions, fencing tokens and session IDs that this store
-        would issue again. Later ones are all greater than `revision`. This is not a command of the
-        log: call it on one copy, and start all replicas from a snapshot of that copy.
+        The original cluster may have issued revisions, fencing tokens and session IDs that this
+        store would issue again. After this call, all new values are greater than `revision`. This
+        method is not a log command. Call it on one copy, and start all replicas from a snapshot of
+        that copy.
 
         Args:
-            revision: Greater than any revision of the lost cluster.
-            compact: Whether to discard the history, so that a watch which resumes from an earlier
-                revision is lost instead of skipping the changes that this copy lacks.
+            revision: A revision greater than any that the original cluster issued.
+            compact: Whether to discard the history. A watch that resumes from an earlier revision
+                is then reported as lost, instead of silently skipping the changes that this copy
+                lacks.
 
         Raises:
             ValueError: `revision` is not above the newest revision, or is above 2**62.
@@ -230,7 +233,8 @@ class Store:
         """Execute a read with the permissions of an actor, without using a log index.
 
         Args:
-            command: `Get`, `Range`, `Count`, `Keys`, or a `Txn` of nothing but these and `Check`.
+            command: `Get`, `Range`, `Count`, `Keys`, or a `Txn` that contains only these commands
+                and `Check`.
             actor: As in `apply`.
             answer_max: As in `apply`.
 
@@ -264,7 +268,7 @@ class Store:
         """Execute a read like `query`, but bypass access control.
 
         Raises:
-            TypeError: `command` is not a command, or a field of it has the wrong type.
+            TypeError: `command` is not a command, or one of its fields has the wrong type.
         """
         state = self._state
         if not state.guarded:
@@ -301,7 +305,7 @@ class Store:
             check_text("key", key)
             return None
         if record[LOCK_AND_TTL] is None:
-            # The same as `make_entry`, without the call: reads come here most often.
+            # This inlines `make_entry`, because it is the most common path for reads.
             return new_tuple(Entry, record[:LOCK_AND_TTL] + BARE)
         return make_entry(record, self._state.expires(record))
 
@@ -346,7 +350,7 @@ class Store:
         end: str | None = None,
         revision: int | None = None,
     ) -> int:
-        """Return how many keys a selection has; arguments and errors as for `range`.
+        """Return the number of selected keys. The arguments and exceptions are those of `range`.
 
         Complexity: O(log n) at the current revision.
         """
@@ -363,7 +367,9 @@ class Store:
         after: str | None = None,
         revision: int | None = None,
     ) -> KeysOk:
-        """Return the names below a prefix, grouped at a separator; errors as for `range`.
+        """Return the names under a prefix, grouped at a separator.
+
+        This method raises the same exceptions as `range`.
 
         Complexity: O(names * log n) at the current revision, however many keys are grouped.
         """
@@ -386,7 +392,7 @@ class Store:
             CompactedRevision: `revision` is below the floor of the history.
             FutureRevision: `revision` is above the applied index.
 
-        Complexity: O(all changes since then).
+        Complexity: O(changes to all keys since `revision`).
         """
         self._check_revision(revision)
         check_text("prefix", prefix)
@@ -410,8 +416,8 @@ class Store:
     def index_below(self, prefix: str) -> int:
         """Return the index of the last change of any key below a prefix, deletions included.
 
-        The index never decreases, and changes to other keys do not affect it. After compaction it
-        behaves like `index_of`.
+        The index never decreases, and changes to other keys do not affect it. After compaction,
+        this method behaves like `index_of`.
 
         Complexity: O(1) for "" and for prefixes that end with the separator and have at most
         `kvstore.state.directories.LEVELS_MAX` levels; otherwise O(keys below the prefix).
@@ -472,21 +478,21 @@ class Store:
 
     @property
     def clock_offset(self) -> int:
-        """What is added to a proposer's `now` to give logical time, in milliseconds."""
+        """The offset in milliseconds that converts a proposer's `now` to logical time."""
         return self._state.offset
 
     @property
     def state(self) -> State:
-        """The parts of the state, for watches and dialects. Do not modify them."""
+        """The internal state, for use by watches and dialects. Do not modify it."""
         return self._state
 
     @property
     def acl(self) -> Acl:
-        """The policies, roles and tokens, and access decisions. Do not modify them."""
+        """The access control state: policies, roles and tokens. Do not modify it."""
         return self._state.acl
 
     def session(self, id: str) -> Session | None:  # noqa: A002 (the field's name)
-        """Return a session, or None if there is no such session (any more)."""
+        """Return a session, or None if the session does not exist or has ended."""
         check_text("id", id)
         return self._state.sessions.table.get(id)
 
@@ -496,7 +502,7 @@ class Store:
         return self._state.sessions.deadlines.table.get(id)
 
     def session_keys(self, id: str) -> tuple[str, ...]:  # noqa: A002
-        """Return the keys that a session holds or owns, in order."""
+        """Return the keys that a session has locked or owns, in order."""
         check_text("id", id)
         return tuple(self._state.sessions.keys(id))
 
@@ -506,13 +512,13 @@ class Store:
         return tuple(table[id_] for id_ in sorted(table))
 
     def lock_delay(self, key: str) -> int | None:
-        """Return the logical time until which a key cannot be locked, None if it can be."""
+        """Return the logical time at which a key's lock delay ends, or None if there is none."""
         check_text("key", key)
         return self._state.sessions.delay(key, self._state.clock)
 
     @property
     def stats(self) -> Stats:
-        """Sizes of the state."""
+        """Size statistics of the store."""
         state = self._state
         history = state.tree.history
         return Stats(
@@ -539,12 +545,12 @@ class Store:
     def view(self) -> View:
         """Open a point-in-time view, which can be exported row by row while writes continue.
 
-        Complexity: O(1): microseconds at any size.
+        Complexity: O(1). The call takes microseconds regardless of the size of the store.
         """
         return View(self._state, self._digest)
 
     def check_invariants(self) -> None:
-        """Raise AssertionError if parts of the state contradict each other. For tests: O(n)."""
+        """Raise AssertionError if the state is inconsistent. This O(n) check is for tests."""
         check_invariants(self._state)
 
     # --- snapshots
@@ -555,7 +561,8 @@ class Store:
 
         Args:
             header: The header.
-            since: Must be None: an incremental export needs the `continuation` of an older store.
+            since: Must be None. To import an incremental export, call `continuation` on an older
+                store.
 
         Raises:
             ImportRefused: The header is not a view's header, or `since` is not None.
@@ -606,7 +613,7 @@ class Store:
         return store
 
     def _list(self, prefix: str) -> RangeOk:
-        """Return everything below a prefix, now."""
+        """Return all entries under a prefix at the current revision."""
         state = self._state
         tree = state.tree
         keys = tree.keys.between(prefix, prefix_end(prefix))
@@ -655,7 +662,7 @@ class StoreImporter:
     _make: Callable[[State], Store]
 
     def add(self, section: str, rows: list[Any]) -> None:
-        """Add rows of a section; sections come in the order of `export.SECTIONS`.
+        """Add rows of a section. Sections must be added in the order of `export.SECTIONS`.
 
         Raises:
             ImportRefused: A row is malformed or out of order.
@@ -671,7 +678,8 @@ class StoreImporter:
         Raises:
             ImportRefused: Rows are missing, or contradict each other, or the digest does not match.
         """
-        if isinstance(self._source, Continuation):  # verifies before it changes its store
+        # A continuation verifies the digest before it modifies its store.
+        if isinstance(self._source, Continuation):
             return self._make(self._source.finish(digest))
         store = self._make(self._source.finish())
         if digest is not None and store.digest() != digest:
@@ -683,16 +691,16 @@ class StoreImporter:
 
 @attrs.frozen
 class Stats:
-    """Sizes of a store.
+    """Size statistics of a store.
 
     Attributes:
-        keys: Live keys.
-        history: Changes above the floor.
+        keys: Number of existing keys.
+        history: Number of changes in the history above the floor.
         floor: The oldest revision that can be read.
-        sessions: Open sessions.
-        deadlines: Keys with a TTL.
-        directories: Directories in the prefix index.
-        views: Open views.
+        sessions: Number of open sessions.
+        deadlines: Number of keys with a TTL.
+        directories: Number of directories in the prefix index.
+        views: Number of open views.
     """
 
     keys: int
@@ -705,7 +713,7 @@ class Stats:
 
 
 def _error_of(refusal: Refusal) -> Exception:
-    """Return the error that a refusal of a direct read is raised as."""
+    """Return the exception that a direct read raises for a refusal."""
     if isinstance(refusal, Compacted):
         return CompactedRevision(refusal.revision, refusal.floor)
     if isinstance(refusal, Future):

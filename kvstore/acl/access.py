@@ -1,4 +1,4 @@
-"""Access control: the replicated policies, roles and tokens, and the decisions that follow.
+"""Access control: the replicated policies, roles and tokens, and authorisation based on them.
 
 This module holds the three tables and the permission that each store operation requires. Access is
 decided when a command is applied, using the tables at that point in the log, so a command is
@@ -60,9 +60,9 @@ class Right:
     whole: bool = False
 
 
-# Each permission with the operations that require it; operations under None are open to every
-# actor. `range`, `count` and `keys` omit what the actor may not read. If `Config.list_needs_right`
-# is set, they also require `list` on the prefix.
+# This maps each permission to the operations that require it. Operations under None are open to
+# every actor. `range`, `count` and `keys` omit what the actor may not read. If
+# `Config.list_needs_right` is set, they also require `list` on the prefix.
 _RIGHTS: Final[Mapping[Right | None, str]] = {
     Right("key", Level.READ): "get check watch range count keys",
     Right("key", Level.LIST): "list",
@@ -82,8 +82,8 @@ OPERATIONS: Final[Mapping[str, Right | None]] = MappingProxyType(
     {name: right for right, names in _RIGHTS.items() for name in names.split()}
 )
 
-#: Grants everything through rules, so other policies can still deny access. In contrast, a token
-#: with `management` cannot be denied anything.
+#: This policy grants all permissions through rules, so other policies can still deny access. In
+#: contrast, a token with `management` cannot be denied anything.
 MANAGEMENT_POLICY: Final = Policy(
     GLOBAL_MANAGEMENT,
     tuple(
@@ -93,14 +93,14 @@ MANAGEMENT_POLICY: Final = Policy(
     "may do everything, and always exists",
 )
 
-#: Maximum number of cached authorizers; beyond that, the oldest is evicted.
+#: Maximum number of cached authorizers. When the cache is full, the oldest is evicted.
 _AUTHORIZERS_MAX: Final = 1024
 
 _ANONYMOUS: Final = Token(ANONYMOUS)
 
 
 class Acl:
-    """The policies, roles and tokens of a store, and the decisions that follow from them.
+    """The policies, roles and tokens of a store, with methods that authorise operations.
 
     Args:
         mode: Whether access control is enabled, and the default policy when no rule applies.
@@ -118,7 +118,7 @@ class Acl:
         self._roles: Table[Role] = Table()
         self._tokens: Table[Token] = Table()
         self._by_secret: dict[str, str] = {}
-        # Compiled tokens by accessor ID; emptied when the tables change.
+        # Cached authorizers by accessor ID. The cache is cleared when a table changes.
         self._authorizers: dict[str, Authorizer] = {}
 
     @property
@@ -143,16 +143,17 @@ class Acl:
 
     @property
     def tables(self) -> tuple[Table[Policy], Table[Role], Table[Token]]:
-        """The tables themselves, to be frozen by a view."""
+        """The underlying tables, which a view freezes."""
         return self._policies, self._roles, self._tokens
 
     # --- decisions
 
     def resolve(self, secret: str) -> str | None:
-        """Return the accessor ID of the token with a secret: the actor of its commands.
+        """Return the accessor ID of the token that has this secret, for use as `actor`.
 
-        An empty secret resolves to the anonymous token. None means that no token has this secret:
-        reject the request, because passing `actor=None` would run it as the anonymous token.
+        An empty secret resolves to the anonymous token. None means that no token has this secret.
+        In that case, reject the request, because passing `actor=None` would run it as the anonymous
+        token.
         """
         return self._by_secret.get(secret) if secret else ANONYMOUS
 
@@ -193,14 +194,14 @@ class Acl:
         end: str | None = None,
         now: int = 0,
     ) -> Decision:
-        """Return whether an actor may do something, and which rule of which policy decides.
+        """Return whether an actor may perform an operation, and the rule and policy that apply.
 
         Args:
             actor: An accessor ID; None is the anonymous token.
             operation: One of `OPERATIONS`.
-            label: Its target: a key, a prefix, the first key of a range, the node of a session;
-                empty for operations on the store.
-            end: For `delete_range`: the first key after the range, None if it has no end.
+            label: The target of the operation: a key, a prefix, the first key of a range, or a
+                session's node. It is empty for operations on the whole store.
+            end: The exclusive end of the range for `delete_range`, or None for no upper bound.
             now: The logical clock, in milliseconds.
 
         Raises:
@@ -227,10 +228,10 @@ class Acl:
     # --- changes
 
     def problem(self, value: Policy | Role | Token) -> str | None:
-        """Return why a value cannot be set now, None if it can.
+        """Return the reason why a policy, role or token cannot be set, or None if it can be.
 
-        A policy must not have the reserved name; the policies and roles that a value links to must
-        exist; a secret belongs to one token.
+        A policy must not have the reserved name. The policies and roles that the value refers to
+        must exist. Two tokens must not share a secret.
         """
         if isinstance(value, Policy):
             reserved = value.name == GLOBAL_MANAGEMENT
@@ -269,17 +270,17 @@ class Acl:
             self._by_secret[token.secret] = token.accessor
 
     def drop_policy(self, name: str) -> bool:
-        """Remove a policy, and return whether it was removed. Links to it stay."""
+        """Remove a policy, and return whether it was removed. References to it remain."""
         self._authorizers = {}
         return name != GLOBAL_MANAGEMENT and self._policies.discard(name) is not None
 
     def drop_role(self, name: str) -> bool:
-        """Remove a role, and return whether there was one. Links to it stay."""
+        """Remove a role, and return whether it existed. References to it remain."""
         self._authorizers = {}
         return self._roles.discard(name) is not None
 
     def drop_token(self, accessor: str) -> bool:
-        """Remove a token, and return whether there was one."""
+        """Remove a token, and return whether it existed."""
         self._authorizers = {}
         token = self._tokens.discard(accessor)
         if token is None:
@@ -288,7 +289,7 @@ class Acl:
         return True
 
     def load(self, policies: list[Policy], roles: list[Role], tokens: list[Token]) -> None:
-        """Replace all three tables with a snapshot's; they may refer to removed entries.
+        """Replace all three tables from a snapshot, which may contain dangling references.
 
         Raises:
             ValueError: Two values share a name or a secret, or a policy has the reserved name.
@@ -311,7 +312,7 @@ class Acl:
         vars(self).update(vars(loaded))
 
     def _policies_of(self, token: Token) -> list[Policy]:
-        """Return the policies of a token and of its roles, and one with its own rules."""
+        """Return the policies of a token and its roles, plus a policy for its inline rules."""
         names = list(token.policies)
         for role in token.roles:
             if role in self._roles:

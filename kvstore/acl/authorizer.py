@@ -1,9 +1,9 @@
 """The combined permissions of a set of policies, compiled for fast decisions.
 
-This module defines precedence. An exact rule overrides any prefix rule. Among prefix rules, the
-longest wins, regardless of its level. Among rules for the same label, the order is deny, write,
-list, read. The order of policies and rules never matters. Tokens and their expiry are handled in
-access.py.
+This module defines the precedence of rules. An exact rule overrides any prefix rule. Among prefix
+rules, the longest wins, regardless of its level. Among rules for the same label, the precedence
+from highest to lowest is deny, write, list, read. The order of policies and rules never matters.
+Tokens and their expiry are handled in access.py.
 
 Rules are stored in a dict by label, together with the prefix lengths in descending order. A
 decision slices the label a few times instead of walking a tree.
@@ -51,15 +51,15 @@ class Cause(Enum):
 
 @frozen
 class Decision:
-    """Whether a permission is granted, and why. True only if it is granted.
+    """An access decision and its reason. It is truthy only if the permission is granted.
 
     Attributes:
-        allowed: Whether it is granted.
+        allowed: Whether the permission is granted.
         resource: The kind of resource, such as `key`.
-        label: The resource's name: a key, the first key of a range, a node's name.
+        label: The resource's name: a key, the first key of a range, or a node's name.
         needed: The requested level.
-        cause: What decided: a rule, or something else.
-        rule: The rule that decided, if one did.
+        cause: The basis of the decision, such as a rule or the default policy.
+        rule: The rule that applied, or None.
         policy: The name of the rule's policy; for a token's own rule, the token's accessor ID.
     """
 
@@ -75,7 +75,7 @@ class Decision:
         return self.allowed
 
     def __str__(self) -> str:
-        """The decision in a sentence, the same with every version of Python."""
+        """Describe the decision in a sentence that is identical on every Python version."""
         verb = "granted" if self.allowed else "denied"
         what = f"{self.resource} {self.needed.name.lower()}"
         if self.label:
@@ -85,7 +85,7 @@ class Decision:
         return f"{what} is {verb} by {self.cause.value}"
 
 
-# The label of a pair with a rule, or the start of a range.
+# Extracts the label of a (label, grant) pair, or the start of a range.
 _first: Final = itemgetter(0)
 
 #: A merged rule: its level, the rule and the name of its policy.
@@ -93,7 +93,7 @@ _Grant: TypeAlias = tuple[int, Rule, str]
 
 
 def _rank(level: int) -> int:
-    """Return the precedence of a level among rules for one label: deny beats all."""
+    """Return the precedence of a level among the rules for one label; deny is the highest."""
     return level or len(_LEVELS)
 
 
@@ -128,8 +128,8 @@ class _Table:
     def find_range(self, start: str, end: str | None, level: int) -> _Grant | None:
         """Return the deciding rule for the labels from `start` to `end` (exclusive, or None).
 
-        That is a rule that covers part of the range and grants less than `level`; otherwise the
-        longest prefix rule that covers the whole range; otherwise None.
+        The result is a rule that covers part of the range and grants less than `level`, if there is
+        one. Otherwise, it is the longest prefix rule that covers the whole range, or None.
         """
         size = len(start)
         covering = None
@@ -146,7 +146,7 @@ class _Table:
         weak = self._weak[level]
         at = bisect_left(weak, start)
         if at < len(weak) and (end is None or weak[at] < end):
-            # If a prefix rule and an exact rule have this label, either may be named.
+            # If both a prefix rule and an exact rule have this label, either may be returned.
             return self._weak_grants[level][at]
         return covering
 
@@ -158,7 +158,7 @@ class _Table:
         # label.
         readable += [(label, label + "\0") for label in self._granting(self._exact)]
         for low, high in sorted(readable, key=_first):
-            # Two ranges are nested, the outer one first, or they do not overlap.
+            # Two ranges are either disjoint or nested, and an outer range sorts first.
             if not found or (found[-1][1] is not None and found[-1][1] <= low):
                 found.append((low, high))
         return found
@@ -168,13 +168,13 @@ class _Table:
 
 
 class Authorizer:
-    """Decides what a set of policies grants, and why.
+    """Evaluates a set of policies to decide whether a permission is granted.
 
     Args:
         policies: The policies, in any order.
-        allow: Whether access is granted where no rule applies. Managing access itself always needs
-            a rule for `acl`.
-        management: Whether everything is granted, whatever the policies.
+        allow: Whether access is granted where no rule applies. Managing access control always
+            requires a rule for `acl`.
+        management: Whether all permissions are granted, regardless of the policies.
 
     >>> rules = (Rule("key", "a/", Level.READ, prefix=True), Rule("key", "a/b", Level.WRITE))
     >>> authorizer = Authorizer([Policy("web", rules)], allow=False)
@@ -214,12 +214,12 @@ class Authorizer:
         return granted >= level
 
     def reach(self, start: str, end: str | None) -> list[tuple[str, str | None]]:
-        """Return the parts of a range, in order, outside of which no key may be read.
+        """Return the sorted subranges of a range that may contain readable keys.
 
-        The parts may still contain unreadable keys. They make the cost of a read depend on what the
-        actor may read, not on the size of the store.
+        The subranges may also contain unreadable keys. Scanning only the subranges makes the cost
+        of a read depend on the keys that the actor may read, not on the size of the store.
 
-        Complexity: O(rules) the first time, then O(parts + log rules).
+        Complexity: O(rules) the first time, then O(subranges + log rules).
         """
         if self._default >= _READ:
             return [(start, end)]
@@ -237,7 +237,7 @@ class Authorizer:
         return found
 
     def allows_range(self, start: str, end: str | None, level: int) -> bool:
-        """Return whether a level is granted on every key of a range; as `decide_range`."""
+        """Return whether a level is granted on every key of a range, like `decide_range`."""
         found = self._keys.find_range(start, end, level)
         return (self._default if found is None else found[0]) >= level
 
@@ -247,7 +247,7 @@ class Authorizer:
         return [key for key in keys if allows(key, level)]
 
     def decide(self, resource: str, label: str, level: Level) -> Decision:
-        """Return whether a level is granted on one label, and what decided.
+        """Return whether a level is granted on one label, with the reason.
 
         Args:
             resource: One of `RESOURCES`.
@@ -265,11 +265,11 @@ class Authorizer:
         return self._decision(found, resource, label, level)
 
     def decide_range(self, start: str, end: str | None, level: Level) -> Decision:
-        """Return whether a level is granted on every key of a range, and what decided.
+        """Return whether a level is granted on every key of a range, with the reason.
 
-        The longest prefix rule that covers the whole range must grant it, and no rule within
-        the range may grant less, even if it is for a key that does not exist; exact rules on their
-        own cover no range.
+        The longest prefix rule that covers the whole range must grant the level. In addition, no
+        rule within the range may grant less, even a rule for a key that does not exist. Exact rules
+        alone never grant access to a range.
 
         Args:
             start: The first key of the range.
@@ -281,7 +281,7 @@ class Authorizer:
         return self._decision(self._keys.find_range(start, end, level), "key", start, level)
 
     def decide_prefix(self, prefix: str, level: Level) -> Decision:
-        """Return `decide_range` of all keys that begin with `prefix`."""
+        """Return the result of `decide_range` for all keys that begin with `prefix`."""
         return self.decide_range(prefix, prefix_end(prefix), level)
 
     def _find(self, resource: str, label: str) -> _Grant | None:
@@ -299,7 +299,7 @@ class Authorizer:
 
 
 def _merge(policies: Iterable[Policy]) -> dict[tuple[str, bool], dict[str, _Grant]]:
-    """Return, by resource and form, the rule that applies to each label."""
+    """Return the rule that applies to each label, grouped by resource and by exact or prefix."""
     merged: dict[tuple[str, bool], dict[str, _Grant]] = {}
 
     def add(resource: str, level: Level, rule: Rule, policy: str) -> None:
@@ -317,7 +317,7 @@ def _merge(policies: Iterable[Policy]) -> dict[tuple[str, bool], dict[str, _Gran
     for form in (False, True):
         intentions = merged.get(("intention", form), {})
         for label, (level, rule, name) in merged.get(("service", form), {}).items():
-            # Reading a service includes reading its intentions, but no more than that.
+            # Read or write permission on a service implies only read permission on its intentions.
             if label not in intentions:
                 add("intention", _READ if level >= _READ else _DENY, rule, name)
     return merged

@@ -7,7 +7,7 @@ interpret names.
 Within a string, everything between `${` and its closing brace is kept unchanged, including quotes
 and newlines, because shells and other programs interpret it. `%{` has no special meaning.
 
-Deviation: the parser accepts a superset of HashiCorp's syntax: JSON may have comments, and `\/` is
+Deviation: the parser accepts a superset of HashiCorp's syntax. JSON may have comments, and `\/` is
 an escape. However, text after a JSON object and a missing final brace are errors instead of being
 ignored.
 
@@ -57,14 +57,14 @@ _DIGITS_MAX: Final = 40
 
 @frozen
 class Item:
-    """A name with its value, and the offset in the text at which it began."""
+    """A name, its value, and the offset of the item in the document."""
 
     name: str
     value: Value
     offset: int
 
 
-#: A tuple is an object or a block, with its items in the order of the text.
+#: A parsed value. A tuple represents an object or a block, with its items in document order.
 Value: TypeAlias = "str | int | float | list[Value] | tuple[Item, ...] | None"
 
 
@@ -84,7 +84,7 @@ class Reader:
         self._is_json = self._at("{")
 
     def document(self) -> tuple[Item, ...]:
-        """Return the items of the whole text.
+        """Parse the whole document and return its items.
 
         Raises:
             RulesError: The text is neither HCL nor JSON; the error has the line and column.
@@ -144,7 +144,7 @@ class Reader:
         return Item(name, self._value(depth), offset)
 
     def _item(self, depth: int) -> Item:
-        """Read `name = value`, or `name "label" ... { ... }`, which is an object in an object."""
+        """Read `name = value`, or `name "label" ... { ... }`, which becomes nested objects."""
         offset, name = self._offset, self._name()
         labels = []
         while self._offset < len(self._text) and not self._at("=") and not self._at("{"):
@@ -224,7 +224,7 @@ class Reader:
             if len(digits) <= _DIGITS_MAX:
                 is_whole = base == 16 or plain.isdigit()
                 return int(digits, base) if is_whole else float(digits)
-        except ValueError:  # such as 08
+        except ValueError:  # for example, 08 is not a valid octal number
             pass
         raise self.error(f"{digits:.40} is not a number", offset)
 

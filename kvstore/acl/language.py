@@ -1,11 +1,11 @@
 """A parser for access control rules written in HCL or JSON.
 
-It reads both generations of the language: the syntax of Consul 1.4 and later, and the legacy syntax
-(2014 to Consul 1.11), in which every rule covers a prefix. Input is limited in size and depth, and
-every error includes its line number.
+The parser reads both generations of the language: the syntax of Consul 1.4 and later, and the
+legacy syntax (2014 to Consul 1.11), in which every rule covers a prefix. Input is limited in size
+and depth, and every error includes its line number.
 
-Deviation: unknown names and fields are refused. Consul ignores them, so that a misspelt rule
-silently grants too much or too little.
+Unlike Consul, this parser rejects unknown names and fields. Consul ignores them, so that a misspelt
+rule silently grants too much or too little.
 
 Source: Consul acl/policy.go (parseCurrent, parseLegacy), acl/policy.go of 0.4.
 """

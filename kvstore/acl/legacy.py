@@ -15,11 +15,11 @@ from typing import Final
 from kvstore.acl.language import parse_rules
 from kvstore.acl.rules import ANONYMOUS, Token
 
-#: Names of built-in policies, which cannot be the id of an entry.
+#: Names of built-in policies, which cannot be the ID of an entry.
 ROOTS: Final = frozenset({"allow", "deny", "manage"})
 CLIENT: Final = "client"
 MANAGEMENT: Final = "management"
-#: The id of the entry for clients without a token.
+#: The ID of the entry for clients without a token.
 ANONYMOUS_ID: Final = "anonymous"
 
 
@@ -38,7 +38,7 @@ def legacy_token(
         rules: Rules in the legacy syntax. A management entry's rules are validated and ignored.
 
     Raises:
-        ValueError: The id is a built-in policy's or empty, or the type is unknown.
+        ValueError: The ID is empty or is the name of a built-in policy, or the type is unknown.
         RulesError: The rules are malformed.
 
     >>> legacy_token("s3cret", rules='key "web/" { policy = "write" }').rules[0].form

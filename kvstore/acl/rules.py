@@ -16,21 +16,22 @@ from unicodedata import ucd_3_2_0
 
 from attrs import Attribute, converters, field, frozen
 
-#: Maximum sizes: of a label, a name or an ID in UTF-8 bytes, and of a description.
+#: The maximum sizes of a label, of a name or ID, and of a description, in UTF-8 bytes.
 LABEL_SIZE_MAX: Final = 4096
 NAME_SIZE_MAX: Final = 256
 DESCRIPTION_LENGTH_MAX: Final = 4096
-#: Maximum number of rules in a policy, and of links from a token or role.
+#: Maximum number of rules in a policy, and of policies or roles that a token or role refers to.
 RULES_MAX: Final = 10_000
 LINKS_MAX: Final = 1000
 
-#: The token of clients that send none, and the policy that grants everything; ids as in Consul.
+#: The accessor ID of the anonymous token, which applies to clients that send no token, and the name
+#: of the policy that grants all permissions. Both values are the same as in Consul.
 ANONYMOUS: Final = "00000000-0000-0000-0000-000000000002"
 GLOBAL_MANAGEMENT: Final = "global-management"
 
 
 class Level(IntEnum):
-    """How much a rule grants. A higher level includes the lower ones; `DENY` grants nothing."""
+    """The access level of a rule. A level includes all lower levels; `DENY` grants nothing."""
 
     DENY = 0
     READ = 1
@@ -40,7 +41,7 @@ class Level(IntEnum):
 
 #: Resources whose rules have a label, each in an exact form and in a `_prefix` form.
 LABELLED: Final = ("key", "service", "session", "event", "node", "agent", "query", "identity")
-#: Resources with one rule for each policy.
+#: Resources whose rules have no label, so that a policy needs only one rule for each.
 UNLABELLED: Final = ("acl", "operator", "keyring", "mesh", "peering")
 
 _WORDS: Final = {level: level.name.lower() for level in Level}
@@ -95,15 +96,15 @@ def _check_rules(
 
 @frozen
 class Rule:
-    """One rule: what is granted on a label, or on everything that begins with it.
+    """A rule that grants an access level on a label, or on all labels with a given prefix.
 
     Attributes:
         resource: One of `LABELLED` or `UNLABELLED`.
-        label: A key, a node's name, ...; at most `LABEL_SIZE_MAX` bytes; empty for resources
-            without labels.
-        level: What is granted; `LIST` is for keys only.
+        label: The name of the resource, such as a key or a node name, of at most `LABEL_SIZE_MAX`
+            bytes. It is empty for resources without labels.
+        level: The access level. `LIST` is valid only for keys.
         prefix: Whether the rule covers every label that begins with `label`.
-        intentions: For services: what is granted on intentions; None derives it from `level`.
+        intentions: The access level on a service's intentions, or None to derive it from `level`.
 
     Raises:
         TypeError: A field has the wrong type.
@@ -142,7 +143,7 @@ class Rule:
         return f"{self.resource}_prefix" if self.prefix else self.resource
 
     def __str__(self) -> str:
-        """The rule in the rule language (HCL), as language.py reads it."""
+        """Format the rule in the rule language (HCL) that language.py parses."""
         if self.resource in UNLABELLED:
             return f'{self.resource} = "{_WORDS[self.level]}"'
         fields = f'policy = "{_WORDS[self.level]}"'
@@ -177,7 +178,8 @@ class Policy:
     """A named set of rules.
 
     Attributes:
-        name: 1 to `NAME_SIZE_MAX` bytes; names the policy in links and explanations.
+        name: The name that tokens, roles and decisions use for the policy; 1 to `NAME_SIZE_MAX`
+            bytes.
         rules: At most `RULES_MAX` rules. Rules for the same label have the same precedence as rules
             of different policies (see `kvstore.acl.authorizer`).
         description: A human-readable description.
@@ -190,7 +192,7 @@ class Policy:
 
 @frozen
 class Role:
-    """A named list of policies, to be linked by tokens.
+    """A named list of policies that tokens can refer to.
 
     Attributes:
         name: 1 to `NAME_SIZE_MAX` bytes.
@@ -208,7 +210,7 @@ class Token:
     """An actor and its permissions: policies, roles and inline rules.
 
     Attributes:
-        accessor: The public id, which commands name as their actor; 1 to `NAME_SIZE_MAX` bytes.
+        accessor: The public ID, which commands specify as their actor; 1 to `NAME_SIZE_MAX` bytes.
         secret: The string with which a client authenticates, or a digest of that string; empty for
             none. It is part of the store's state and of its snapshots.
         policies: Names of policies, at most `LINKS_MAX`. The name of a policy that does not exist

@@ -1,10 +1,10 @@
-"""What each command does to the state, or why it is refused.
+"""The implementation of each command: its effect on the state, and its refusals.
 
-- validation of the fields of commands;
-- exceptions for a program's own commands, where a log entry would get a refusal;
-- operations, reading, checks: one key, one selection, one comparison;
-- size limits on results;
-- atomic execution of several operations;
-- sessions and expiry;
-- administration: the store as a whole.
+- fields: validation of the fields of commands;
+- mistakes: exceptions for a program's own commands, where a log entry would get a refusal;
+- operations, reading, checks: writes, reads and comparisons;
+- answers: size limits on results;
+- transactions, draft: atomic execution of several operations;
+- session_commands: sessions and expiry;
+- administration: commands that affect the whole store.
 """

@@ -74,7 +74,7 @@ def compact(state: State, command: Compact) -> CompactOk | Refusal:
 
 
 def set_quota(state: State, command: SetQuota) -> Ok | Refusal:
-    """Limit a subtree. Complexity: O(keys below it) the first time."""
+    """Set a quota on a subtree. Complexity: O(keys in the subtree) for a new quota."""
     prefix, limits = command.prefix, (command.max_keys, command.max_bytes)
     refusal = first_refusal(
         text_fault("prefix", prefix, state.config.key_size_max),
@@ -140,7 +140,7 @@ def drop_token(state: State, command: DropToken) -> Ok | Refusal:
 def _set(
     state: State, field: str, value: ValueT, wanted: type[ValueT], write: Callable[[ValueT], None]
 ) -> Ok | Refusal:
-    """Write a policy, role or token, if it is valid given the existing ones."""
+    """Write a policy, role or token, unless it conflicts with the existing tables."""
     if type(value) is not wanted:
         return Malformed(field, f"must be a {wanted.__name__}")
     if (refusal := state.denied(f"set_{field}", "")) is not None:
@@ -165,7 +165,7 @@ def _drop(
 
 
 def _change_fault(old: Config, new: Config) -> Refusal | None:
-    """Return why a configuration cannot follow another, None if it can."""
+    """Return a refusal if the configuration cannot change from `old` to `new`, or None."""
     if new.feature_level > FEATURE_LEVEL:
         return Unsupported("feature_level", f"this build has {FEATURE_LEVEL}")
     if new.feature_level < old.feature_level:

@@ -1,4 +1,4 @@
-"""The size of a result, and what is returned instead of a result that is too large.
+"""Size limits on results, and the replacement for a result that is too large.
 
 A command of a few bytes can request the whole store many times over. A program that sends results
 to clients sets a size limit (`answer_max` of `Store.apply` and `Store.query`), and the store stops
@@ -29,15 +29,16 @@ from kvstore.results import (
     UnlockOk,
 )
 
-#: The minimum size of an encoded record without its key and its value.
+#: The minimum size of an encoded record, excluding its key and value.
 _RECORD_SIZE: Final = 9
 #: The maximum encoded size of a number, or of the header of a string or an array.
 _HEAD_SIZE: Final = 9
-#: The maximum size of a message without the fields of its refusal.
+#: The maximum size of a refusal message, excluding the refusal's fields.
 _MESSAGE_SIZE: Final = 32
 
 
-# Returns the records that a result contains, by its type; `answer_size` handles `PutOk` itself.
+# For each result type, a function that returns the result's records. `answer_size` handles `PutOk`
+# separately.
 _RECORDS: Final[Mapping[type, Callable[[Any], Iterable[Record | None]]]] = {
     DeleteOk: attrgetter("previous_records"),
     RangeOk: attrgetter("records"),
@@ -73,7 +74,7 @@ def within(result: Result, answer_max: int) -> Result:
     """Return a result if it fits into `answer_max` bytes, else `AnswerTooLarge`.
 
     A refusal is shortened instead, because the client must learn that the command failed. A single
-    refusal is reduced to its code, and a transaction's refusal to its first errors.
+    refusal is reduced to its code, and a transaction's refusal is reduced to its first errors.
     """
     if not isinstance(result, Refusal):
         fits = answer_size(result, answer_max) <= answer_max
@@ -84,7 +85,7 @@ def within(result: Result, answer_max: int) -> Result:
 
 
 def _first_errors(errors: tuple[TxnError, ...], limit: int) -> tuple[TxnError, ...]:
-    """Return the first errors that fit; the very first always does."""
+    """Return the leading errors that fit in `limit`; the first error is always included."""
     size = _MESSAGE_SIZE
     for place, error in enumerate(errors):
         size += _size_at_most(error)
@@ -95,7 +96,7 @@ def _first_errors(errors: tuple[TxnError, ...], limit: int) -> tuple[TxnError, .
 
 
 def _short(refusal: Refusal, limit: int) -> Refusal:
-    """Return a refusal that fits, or one that has only its code."""
+    """Return the refusal if it fits in `limit`, or else a `TooLarge` that names its code."""
     size = _MESSAGE_SIZE + _size_at_most(refusal)
     return refusal if size <= limit else TooLarge(f"refusal {refusal.code!r}", size, limit)
 

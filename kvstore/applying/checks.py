@@ -1,6 +1,6 @@
 """Checks: comparisons of the fields of keys with expected values.
 
-Source: etcd server/etcdserver/txn (applyCompare), whose rules for absent keys are kept.
+Source: etcd server/etcdserver/txn (applyCompare), including its rules for absent keys.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The draft: a transaction's uncommitted writes.
 
-Operations write in place, so that later operations see their effects, and the draft keeps each
+Operations write in place, so that later operations see their effects, and the draft saves each
 key's original record. At the end, either each modified key gets one change, or every key is
-restored. That is cheaper than working on a copy, because most transactions succeed.
+restored. Writing in place is cheaper than working on a copy, because most transactions succeed.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Draft:
     """Uncommitted changes to a state; finish with `commit` or `roll_back`.
 
     Attributes:
-        state: The state, with what was written in the draft so far.
+        state: The state, including the draft's writes so far.
     """
 
     __slots__ = ("_before", "_causes", "_forced", "_numbers", "_rearmed", "state")
@@ -52,14 +52,14 @@ class Draft:
         self._rearmed: dict[str, int] = {}
         self._numbers: dict[str, int] = {}
 
-    # --- what operations need of a writer
+    # --- the `Writer` interface that operations use
 
     def update(
         self, old: Record, value: bytes, flags: int, lock_and_ttl: LockAndTtl | None, cause: int
     ) -> Record:
         """Replace a key's contents, and return its new record."""
         index = self.state.index
-        # A key gets one version for each revision, however often it is written.
+        # A key's version increases once per revision, regardless of the number of writes.
         version = old[VERSION] if old[MOD_REVISION] == index else old[VERSION] + 1
         key, created = old[KEY], old[CREATE_REVISION]
         new = (key, value, flags, created, index, version, lock_and_ttl, _NOT_YET, NO_DIRECTORY)
@@ -93,7 +93,7 @@ class Draft:
         return expires
 
     def expires(self, record: Record) -> int | None:
-        """Return when the key of a current record will be deleted, None for never."""
+        """Return the expiry time of a current record's key, or None if it has no TTL."""
         if ttl_of(record) is None:
             return None
         return self._rearmed.get(record[KEY]) or self.state.expires(record)
@@ -105,7 +105,7 @@ class Draft:
         sequences.put(directory, number)
 
     def over_limit(self, _moves: Sequence[Move], /) -> Refusal | None:
-        """Return None: `commit` checks the limits, once."""
+        """Return None, because `commit` checks the limits once for the whole draft."""
         return None
 
     def past(self, key: str, revision: int) -> Record | None:
@@ -127,7 +127,7 @@ class Draft:
         return [record for record in found if record is not None]
 
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
-        """Return the keys of a range that were deleted after a revision, and when, in order."""
+        """Return the keys in a range deleted after `since`, in order, with their revisions."""
         state = self.state
         records = state.tree.records
         low = first_of(low)
@@ -146,7 +146,7 @@ class Draft:
         return revision >= self.state.tree.revision
 
     def index_to_wait(self, index: int) -> int:
-        """Return the newest index once the draft wrote anything: it may be the last change."""
+        """Return the index for a blocking query; the newest one if the draft has any writes."""
         return self.state.newest if self._before else self.state.index_to_wait(index)
 
     def force(self, key: str) -> None:
@@ -156,7 +156,7 @@ class Draft:
     # --- commit and rollback
 
     def commit(self) -> Refusal | None:
-        """Commit the draft; or, if it exceeds a limit, roll it back and return the refusal."""
+        """Commit the draft. If it exceeds a limit, roll it back and return the refusal instead."""
         state = self.state
         tree = state.tree
         records = tree.records
@@ -208,10 +208,10 @@ class Draft:
         self._causes[key] = cause
 
     def _is_same(self, key: str, before: Record, after: Record) -> bool:
-        """Return whether a key ends as it was, so that its revision and version can stay.
+        """Return whether a key has no net change, so that its revision and version can stay.
 
-        If revisions are counted, the key gets a change anyway: the revision was returned to a
-        client, and must not be used again.
+        If `Config.counted_from` is set, the key always gets a change, because the revision is
+        returned to a client and must not be reused.
         """
         return not (self.state.counted_from or key in self._forced) and (
             before[CREATE_REVISION] == after[CREATE_REVISION]
@@ -231,7 +231,7 @@ def entry_of(writer: Writer, record: Record | None) -> Entry | None:
 
 
 def expiries(writer: Writer, records: Iterable[Record]) -> tuple[tuple[str, int], ...]:
-    """Return the keys with a TTL, each with the time at which it will be deleted."""
+    """Return the keys that have a TTL, each with its expiry time."""
     found = []
     for record in records:
         if record[LOCK_AND_TTL] is not None and (expires := writer.expires(record)) is not None:

@@ -16,17 +16,18 @@ from kvstore.refusals import Malformed, Refusal, TooLarge
 #: The first key of a range, and its exclusive end or None.
 Bounds: TypeAlias = tuple[str, str | None]
 
-#: Limits: items in a list of keys or names, bytes in a name, and pairs in `meta`.
+#: The maximum number of items in a list of keys or names, of bytes in a name, and of pairs in
+#: `meta`.
 ITEMS_MAX = 100_000
 NAME_SIZE_MAX = 4096
 META_MAX = 64
 
-# Python refuses to write numbers of thousands of digits as text.
+# Python raises an error when it converts an integer with thousands of digits to a string.
 _WRITTEN_BITS_MAX = 128
 
 
 def first_refusal(*outcomes: Refusal | None) -> Refusal | None:
-    """Return the first refusal among the outcomes of checks. `or` would skip it: it is false."""
+    """Return the first refusal among the outcomes, or None. `or` would skip a falsy refusal."""
     for outcome in outcomes:
         if outcome is not None:
             return outcome
@@ -34,7 +35,7 @@ def first_refusal(*outcomes: Refusal | None) -> Refusal | None:
 
 
 def text_fault(field: str, text: object, limit: int) -> Refusal | None:
-    """Return why something is not a string of at most `limit` bytes, or None."""
+    """Return a refusal unless `text` is a string of at most `limit` bytes."""
     if type(text) is not str:
         return Malformed(field, f"must be text, not {type(text).__name__}")
     if text.isascii() and len(text) <= limit:
@@ -47,7 +48,7 @@ def text_fault(field: str, text: object, limit: int) -> Refusal | None:
 
 
 def key_fault(key: object, limit: int = KEY_SIZE_LIMIT) -> Refusal | None:
-    """Return why something is not a key of at most `limit` bytes, or None.
+    """Return a refusal unless `key` is a valid key of at most `limit` bytes.
 
     The configured limit applies only to new keys, so that lowering it does not make existing keys
     inaccessible.
@@ -66,16 +67,16 @@ def key_fault(key: object, limit: int = KEY_SIZE_LIMIT) -> Refusal | None:
 
 
 def new_key_fault(key: object, config: Config) -> Refusal | None:
-    """Return why a key cannot be created, None if it can."""
+    """Return a refusal unless `key` is valid as a new key."""
     fault = key_fault(key, config.key_size_max)
     if fault is None and str(key)[0] == HIDDEN and config.separator not in str(key):
-        # Watches of the whole store report hidden keys by their directory.
+        # Watches of the whole store recognise hidden keys by their directory.
         return Malformed("key", "is hidden, and must be in a directory that ends with a separator")
     return fault
 
 
 def value_fault(value: object, config: Config) -> Refusal | None:
-    """Return why something is not a value, or None."""
+    """Return a refusal unless `value` is bytes within the configured size limit."""
     if type(value) is not bytes:
         return Malformed("value", f"must be bytes, not {type(value).__name__}")
     if len(value) > config.value_size_max:
@@ -86,7 +87,7 @@ def value_fault(value: object, config: Config) -> Refusal | None:
 def number_fault(
     field: str, number: object, low: int = 0, high: int = INTEGER_MAX
 ) -> Refusal | None:
-    """Return why something is not an integer within bounds, or None."""
+    """Return a refusal unless `number` is an integer from `low` to `high`."""
     if type(number) is not int:
         return Malformed(field, f"must be a whole number, not {type(number).__name__}")
     if not low <= number <= high:
@@ -95,7 +96,7 @@ def number_fault(
 
 
 def written(number: int) -> str:
-    """Return a number as text, or its size if it is too large to be written out.
+    """Format a number as a string, or describe its size if it is too large to format.
 
     >>> written(-7), written(10**5000)
     ('-7', 'a number of 16610 bits')
@@ -107,29 +108,29 @@ def written(number: int) -> str:
 def optional_fault(
     field: str, number: object, low: int = 0, high: int = INTEGER_MAX
 ) -> Refusal | None:
-    """Return why something is neither None nor an integer within bounds, None if it is."""
+    """Return a refusal unless `number` is None or an integer from `low` to `high`."""
     return None if number is None else number_fault(field, number, low, high)
 
 
 def flags_fault(flags: object) -> Refusal | None:
-    """Return why something cannot be the flags of an entry, None if it can."""
+    """Return a refusal unless `flags` is an unsigned 64-bit integer."""
     return number_fault("flags", flags, 0, UNSIGNED_MAX)
 
 
 def choice_fault(field: str, value: object, choices: Collection[object]) -> Refusal | None:
-    """Return why something is not one of a few words, or None."""
+    """Return a refusal unless `value` is one of the strings in `choices`."""
     if type(value) is str and value in choices:
         return None
     return Malformed(field, f"must be one of {', '.join(map(repr, choices))}")
 
 
 def switch_fault(field: str, value: object) -> Refusal | None:
-    """Return why something is not a bool, or None."""
+    """Return a refusal unless `value` is a bool."""
     return None if type(value) is bool else Malformed(field, "must be a bool")
 
 
 def texts_fault(field: str, texts: object, limit: int, items: int = ITEMS_MAX) -> Refusal | None:
-    """Return why something is not a tuple of strings, or None."""
+    """Return a refusal unless `texts` is a tuple of strings within the size limits."""
     if type(texts) is not tuple:
         return Malformed(field, f"must be a tuple, not {type(texts).__name__}")
     if len(texts) > items:
@@ -141,7 +142,7 @@ def texts_fault(field: str, texts: object, limit: int, items: int = ITEMS_MAX) -
 
 
 def selection(prefix: str | None, start: str | None, end: str | None) -> Bounds | Refusal:
-    """Return the range that these fields of a command select, or why they are malformed.
+    """Return the range that these fields select, or a refusal if they are malformed.
 
     An end that is not above the start is allowed, and selects nothing.
     """
@@ -152,7 +153,7 @@ def selection(prefix: str | None, start: str | None, end: str | None) -> Bounds 
         return (prefix, prefix_end(prefix)) if fault is None else fault
     if start is None:
         return Malformed("start", "is missing: a selection is a prefix, or a start and an end")
-    # One more than for a key, as the smallest string above the longest key is a valid bound.
+    # Allow one byte more than for a key, because the successor of the longest key is a valid bound.
     fault = text_fault("start", start, KEY_SIZE_LIMIT + 1)
     if fault is None and end is not None:
         fault = text_fault("end", end, KEY_SIZE_LIMIT + 1)

@@ -1,6 +1,6 @@
-"""TTLs that a program sets before it has given the store any time.
+"""Handling of TTLs that a program sets before it has passed any `now` to the store.
 
-A new store's logical time is 0, and such a TTL counts from there. That is right for a test whose
+A new store's logical time is 0, and such a TTL counts from 0. That is correct for a test whose
 virtual clock starts at 0. With a real clock, the first `Tick` would expire the key immediately.
 Commands that come with a log index are not affected, so replicas stay identical.
 """
@@ -13,7 +13,7 @@ from warnings import warn
 from kvstore.commands import Command, Rebase
 from kvstore.state.state import State
 
-#: Times from here on are taken for Unix time in milliseconds (September 2001).
+#: Values of `now` from this one (September 2001) on are treated as Unix time in milliseconds.
 UNIX_TIME_MIN: Final = 10**12
 
 
@@ -35,7 +35,7 @@ class FirstTime:
             )
 
     def arrive(self, state: State, command: Command, now: int) -> None:
-        """Start the TTLs that were set without a time at `now`, if `now` is Unix time."""
+        """If `now` is Unix time, restart the TTLs that were set without a time from `now`."""
         if self._has_warned and now >= UNIX_TIME_MIN and type(command) is not Rebase:
             for deadlines in (state.deadlines, state.sessions.deadlines):
                 for name in list(deadlines.table):

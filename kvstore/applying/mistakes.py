@@ -21,7 +21,7 @@ from kvstore.refusals import Malformed, TxnFailed
 SUSPECT: Final = frozenset({Malformed, TxnFailed})
 
 _NAMES: Final = {NoneType: "None", Keep: "KEEP"}
-# What the caller can do about a value of one type where another is needed.
+# The advice to append to an error message, by actual type and expected type.
 _ADVICE: Final[Mapping[tuple[type, type], str]] = {
     (str, bytes): ": encode it first",
     (list, tuple): ": write tuple(...) around it",
@@ -30,7 +30,7 @@ _ADVICE: Final[Mapping[tuple[type, type], str]] = {
 
 
 def check_types(command: object) -> None:
-    """Raise TypeError if a field of a command, or of one within it, has the wrong type."""
+    """Raise TypeError if a field of a command, or of a nested command, has the wrong type."""
     kind: type[Any] = type(command)
     for name, hint in _hints(kind).items():  # type: ignore[arg-type]  # classes can be hashed
         value, types = getattr(command, name), _types(hint)
@@ -71,7 +71,7 @@ def _hints(kind: type) -> dict[str, Any]:
 
 
 def _types(hint: Any) -> list[type]:
-    """Return the types that an annotation allows, without those of a tuple's items."""
+    """Return the types that an annotation allows, ignoring the item types of a tuple."""
     origin = get_origin(hint)
     if origin is tuple:
         return [tuple]
@@ -81,7 +81,7 @@ def _types(hint: Any) -> list[type]:
 
 
 def _fits(value: object, hint: Any) -> bool:
-    """Return whether an item of a tuple is as annotated: a plain value, or a pair."""
+    """Return whether a tuple item, a plain value or a pair, matches its annotation."""
     if type(value) not in _types(hint):
         return False
     kinds = get_args(hint)

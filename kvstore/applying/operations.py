@@ -1,7 +1,8 @@
-"""The commands on single keys, alone and in a transaction.
+"""The commands that write keys, which can run alone or in a transaction.
 
-Each operation is a function of a writer and a command that makes its change and returns its result,
-or returns a refusal and changes nothing. In a transaction the writer is a draft.
+Each operation is a function that takes a writer and a command. The function either makes its change
+and returns a result, or changes nothing and returns a refusal. The writer is the `State`, or a
+`Draft` in a transaction.
 
 Source: Consul agent/consul/state/kvs.go (writes that change nothing, locks, compare-and-set),
 etcd server/etcdserver/txn (keeping the value), ZooKeeper DataTree (versions, sequential names).
@@ -139,7 +140,7 @@ def create(writer: Writer, command: Create) -> PutOk | Refusal:
             return named
         key, number = named
     refusal = new_key_fault(key, config)
-    # An actor that may not write the key must not learn more, such as whether a session exists.
+    # Check permission first, so that a denied actor cannot learn whether a session exists.
     refusal = first_refusal(
         state.denied("create", key) if refusal is None else refusal,
         value_fault(command.value, config),
@@ -289,7 +290,7 @@ def unlock(writer: Writer, command: Unlock) -> UnlockOk | Refusal:
 
 
 def _put_refused(state: State, command: Put, old: Record | None) -> Refusal | None:
-    """Return why a key cannot be written, apart from `cas` and `if_version`; None if it can."""
+    """Return a refusal if the key cannot be written, ignoring `cas` and `if_version`."""
     key, flags = command.key, command.flags
     if old is None and (refusal := new_key_fault(key, state.config)) is not None:
         return refusal
@@ -333,7 +334,7 @@ def _write(
 
 
 def _mismatch(writer: Writer, command: Put | Delete, old: Record | None) -> Refusal | None:
-    """Return why `cas` or `if_version` forbids a write, None if neither does."""
+    """Return a refusal if the `cas` or `if_version` condition fails, or None."""
     key, cas, version = command.key, command.cas, command.if_version
     refusal = first_refusal(optional_fault("cas", cas), optional_fault("if_version", version))
     if refusal is not None:
@@ -348,7 +349,7 @@ def _mismatch(writer: Writer, command: Put | Delete, old: Record | None) -> Refu
 def _rebound(
     state: State, lock_and_ttl: LockAndTtl | None, owner: str | Keep | None, ttl: int | Keep | None
 ) -> LockAndTtl | Refusal | None:
-    """Return the lock and TTL of a key with another owner or TTL, or a refusal."""
+    """Return a key's lock and TTL fields with a new owner or TTL, or a refusal."""
     count, holder, since, old_owner, old_ttl = lock_and_ttl or NO_LOCK_AND_TTL
     if owner is KEEP:
         owner = old_owner
@@ -382,7 +383,7 @@ def _content(
 
 
 def _name_fault(command: Create) -> Refusal | None:
-    """Return why a command cannot make a name, None if it can."""
+    """Return a refusal if the command's sequence options are invalid, or None."""
     fault = number_fault("width", command.width, 1, 20)
     if fault is not None or command.sequence is None:
         return fault
@@ -401,20 +402,20 @@ def _keep_fault(command: Create) -> Refusal | None:
 
 
 def _next_name(state: State, command: Create) -> tuple[str, int] | Refusal:
-    """Return the next free name and its number, or why the actor may not create it.
+    """Return the next unused sequential key and its number, or a refusal if it is denied.
 
-    Complexity: O(such names that programs wrote themselves since the last number).
+    Complexity: O(existing keys that are skipped because clients wrote them directly).
     """
     if command.sequence == "revision":
         return f"{command.key}{state.index:020d}", state.index
     records, width = state.tree.records, command.width
     number = state.sequences.next(directory_of(command.key, state.config.separator))
     key = f"{command.key}{number:0{width}d}"
-    # An actor that may not write the next name is refused here: it neither makes the store search
-    # for a free one nor learns which names exist.
+    # Refuse an actor that may not write the next key before the search starts. The actor then
+    # cannot trigger a long search or learn which keys exist.
     if key in records and (refusal := state.denied("create", key)) is not None:
         return refusal
-    # Names that a program has written itself are skipped.
+    # Skip keys that a client has already written directly.
     while (key := f"{command.key}{number:0{width}d}") in records:
         number += 1
     return key, number

@@ -1,11 +1,11 @@
 """Reads of one key, of a selection, and of grouped names, at current or past revisions.
 
-Each read is a function of a writer and a command, as in operations.py, and changes nothing. If the
-actor may not read a key, `Get` is refused and selections omit the key. A selection reports such
-omissions, except to the anonymous actor.
+Each read is a function that takes a writer and a command, as in operations.py, and changes nothing.
+If the actor may not read a key, `Get` is refused and selections omit the key. A selection reports
+such omissions, except to the anonymous actor.
 
 Source: etcd server/mvcc (order of filters, sorting and limit; counts), Consul
-agent/consul/kvs_endpoint.go (folding, filtering).
+agent/consul/kvs_endpoint.go (grouping, filtering).
 """
 
 from __future__ import annotations
@@ -148,8 +148,9 @@ class _Source:
         readable: Removes the keys that the actor may not read, or None.
         revision: The revision that is read.
         index: The index for a blocking query on the selection.
-        keys: The keys in order; more than the selection if nothing has to be left out.
-        filtered: Whether keys of the selection were left out, for actors with a token.
+        keys: The keys in order. If no keys are filtered out, this may include keys outside the
+            selection.
+        filtered: Whether keys of the selection were omitted; always false for the anonymous actor.
         is_now: Whether the current revision is read, rather than a past one.
     """
 
@@ -172,8 +173,8 @@ class _Source:
         self.bounds = bounds
         self.readable = readable
         self.revision = state.newest if revision is None else revision
-        # The index of the lowest directory that holds the whole range: the last change in the range
-        # is not above it, and every later one is.
+        # Use the index of the deepest directory that contains the whole range. That index is at
+        # least the revision of the range's last change, and less than that of any later change.
         self.index = writer.index_to_wait(tree.index_below(tree.directories.enclosing(*bounds)))
         self.filtered = False
         self.is_now = revision is None or writer.is_now(revision)
@@ -186,7 +187,7 @@ class _Source:
         if readable is not None:
             parts = readable.reach(*bounds)
             allowed = readable.filter_keys(chain.from_iterable(starmap(self.keys.between, parts)))
-            # A client without a token must not learn that keys were left out (Consul's
+            # A client without a token must not learn that keys were omitted (Consul's
             # agent/consul/rpc.go maskResultsFilteredByACLs).
             known = state.actor not in {None, ANONYMOUS}
             self.filtered = known and len(allowed) < self.keys.count(*bounds)
@@ -197,8 +198,8 @@ class _Source:
     ) -> list[Record]:
         """Return the records of the keys in a range."""
         if high == low + VISIBLE and low and self.readable is None:
-            # The range of a single key, as in most reads by etcd's clients: no other key is in it,
-            # because a key has no NUL after its first character.
+            # This range covers a single key, as in most reads by etcd's clients. It cannot contain
+            # another key, because a key has no NUL after its first character.
             record = self._records.get(low)
             return [] if record is None else [record]
         found = self.keys.between(low, high, limit, reverse=reverse)
@@ -206,7 +207,7 @@ class _Source:
 
 
 def revision_fault(state: State, revision: int | None) -> Refusal | None:
-    """Return why a revision cannot be read, None if it can; None means the current one."""
+    """Return a refusal if `revision` cannot be read. None selects the current revision."""
     if revision is None:
         return None
     if (refusal := number_fault("revision", revision)) is not None:
@@ -221,7 +222,7 @@ def revision_fault(state: State, revision: int | None) -> Refusal | None:
 
 
 def _open(writer: Writer, command: Range | Count | Keys) -> _Source | Refusal:
-    """Return the source that a command reads from, or why it is refused."""
+    """Return the source that a command reads from, or a refusal."""
     allowed = _allowed(writer.state, command)
     if isinstance(allowed, Refusal):
         return allowed
@@ -229,13 +230,13 @@ def _open(writer: Writer, command: Range | Count | Keys) -> _Source | Refusal:
 
 
 def refusal_of(state: State, command: Range | Count | Keys) -> Refusal | None:
-    """Return why a selection cannot be read, None if it can, without reading it."""
+    """Return the refusal that reading a selection would cause, or None, without reading it."""
     allowed = _allowed(state, command)
     return allowed if isinstance(allowed, Refusal) else None
 
 
 def _allowed(state: State, command: Range | Count | Keys) -> tuple[Bounds, Filter] | Refusal:
-    """Return the range that a command selects and a filter for it, or why it is refused."""
+    """Return the range that a command selects and its permission filter, or a refusal."""
     bounds: Bounds | Refusal
     if isinstance(command, Keys):
         fault = _names_fault(command)
@@ -254,7 +255,7 @@ def _allowed(state: State, command: Range | Count | Keys) -> tuple[Bounds, Filte
 
 
 def _names_fault(command: Keys) -> Refusal | None:
-    """Return why names cannot be listed so, None if they can."""
+    """Return a refusal if the fields of a `Keys` command are invalid, or None."""
     return first_refusal(
         text_fault("prefix", command.prefix, KEY_SIZE_LIMIT),
         text_fault("separator", command.separator, KEY_SIZE_LIMIT),
@@ -264,7 +265,7 @@ def _names_fault(command: Keys) -> Refusal | None:
 
 
 def _range_fault(state: State, command: Range) -> Refusal | None:
-    """Return why the options of a `Range` are invalid, or None."""
+    """Return a refusal if the options of a `Range` are invalid, or None."""
     after = command.after
     if (
         after is None
@@ -274,7 +275,7 @@ def _range_fault(state: State, command: Range) -> Refusal | None:
         and command.sort in _TARGETS
         and not _has_filters(command)
     ):
-        # The usual case: of the checks below, only the first can fail.
+        # In this common case, only the first of the checks below can fail.
         return optional_fault("limit", command.limit)
     return first_refusal(
         optional_fault("limit", command.limit),
@@ -302,7 +303,7 @@ def _since_fault(state: State, command: Range) -> Refusal | None:
 
 
 def _readable(state: State, bounds: Bounds) -> Filter | Refusal:
-    """Return a filter for the keys that the actor may read, or why it may not read any."""
+    """Return a filter for the keys that the actor may read, or a refusal if it is denied."""
     authorizer = state.acl.authorizer(state.actor, state.clock)
     if authorizer is None or bounds[0].startswith(HIDDEN):
         return state.denied("range", bounds[0])
@@ -349,7 +350,7 @@ def _filter_and_sort(records: list[Record], command: Range) -> list[Record]:
 
 
 def _cut(records: list[Record], command: Range) -> tuple[list[Record], bool]:
-    """Return the records that fit the limits, and whether any do not."""
+    """Return the records that fit within the limits, and whether any were omitted."""
     limit, max_bytes = command.limit, command.max_bytes
     fit = len(records) if limit is None else min(limit, len(records))
     if max_bytes is not None:
@@ -365,7 +366,7 @@ def _cut(records: list[Record], command: Range) -> tuple[list[Record], bool]:
 
 
 def _deleted(writer: Writer, source: _Source, since: int) -> tuple[tuple[str, int], ...]:
-    """Return the keys of a range that were deleted after a revision, and when."""
+    """Return the keys in a range that were deleted after `since`, with their revisions."""
     found = writer.deleted_between(*source.bounds, since)
     if source.readable is not None:
         allowed = set(source.readable.filter_keys(key for key, _ in found))
@@ -373,7 +374,7 @@ def _deleted(writer: Writer, source: _Source, since: int) -> tuple[tuple[str, in
     return tuple(found)
 
 
-# --- folding
+# --- grouping
 
 
 def _fold(
@@ -413,7 +414,7 @@ def _name(key: str, prefix: str, separator: str) -> str:
 
 
 def _behind_name(after: str, prefix: str, separator: str) -> str | None:
-    """Return the smallest string whose name is above `after`, which need not be a name."""
+    """Return the smallest string whose group name sorts after the arbitrary string `after`."""
     if after.startswith(prefix):
         after = _name(after, prefix, separator)
     return _beyond(after, prefix, separator)

@@ -92,7 +92,7 @@ def close_session(state: State, command: SessionClose) -> CloseOk | Refusal:
 
 
 def invalidate(state: State, command: Invalidate) -> CloseOk | Refusal:
-    """End the sessions with some bindings."""
+    """End the sessions that have any of the given bindings."""
     refusal = texts_fault("bindings", command.bindings, NAME_SIZE_MAX)
     if refusal is not None or (refusal := state.denied("invalidate", "")) is not None:
         return refusal
@@ -112,7 +112,7 @@ def tick(state: State, command: Tick) -> TickOk | Refusal:
         ending.append(id_)
     keys = sorted(state.deadlines.due(now, left)) if left > 0 else []
     if state.counted_from:
-        # As in etcd each lease that ends makes a revision, in the order in which they end.
+        # As in etcd, each expired lease creates its own revision, in order of expiry.
         _end(state, [], keys)
         for id_ in ending:
             state.next_revision()
@@ -126,7 +126,7 @@ def tick(state: State, command: Tick) -> TickOk | Refusal:
 
 
 def _end(state: State, ids: Sequence[str], keys: Sequence[str] = ()) -> CloseOk:
-    """End sessions, in this order, and delete keys whose TTL ran out: all as one revision."""
+    """End sessions in the given order, and delete expired keys, as a single revision."""
     sessions, draft = state.sessions, Draft(state)
     for key in keys:
         draft.delete(state.tree.records[key], _TTL)
@@ -144,16 +144,19 @@ def _end(state: State, ids: Sequence[str], keys: Sequence[str] = ()) -> CloseOk:
     for key, delay in delays.items():
         until = sessions.delay(key, state.clock) or 0
         sessions.delays.put(key, max(until, min(state.clock + delay, INTEGER_MAX)))
-    # Remove more delays than were added: no tick removes them, as they have no deadline.
+    # Remove more lock delays than were added, because an expired delay does not trigger a tick.
     sessions.forget_delays(state.clock, 2 * len(delays))
     return CloseOk(tuple(ids), released, deleted)
 
 
 def _free_key(draft: Draft, session: Session, key: str, delays: dict[str, int]) -> bool | None:
-    """Release (True) or delete (False) a key of a session that ends; None if it is absent."""
+    """Release or delete a key of an ending session.
+
+    Return True if the key was released, False if it was deleted, and None if it is absent.
+    """
     record = draft.state.tree.records.get(key)
     if record is None:
-        # Deleted in this step: another session that ends owned the key, or its TTL ran out.
+        # The key was already deleted in this revision, because its owner ended or its TTL expired.
         return None
     lock_and_ttl = record[LOCK_AND_TTL]
     assert lock_and_ttl is not None
@@ -175,7 +178,7 @@ def _arm(state: State, session: Session) -> int | None:
 
 
 def session_fault(config: Config, command: SessionOpen) -> Refusal | None:
-    """Return why a session cannot be opened by a command, None if it can."""
+    """Return a refusal if a `SessionOpen` command is invalid, or None."""
     refusal = first_refusal(
         None if command.id is None else text_fault("id", command.id, NAME_SIZE_MAX),
         Malformed("id", "is empty") if command.id == "" else None,

@@ -33,8 +33,8 @@ from kvstore.results import AnswerTooLarge, Ok, Result, Success, TxnOk
 from kvstore.state.state import State
 
 Path: TypeAlias = tuple[str | int, ...]
-# A transaction whose branch is chosen: the branch's name ("then" or "otherwise"), and its
-# operations, with a plan in place of each nested transaction.
+# A transaction whose branch has been chosen. A plan is the branch's name ("then" or "otherwise")
+# and its operations, with each nested transaction replaced by its own plan.
 _Plan: TypeAlias = tuple[str, Sequence[Any]]
 
 OPERATIONS: Final[Mapping[type, Callable[[Writer, Any], Result]]] = {
@@ -60,7 +60,7 @@ _NOT_COLLECTED: Final = Ok()
 _NO_CHECK: Final = Malformed("when", "takes checks only")
 
 MAY_CHANGE: Final = Malformed("command", "may change something")
-"""The result of a query that may write."""
+"""The refusal that a query returns for a command that may write."""
 
 
 def transact(state: State, command: Txn) -> TxnOk | AnswerTooLarge | Refusal:
@@ -71,7 +71,7 @@ def transact(state: State, command: Txn) -> TxnOk | AnswerTooLarge | Refusal:
 
 
 def query(state: State, command: Txn) -> TxnOk | AnswerTooLarge | Refusal:
-    """Run a transaction that changes nothing, whatever branches it takes."""
+    """Run a transaction as a query; refuse it if any branch contains a write."""
     if _room_left(command, state.config.operations_max, state.config.depth_max) < 0:
         return _shape_fault(state, command)
     return _run(state, command) if _is_read_only(command) else MAY_CHANGE
@@ -98,10 +98,10 @@ def _is_read_only(command: Txn) -> bool:
 
 
 class _Run:
-    """One transaction being run.
+    """The state of one running transaction.
 
     Attributes:
-        draft: Where it runs.
+        draft: The draft that holds the transaction's writes.
         errors: The refusals so far.
         room: The number of bytes left for the result; if it is negative, the result is not
             returned.
@@ -146,8 +146,8 @@ class _Run:
             if kind is tuple:
                 result = self.execute(operation[0], operation[1], (*path, branch, position))
             elif self.room < 0 and kind in (Range, Keys):
-                # The result has no room left for what would be read, but a refusal must still undo
-                # the transaction.
+                # The result has no room for this read, but a refusal of the read must still roll
+                # back the transaction.
                 refusal = reading.refusal_of(draft.state, operation)
                 result = _NOT_COLLECTED if refusal is None else refusal
             else:
@@ -162,7 +162,7 @@ class _Run:
 
 
 def _shape_fault(state: State, command: Txn) -> Refusal:
-    """Return why a transaction that `_room_left` rejects cannot be run.
+    """Return the refusal for a transaction that `_room_left` rejects.
 
     Levels are checked breadth-first, up to the limits. A few transactions that each contain the
     next several times take little memory, but visiting every occurrence would take exponential
@@ -222,7 +222,7 @@ def _room_left(command: Txn, room: int, levels: int) -> int:
 
 
 def _look_into(path: Path, command: Txn, errors: list[TxnError]) -> Iterator[tuple[Path, Txn]]:
-    """Yield the transactions in a transaction; add to `errors` the items that are not valid."""
+    """Yield the directly nested transactions, and append invalid items to `errors`."""
     for place, condition in enumerate(command.when):
         if type(condition) is not Check:
             errors.append(TxnError((*path, "when", place), _NO_CHECK))

@@ -2,8 +2,8 @@
 
 - codec: messages and their versions;
 - command_forms, result_forms: the numbers and fields of each kind;
-- the values inside commands and results;
-- the encoding of records;
-- `Form`, the field layout of one class;
-- msgpack with resource limits.
+- value_forms: the values inside commands and results;
+- records: the encoding of records;
+- wire: `Form`, the field layout of one class;
+- packing: msgpack with resource limits.
 """

@@ -1,9 +1,9 @@
 """Encodes commands as log entries, and results as responses to clients.
 
 This module defines the envelope of format version 1; command_forms.py and result_forms.py define
-the fields. A message is one msgpack array: the version, the number of the kind, for commands the
-time and the actor, and then the fields. Equal commands have equal bytes. Both encoding and decoding
-check types. The store checks values, and returns a refusal for an invalid one.
+the fields. A message is one msgpack array that contains the version, the kind number, the time and
+actor (for commands only), and the fields. Equal commands encode to the same bytes. Both encoding
+and decoding check types. The store checks values, and returns a refusal for an invalid one.
 
 Invalid bytes raise `DecodeError` and no other exception, and decoding uses memory in proportion to
 the input size. A log entry is committed even if this release cannot decode it, so `read_command`
@@ -11,8 +11,8 @@ returns `Unknown` instead of raising, and every replica refuses that command. An
 types and numbers of the format, but never quotes a decoded value, because formatting a value could
 fail and differs between versions of Python.
 
-Kind numbers and field orders are never reused or changed: a new field is appended with a default,
-and a new command gets a new number. A reader refuses fields and kinds that it does not know.
+Kind numbers and field orders are never reused or changed. A new field is appended with a default,
+and a new command gets a new number. A reader rejects fields and kinds that it does not know.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ VERSION: Final = 1
 #: Largest message that is decoded by default, in bytes.
 MESSAGE_SIZE_MAX: Final = 1 << 26
 
-#: A decoded command, its time, and the id of the actor: the arguments of `Store.apply`.
+#: A decoded command, its time, and the ID of the actor: the arguments of `Store.apply`.
 Proposal: TypeAlias = "tuple[Command, int | None, str | None]"
 
 #: The reason given for every unreadable log entry. Replicas must return the same result, and
@@ -42,12 +42,12 @@ UNREADABLE: Final = "this release cannot read it"
 
 
 def encode_command(command: Command, *, now: int | None = None, actor: str | None = None) -> bytes:
-    """Return a command as bytes, with its time and its actor.
+    """Encode a command with its time and its actor.
 
     Args:
         command: Any command except `Unknown`.
-        now: Milliseconds; see `Store.apply`.
-        actor: The accessor of a token.
+        now: The proposer's time in milliseconds; see `Store.apply`.
+        actor: The accessor ID of a token.
 
     Raises:
         TypeError: `command` is not a command, or a field has the wrong type.
@@ -79,7 +79,7 @@ def decode_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal
     """Decode a command; return it with its time and its actor.
 
     Args:
-        data: What `encode_command` returned.
+        data: Bytes returned by `encode_command`.
         size_max: Maximum size of `data`, in bytes.
 
     Raises:
@@ -92,8 +92,8 @@ def decode_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal
             "truncated", f"the message has {len(message)} fields, expected at least 4"
         )
     kind, now, actor = message[1:4]
-    # Refuse a time that `Store.apply` would raise on: the entry would stop every replica, also
-    # after a restart.
+    # Reject a time for which `Store.apply` would raise. Such an entry would crash every replica,
+    # and would do so again after a restart.
     if (now is not None and (type(now) is not int or not 0 <= now <= TIME_MAX)) or (
         actor is not None and type(actor) is not str
     ):
@@ -105,7 +105,7 @@ def decode_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal
 
 
 def read_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal:
-    """Return the command that an entry of a log holds, or `Unknown`, which the store refuses.
+    """Decode a log entry. An unreadable entry becomes `Unknown`, which the store refuses.
 
     If an entry's fields cannot be decoded, its time and actor are still returned when possible, so
     that the clocks of replicas on different versions do not diverge. To find out what is wrong with
@@ -125,7 +125,7 @@ def read_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal:
 
 
 def encode_result(result: Result) -> bytes:
-    """Return a result, or a refusal, as bytes.
+    """Encode a result or a refusal.
 
     Raises:
         TypeError: `result` is not a result, or a field has the wrong type.
@@ -145,7 +145,7 @@ def decode_result(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Result:
     """Decode a result.
 
     Args:
-        data: What `encode_result` returned.
+        data: Bytes returned by `encode_result`.
         size_max: Maximum size of `data`, in bytes.
 
     Raises:

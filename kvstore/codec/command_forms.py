@@ -1,4 +1,4 @@
-"""How commands are written: their numbers, and the order of their fields.
+"""The encoding of commands: their kind numbers and the order of their fields.
 
 This module defines format version 1 of the commands. Numbers are never reused, and fields never
 change position. A new field is appended with a default, and a release that does not know the field
@@ -55,7 +55,7 @@ def _keep(name: str, types: tuple[type, ...], default: object) -> Field:
 
 
 def _integers(*names: str) -> list[Field]:
-    """Return optional numbers."""
+    """Return optional integer fields with these names."""
     return fields(INTEGER_OR_NONE, *names, default=None)
 
 
@@ -114,7 +114,8 @@ _LOCK_FIELDS: Final = [
     _keep("flags", INTEGER, KEEP),
 ]
 
-# The operand has no default: 1 equals `True`, and would be left out and read back as that.
+# The operand has no default. Because 1 equals `True`, an operand of 1 would be omitted and then
+# decoded as `True`.
 _CHECK: Final = Form(
     commands.Check,
     [

@@ -14,8 +14,8 @@ import msgpack
 
 from kvstore.errors import DecodeError
 
-#: Maximum length of an array, which is more than any value has fields. msgpack limits nesting to
-#: about a thousand levels, so nested arrays together reserve less than a megabyte.
+#: Maximum length of an array, which exceeds the number of fields of any value. msgpack limits
+#: nesting to about a thousand levels, so nested arrays together reserve less than a megabyte.
 ARRAY_LENGTH_MAX: Final = 64
 
 pack: Final[Callable[[object], bytes]] = msgpack.Packer(use_bin_type=True).pack
@@ -25,8 +25,9 @@ def unpack(data: bytes) -> Any:
     """Decode one msgpack object, with arrays as tuples.
 
     Raises:
-        DecodeError: `malformed`: the bytes are not msgpack, not exactly one object, or hold a map,
-            an extension or a long array, which no message has.
+        DecodeError: With the reason `malformed`, if the bytes are not exactly one msgpack object. A
+            map, an extension or a long array is also malformed, because no valid message contains
+            one.
     """
     try:
         return msgpack.unpackb(
@@ -46,10 +47,10 @@ def unpack_list(data: bytes) -> list[Any]:
     """Return the elements that `pack_list` wrote.
 
     Raises:
-        DecodeError: `malformed`, as by `unpack`.
+        DecodeError: With the reason `malformed`, as for `unpack`.
     """
-    # The unpacker does not report whether the data ends within an element. So a None is appended:
-    # it is unpacked as one more element only if the last one was complete.
+    # The unpacker does not report whether the data ends within an element. Therefore, append a
+    # None, which is unpacked as an extra element only if the last element was complete.
     unpacker = msgpack.Unpacker(
         use_list=False,
         max_buffer_size=len(data) + 1,
@@ -106,5 +107,5 @@ def number_or_type(value: object) -> str:
 
 
 def pack_list(elements: Iterable[object]) -> bytes:
-    """Return elements back to back, as a list is written."""
+    """Encode a list as the concatenation of its packed elements."""
     return b"".join(map(pack, elements))

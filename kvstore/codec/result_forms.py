@@ -1,4 +1,4 @@
-"""How results and refusals are written: their numbers, and the order of their fields.
+"""The encoding of results and refusals: their kind numbers and the order of their fields.
 
 This module defines format version 1 of the results; the rules in command_forms.py also apply.
 """
@@ -49,7 +49,8 @@ def _read_results(data: bytes, depth: int) -> tuple[Result, ...]:
     return tuple(read_nested(data, depth, RESULT_FORMS, "result"))
 
 
-# The errors of a failed transaction are two lists: one of paths, each a list, and one of refusals.
+# The errors of a failed transaction are encoded as a list of paths and a list of refusals. Each
+# path is itself a list.
 
 
 def _write_errors(errors: tuple[TxnError, ...], depth: int) -> bytes:

@@ -1,8 +1,8 @@
-"""How the values inside commands, results and snapshots are written.
+"""The encoding of the values inside commands, results and snapshots.
 
 This module defines the field order of rules, policies, roles, tokens, configurations, sessions,
-records and entries. Fields are only ever appended, with a default; none changes its position or its
-meaning.
+records and entries. New fields are always appended and have a default. A field never changes its
+position or its meaning.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from kvstore.state.sessions import Session
 
 
 def _number(value: int, _: int) -> int:
-    """Return an enumeration's value as the plain number that is written."""
+    """Return the value of an enum member as a plain integer for encoding."""
     return int(value)
 
 
@@ -72,8 +72,8 @@ TOKEN_FORM: Final = Form(
     ],
 )
 
-# The first fields are always written: the defaults of `Config` may change between releases, the
-# meaning of a log may not. Later fields are left out when they have their neutral value.
+# The first fields are always encoded, because the defaults of `Config` may change between releases
+# but the meaning of a log must not. Later fields are omitted when they are 0 or False.
 _CONFIG_FIELDS: Final = [
     *fields(INTEGER, "key_size_max", "value_size_max", "operations_max", "depth_max"),
     *fields(INTEGER, "session_ttl_min", "session_ttl_max", "session_grace", "session_keys_max"),
@@ -98,7 +98,7 @@ CONFIG_FORM: Final = Form(_config, _CONFIG_FIELDS)
 
 
 def pair_list(name: str, types: tuple[type, type], default: object = ()) -> Field:
-    """Return a field that is a tuple of pairs; a number that comes second may be None."""
+    """Return a field that is a tuple of pairs. If the second type is `int`, None is allowed."""
     first, second = types
 
     def fits(pair: object) -> bool:

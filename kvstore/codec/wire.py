@@ -1,11 +1,11 @@
-"""Values as arrays of typed fields.
+"""The encoding of values as arrays of typed fields.
 
-This module defines `Form`, the field layout of one class. It knows nothing of commands (codec.py)
-or snapshots (`kvstore.snapshots`).
+This module defines `Form`, the field layout of one class. It is independent of commands (codec.py)
+and snapshots (`kvstore.snapshots`).
 
-A value is an array of its fields in a fixed order. Fields at the end that have their defaults
-are left out, which makes small commands small, and lets a newer minor version append fields that
-an older one's bytes do not have.
+A value is encoded as an array of its fields in a fixed order. Trailing fields that have their
+default values are omitted. This keeps simple commands small, and lets a newer minor version append
+fields while still decoding older messages.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ BOOL: Final = (bool,)
 TEXT_OR_NONE: Final = (str, NoneType)
 INTEGER_OR_NONE: Final = (int, NoneType)
 
-#: A required field's default.
+#: The sentinel default of a required field.
 REQUIRED: Final = object()
 
 Writer: TypeAlias = Callable[[Any, int], object]
 Reader: TypeAlias = Callable[[Any, int], object]
-#: Positions whose elements have to be converted, each with its reader, and defaults to append.
+#: The positions of the elements to convert, each with its reader, and the defaults to append.
 _Reading: TypeAlias = tuple[tuple[tuple[int, Reader], ...], tuple[object, ...]]
 
 
@@ -49,12 +49,12 @@ class Field:
     """One field of a form.
 
     Attributes:
-        name: The attribute that has its value.
+        name: The name of the attribute that holds the field's value.
         types: The exact types that may be written; a bool is not accepted as an integer.
         default: The value of an omitted field; a field without a default is required.
-        write: Turns a value that msgpack does not know into one of `wire_types`.
-        read: The inverse of `write`; if it raises `DecodeError`, the whole message is refused.
-        wire_types: The types that may be read; by default those that may be written.
+        write: A function that converts a value that msgpack cannot encode into one of `wire_types`.
+        read: The inverse of `write`; if it raises `DecodeError`, the whole message is rejected.
+        wire_types: The types that are accepted when decoding. The default is `types`.
         plain: The types of values that are written and read without `write` and `read`.
     """
 
@@ -68,19 +68,20 @@ class Field:
 
 
 class Form(Generic[Value]):
-    """How the values of one class are written: an array of fields in a fixed order.
+    """The encoding of one class as an array of fields in a fixed order.
 
-    The types of the fields of a value are looked up together, as one shape, so that checking them
-    all costs one dict lookup.
+    The tuple of a value's field types is called its shape. Valid shapes are cached, so checking all
+    field types costs one dict lookup.
 
     Args:
         build: The class, or a function that builds a value from positional fields. If it raises
             `ValueError` or `TypeError`, decoding fails.
-        fields: In the order in which they are written; required ones first. New ones are only
-            ever appended, with a default.
+        fields: The fields in encoding order, with required fields first. New fields are always
+            appended and have a default.
         often: The common numbers of fields after trailing defaults are dropped, in ascending order.
             By default, the number of required fields.
-        get: Returns all fields of a value; by default their attributes.
+        get: A function that returns all fields of a value. By default, the fields are read as
+            attributes.
     """
 
     def __init__(
@@ -96,8 +97,8 @@ class Form(Generic[Value]):
         self._get = get or _getter([field.name for field in fields])
         self._defaults = tuple(field.default for field in fields)
         self._required = sum(default is REQUIRED for default in self._defaults)
-        # Most values differ from the defaults in their first fields only: one or two comparisons of
-        # tuples find that, instead of one for each field.
+        # Most values differ from the defaults only in their first fields. One or two tuple
+        # comparisons detect that case, instead of one comparison for each field.
         self._core, *others = often or (self._required,)
         self._tail = self._defaults[self._core :]
         self._tails = [(place, self._defaults[place:]) for place in others]
@@ -105,7 +106,7 @@ class Form(Generic[Value]):
         self._writable: dict[tuple[type, ...], tuple[tuple[int, Writer], ...]] = {}
 
     def known(self, fields: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Return fields without those that a later version has appended.
+        """Return the fields, dropping any that a later version has appended.
 
         The appended fields start after the last known field. Because trailing defaults are omitted,
         they may also start earlier, at the first value whose type is invalid for its position.
@@ -163,7 +164,7 @@ class Form(Generic[Value]):
         try:
             return self.build(*values)
         except (ValueError, TypeError):
-            # The message of the error is left out, as it may quote a value of any length.
+            # Omit the original error message, because it may quote a value of any length.
             raise DecodeError("bad-field", f"the fields are not valid for {self._name}") from None
 
     def read_any(self, fields: object, depth: int = 0) -> Value:
@@ -206,7 +207,7 @@ class Form(Generic[Value]):
             for i, (field, found) in enumerate(zip(self._fields, shape, strict=False))
             if field.read is not None and found not in field.plain
         )
-        # The defaults of the format, which stay when those of the class change.
+        # Use the defaults of the format, which stay fixed even if the class's defaults change.
         reading = (conversions, self._defaults[len(shape) :])
         self._readable[shape] = reading
         return reading
@@ -231,7 +232,7 @@ def fields(types: tuple[type, ...], *names: str, default: object = REQUIRED) -> 
 
 
 def list_field(name: str, write: Writer, read: Reader, default: object = REQUIRED) -> Field:
-    """Return a field that is a tuple, and written as a list."""
+    """Return a field whose value is a tuple, encoded as a list."""
     return Field(name, (tuple,), default, write, read, wire_types=(bytes,))
 
 
@@ -280,16 +281,16 @@ def by_class(forms: dict[int, Form[Any]]) -> dict[object, tuple[int, Form[Any]]]
 def write_nested(
     values: tuple[object, ...], depth: int, forms: dict[object, tuple[int, Form[Any]]], what: str
 ) -> bytes:
-    """Return a list of values, each written as the number of its kind and its fields.
+    """Encode a list of values, each as its kind number followed by its fields.
 
     Args:
         values: The values.
         depth: The current nesting depth.
         forms: The number and the form of each class.
-        what: The word for a value in errors.
+        what: The noun that error messages use for a value.
 
     Raises:
-        TypeError: A value is not of one of these classes, or a field of it has the wrong type.
+        TypeError: A value is not of one of these classes, or one of its fields has the wrong type.
         ValueError: A field cannot be written, or is nested too deep.
     """
     if depth >= DEPTH_MAX:
@@ -305,13 +306,13 @@ def write_nested(
 
 
 def read_nested(data: bytes, depth: int, forms: dict[int, Form[Any]], what: str) -> list[Any]:
-    """Return a list of values, each written as the number of its kind and its fields.
+    """Decode a list of values, each encoded as its kind number followed by its fields.
 
     Args:
-        data: The list.
+        data: The encoded list.
         depth: The current nesting depth.
         forms: The forms by number.
-        what: The word for a value in errors.
+        what: The noun that error messages use for a value.
 
     Raises:
         DecodeError: `malformed`, `unsupported`, `too-deep`, or an error from one of the forms.

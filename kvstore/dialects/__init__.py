@@ -1,19 +1,19 @@
 """The APIs of Consul, etcd and ZooKeeper on top of the store.
 
-Each subpackage is a compatibility layer over `kvstore.Store`, with that system's operations,
-fields, error messages and error codes, but without a network. Use a dialect to port a program, or
-to replace the real server in tests. A dialect takes requests and returns responses as plain values,
-and either creates its own store or uses one that you pass.
+Each subpackage, called a dialect, is a compatibility layer over `kvstore.Store`, with one system's
+operations, fields, error messages and error codes, but without a network. Use a dialect to port a
+program, or to replace the real server in tests. A dialect takes requests and returns responses as
+plain values, and either creates its own store or uses one that you pass.
 
 - Time comes from the `now` (milliseconds) of requests. Leases, sessions and TTLs expire when you
   call `tick(now)`.
 - Several servers can share one store. Everything that Consul, etcd or ZooKeeper replicates is in
   the store, so dialects on the same store, on its replicas and on restored copies respond
   identically. Create the store with the dialect's `CONFIG`. `CONFIG` can differ between releases,
-  so a replica that replays a log from its first entry must specify the values that the log started
-  with; a snapshot contains its configuration. For ZooKeeper, pass each command that other code
-  applied to `publish`. For etcd, call `note_changes` before other code compacts the store, so that
-  watches keep the changes that they have not fetched.
+  so a replica that replays a log from its first entry must specify the configuration that the log
+  started with. A snapshot contains its configuration. For ZooKeeper, call `publish` with the result
+  of each command that other code applies. For etcd, call `note_changes` before other code compacts
+  the store, so that watches do not lose unreported changes.
 
 The tests compare the dialects with real etcd 3.4 and ZooKeeper 3.8 servers on random operations.
 Consul's messages and rules were observed on Consul 1.10. Each subpackage lists its differences. No

@@ -1,15 +1,15 @@
-"""The state of a store as plain rows: what snapshots are written from and read into.
+"""The state of a store as plain rows, the intermediate form between a store and a snapshot.
 
 This module defines the parts of the replicated state, their export order and their row formats.
 snapshot.py turns the rows into bytes.
 
-A `View` is the state at one index. Creating one takes microseconds at any store size, and its
+A `View` is the state at one index. Creating a view takes microseconds at any store size, and its
 contents stay fixed while writes continue. Entries are read from the history at the view's revision,
 and that history is not freed while the view is open. Rows of the small tables are copied for the
 view before they change.
 
-`View.batches()` yields the state in sections, in this order, each in one canonical order, so that
-two replicas at one index export the same rows.
+`View.batches()` yields the state in the following sections. The rows of each section have a
+canonical order, so two replicas at the same index export the same rows.
 
     section       row
     "entries"     (key, value, flags, create_revision, mod_revision, version, rest, sequence),
@@ -33,8 +33,8 @@ two replicas at one index export the same rows.
                   of the deletion before a creation, or -1
 
 Rows consist of str, bytes, int, None and tuples (except for policies, roles and tokens).
-`View.header` is a flat dict of str to int, str, bool or None: see `HEADER`, and the configuration's
-fields under "config." names.
+`View.header` is a flat dict of str to int, str, bool or None. It contains the names in `HEADER`,
+and the configuration's fields with the prefix "config.".
 
 An incremental export, `batches(since=index)`, has no entries and no directories, and only the
 changes after `index`; the other sections are complete. `Importer` builds a state from a full
@@ -74,7 +74,7 @@ BATCH: Final = 1024
 #: them by scanning all keys.
 SORTED_MAX: Final = 10_000
 
-#: The names in a header, without those of the configuration.
+#: The names in a header, excluding the configuration's fields.
 HEADER: Final = (
     "applied_index",
     "revision",
@@ -105,11 +105,11 @@ SECTIONS: Final = {
 class View:
     """A point-in-time view of a state that continues to change.
 
-    Opening a view takes microseconds at any store size. Close it when you no longer need it,
+    Opening a view takes microseconds at any store size. Close the view when you no longer need it,
     because the history that it reads is not freed until then. Reading a closed view raises
     `ValueError`.
 
-    Complexity: each batch O(BATCH log n), and O(n log n) for the few rows of a small table.
+    Complexity: O(BATCH log n) for each batch, plus O(n log n) to sort the rows of a small table.
     """
 
     def __init__(self, state: State, digest: EntriesDigest | None = None) -> None:
@@ -166,20 +166,21 @@ class View:
 
     @property
     def header(self) -> dict[str, Scalar]:
-        """The numbers of `HEADER`, and the fields of the configuration under "config." names."""
+        """The values named in `HEADER`, and the configuration's fields prefixed with "config."."""
         return {**self._numbers, **config_scalars(self._config)}
 
     def batches(self, since: int | None = None) -> Iterator[Batch]:
-        """Yield the name of a section with some of its rows, in the order of `SECTIONS`.
+        """Yield pairs of a section name and a batch of its rows, in the order of `SECTIONS`.
 
-        Some batches have no rows: they interrupt a long scan, so that no batch takes long.
+        Empty batches split up a long scan, so that no batch takes long to produce.
 
         Args:
-            since: Yield only what a store at this applied index lacks, None for everything.
+            since: Yield only the changes that a store at this applied index lacks, or None for a
+                full export.
 
         Raises:
-            CompactedRevision: `since` is below the floor, or revisions are counted, so that an
-                index does not mark what is new: export everything instead.
+            CompactedRevision: `since` is below the floor, or `Config.counted_from` is set, in which
+                case an index does not identify the new changes. Use a full export instead.
             FutureRevision: `since` is above the index of the view.
             ValueError: The view is closed, now or when a later batch is requested.
         """
@@ -192,7 +193,7 @@ class View:
         return self._while_open(self._batches(since))
 
     def entries_hashes(self) -> Iterator[int]:
-        """Yield numbers whose sum is the entries' part of the digest, one batch of work each.
+        """Yield partial sums of the entries' part of the digest, one for each batch of work.
 
         Complexity: O(n) the first time for a store; then O(changes since the last time).
         """
@@ -247,7 +248,7 @@ class View:
     # --- sections
 
     def _keys(self) -> Iterator[list[str]]:
-        """Yield sorted batches of keys that include all keys live or deleted in the view."""
+        """Yield sorted batches of keys, including every key that the view has or had deleted."""
         keys, deleted_keys = self._tree.keys, self._tree.deleted_keys
         low, more = HIDDEN, True
         while more:
@@ -338,7 +339,7 @@ class View:
             yield [self._change_row(history.at(sequence), first) for sequence in sequences]
 
     def _change_row(self, change: Change, first: int) -> tuple[Any, ...]:
-        """Return the row of a change; `first` is the sequence of the first that is exported."""
+        """Return the row of a change; `first` is the first exported sequence number."""
         revision, key, new, old, cause, link = change
         # Omit a link to a compacted change, even if that change has not been freed yet.
         link = link if link >= self._first else NO_LINK
@@ -353,14 +354,14 @@ def config_scalars(config: Config) -> dict[str, Scalar]:
     scalars: dict[str, Scalar] = {}
     for name, value in attrs.asdict(config).items():
         if name in {"counted_from", "writes_reset_locks"} and not value:
-            continue  # left out, so that older stores keep their headers and digests
+            continue  # omitted so that the headers and digests of older stores do not change
         # Enumerations are written as numbers.
         scalars[f"config.{name}"] = int(value) if isinstance(value, AclMode) else value
     return scalars
 
 
 def _cut(rows: Iterable[Any]) -> Iterator[list[Any]]:
-    """Yield rows in pieces."""
+    """Yield rows in batches of at most `BATCH`."""
     rows = iter(rows)
     while piece := list(islice(rows, BATCH)):
         yield piece

@@ -8,11 +8,11 @@ This module defines the outer layout, and treats payloads as opaque:
 
 The checksum is the CRC-32 of the magic and of all tags, flags, lengths and payloads so far, so a
 frame is valid only at its own position. The footer's payload begins with the SHA-256 of all bytes
-before the footer's frame. A reader needs neither to seek nor to know the total length.
+before the footer's frame. A reader does not need to seek or to know the total length.
 
-A payload above `FRAME_SIZE_MAX` continues in further frames with the same tag, so that a corrupt
-length never makes a reader wait for more than that. A reader that does not know a tag must refuse
-the stream, or may skip the frame if the tag's highest bit is set.
+A payload larger than `FRAME_SIZE_MAX` continues in further frames with the same tag, so a corrupt
+length never makes a reader wait for more than `FRAME_SIZE_MAX` bytes. A reader must reject a stream
+with an unknown tag. However, if the tag's highest bit is set, the reader may skip the frame.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from kvstore.errors import DecodeError
 MAGIC: Final = b"shoalkv\x01"
 #: Maximum size of a frame's payload before compression, in bytes.
 FRAME_SIZE_MAX: Final = 1 << 18
-#: The greatest ratio of a frame's size to its compressed size, so that reading a stream costs
-#: memory in proportion to its bytes. The few frames that exceed it are not compressed.
+#: The maximum compression ratio of a frame. It keeps a reader's memory use proportional to the size
+#: of the stream. The few frames that would exceed the ratio are not compressed.
 RATIO_MAX: Final = 64
 FOOTER: Final = 0x7F
-#: Set in the tags of frames that readers may skip.
+#: The bit that is set in the tags of frames that readers may skip.
 OPTIONAL: Final = 0x80
 
 COMPRESSED: Final = 1
@@ -47,7 +47,7 @@ Frame: TypeAlias = tuple[int, bytes]
 
 
 class FrameWriter:
-    """Turns payloads into the bytes of one stream.
+    """Encodes payloads as the frames of one stream.
 
     Args:
         compress: Whether to compress payloads when that makes them smaller, by a ratio of at most
@@ -104,7 +104,7 @@ class FrameWriter:
 
 
 class FrameReader:
-    """Reads the payloads from the bytes of one stream, which come in pieces of any size.
+    """Decodes the payloads of one stream, whose bytes may arrive in pieces of any size.
 
     Attributes:
         ended: Whether a valid footer was read. Only then are the payloads known to be intact.
@@ -118,16 +118,19 @@ class FrameReader:
         self._offset = 0
         self._checksum = 0
         self._hash = sha256()
-        # The payload that is incomplete: its tag, and its parts so far.
+        # The tag of the incomplete payload, and the parts that have been read so far.
         self._tag: int | None = None
         self._parts: list[bytes] = []
 
     def feed(self, data: bytes) -> Iterator[Frame]:
-        """Yield the payloads that a piece completes; the footer's, without the hash, is the last.
+        """Yield the payloads that are complete after this piece.
+
+        The last payload is the footer's, without its hash.
 
         Raises:
-            DecodeError: `malformed`, `unsupported`, `too-large`, `damaged` or `trailing`; then
-                every later call raises it too, as the next frame cannot be found.
+            DecodeError: The reason is `malformed`, `unsupported`, `too-large`, `damaged` or
+                `trailing`. Every later call raises the same error, because the next frame cannot be
+                located.
         """
         if self._failed is not None:
             raise self._failed
@@ -143,7 +146,7 @@ class FrameReader:
         """Check that the stream is complete.
 
         Raises:
-            DecodeError: `truncated`, or what `feed` raised.
+            DecodeError: The stream is `truncated`, or an earlier call to `feed` raised this error.
         """
         if self._failed is not None:
             raise self._failed
@@ -189,7 +192,7 @@ class FrameReader:
         return end if end <= len(self._buffer) else None
 
     def _frame(self, frame: bytes) -> Frame | None:
-        """Check one frame, and return the payload that it completes, if it does."""
+        """Verify one frame, and return the payload that it completes, or None."""
         tag, flags, _ = _HEAD.unpack_from(frame)
         payload = frame[_HEAD.size : -_CHECKSUM.size]
         self._checksum = zlib.crc32(memoryview(frame)[: -_CHECKSUM.size], self._checksum)

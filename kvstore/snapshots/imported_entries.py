@@ -25,17 +25,17 @@ _ROW_TYPES: Final = {tuple}
 _ROW_LENGTHS: Final = {_FIELDS}
 _NO_LOCK_AND_TTL: Final = {type(None)}
 _TYPES: Final = ({str}, {bytes}, {int}, {int}, {int}, {int}, None, {int})
-#: Rows that are checked together.
+#: Maximum number of rows that are checked together.
 _ROWS_MAX: Final = 4096
 #: If a directory has this many consecutive keys, bisection finds the end of the run faster.
 _RUN: Final = 16
 
 
 class Entries:
-    """The records of the rows, and facts that the rest of the export has to agree with.
+    """The imported records, and derived data for checking the rest of the export against them.
 
     Args:
-        directories: The directories, which give the records their numbers.
+        directories: The directory index, which assigns a directory number to each record.
         revision_max: The newest revision of the store.
         end: The sequence number after the last change.
         floor: The oldest revision that can be read.
@@ -67,7 +67,7 @@ class Entries:
         self.newest: dict[int, int] = {}
 
     def add(self, rows: list[Any]) -> None:
-        """Add rows, which come in key order.
+        """Add rows, which must be in key order.
 
         Raises:
             ImportRefused: A row is malformed or out of order.
@@ -160,8 +160,8 @@ class Entries:
         end = begin + 1
         far = begin + _RUN
         if far < len(keys) and keys[far].startswith(directory):
-            # Keys are in order, so that all keys from `begin` to `end` are below the directory. If
-            # they have no more separators than its name, all are directly in it.
+            # The keys are sorted, so all keys from `begin` to `end` are under the directory. If no
+            # key has more separators than the directory's name, all are directly in it.
             bound = prefix_end(directory)
             end = len(keys) if bound is None else bisect_left(keys, bound, far)
             run = "".join(keys[begin:end])

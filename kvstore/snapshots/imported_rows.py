@@ -1,4 +1,4 @@
-"""Single rows of an export, checked field by field.
+"""Field-by-field validation of single rows of an export.
 
 Each function returns the value that a row describes, or raises `ImportRefused`. importing.py checks
 that the values are consistent with each other.
@@ -24,8 +24,8 @@ from kvstore.state.sessions import Session
 
 _CAUSES: Final = frozenset(map(int, Cause))
 
-#: A change: its revision and key; the new record or None; the record before, its sequence or None;
-#: its cause and its link.
+#: A change row: (revision, key, new, old, cause, link). `new` is a record or None. `old` is the
+#: previous record, its sequence number, or None.
 ChangeRow: TypeAlias = tuple[int, str, Record | None, Record | int | None, int, int]
 
 
@@ -99,7 +99,7 @@ def read_record(row: Any, number: Callable[[str], int], revision_max: int, end: 
 
 
 def read_lock_and_ttl(lock_and_ttl: Any) -> None:
-    """Refuse a lock and TTL that are not valid."""
+    """Raise `ImportRefused` if the lock and TTL fields are invalid."""
     if (
         type(lock_and_ttl) is not tuple
         or len(lock_and_ttl) != len(NO_LOCK_AND_TTL)
@@ -113,7 +113,7 @@ def read_lock_and_ttl(lock_and_ttl: Any) -> None:
     read_number(since)
     if ttl is not None:
         read_number(ttl, 1)
-    # The count of a lock that is held may be 0: see `Config.writes_reset_locks`.
+    # A held lock may have a count of 0 (see `Config.writes_reset_locks`).
     if bool(holder) != bool(since):
         raise ImportRefused("the lock fields of an entry are inconsistent")
 
@@ -132,7 +132,8 @@ def read_change(
         number: Returns the number of a key's directory.
         revision_max: The newest revision of the store.
         end: The sequence number after the last change.
-        records: The records of the entries, by key: most changes made one of them.
+        records: The imported records by key. Most changes produced one of these records, which is
+            then reused.
     """
     if type(row) is not tuple or len(row) != 6:
         raise ImportRefused("a change is not a tuple of six fields")

@@ -56,8 +56,8 @@ from kvstore.state.sessions import Session
 from kvstore.state.state import State
 from kvstore.state.tree import Tree
 
-# The functions that read the rows of a small section, if these are not pairs; and the class of
-# rows that are values.
+# The reader of each small section whose rows are not simple pairs. `_VALUES` has the class of each
+# section whose rows are objects.
 _READERS: Final[Mapping[str, Callable[[Any], object]]] = {
     "sessions": read_session,
     "quotas": read_quota,
@@ -89,7 +89,7 @@ class _Small:
         getattr(self, section).extend(rows)
 
     def check(self, sequence: int, with_ttl: set[str], parties: set[str]) -> None:
-        """Refuse rows that contradict each other or the keys.
+        """Raise `ImportRefused` if the rows contradict each other or the keys.
 
         Args:
             sequence: The total number of changes ever made.
@@ -120,7 +120,7 @@ class _Small:
             raise ImportRefused("the marks are not in order")
 
     def install(self, state: State) -> None:
-        """Put the rows into a state whose keys are in place."""
+        """Load the rows into a state that already contains its keys."""
         state.acl.load(self.policies, self.roles, self.tokens)
         state.deadlines = Deadlines(self.deadlines)
         state.sessions.replace(self.sessions)
@@ -136,9 +136,9 @@ class _Small:
 
 
 def _usages(tree: Tree, prefixes: list[str]) -> list[tuple[int, int]]:
-    """Return the keys and bytes below each prefix, as `Tree.weigh` does for one.
+    """Return the number of keys and bytes under each prefix, like `Tree.weigh`.
 
-    Complexity: O(keys + prefixes log keys), however many prefixes a key has.
+    Complexity: O(keys + prefixes log keys), regardless of how many prefixes match a key.
     """
     if not prefixes:
         return []
@@ -165,7 +165,7 @@ class _Import(ABC):
     # directory.
     _tree: Tree
     _number: Callable[[str], int]
-    # The sequence of the first change, and the lowest revision that the next one can have.
+    # The sequence number of the first change, and the minimum revision of the next change.
     _first: int
     _least: int
 
@@ -184,14 +184,14 @@ class _Import(ABC):
 
     @abstractmethod
     def _replaced(self, change: ChangeRow) -> Record | None:
-        """Return the record that the first change of a key replaces; refuse a wrong one."""
+        """Validate and return the record that the first change of a key replaces."""
 
     def _check_unfinished(self) -> None:
         if self._is_finished:
             raise ImportRefused("the import is already finished: start a new one")
 
     def _last(self, key: str) -> Change:
-        """Return the last change of a key that has one."""
+        """Return the last imported change of a key, which must have at least one."""
         return self._changes[self._tips[key] - self._first]
 
     def _add_changes(self, rows: list[Any]) -> None:
@@ -217,7 +217,7 @@ class _Import(ABC):
             self._least = revision
 
     def add(self, section: str, rows: list[Any]) -> None:
-        """Add rows of a section; sections come in their order.
+        """Add rows of a section. Sections must be added in order.
 
         Raises:
             ImportRefused: A row is malformed or out of order.
@@ -265,7 +265,7 @@ class Importer(_Import):
             floor=floor,
             first=self._first,
         )
-        # The tree and the history share one record, as in the store that was exported.
+        # The tree and the history share the same record objects, as in the store that was exported.
         tree.records = self._entries.records
         self._adders |= {"entries": self._entries.add, "directories": self._add_directories}
         history = tree.history
@@ -322,7 +322,7 @@ class Importer(_Import):
         return before
 
     def _check_tips(self) -> None:
-        """Refuse entries and changes that contradict each other."""
+        """Raise `ImportRefused` if the entries and the changes contradict each other."""
         if any(self._tree.records.get(key) is not self._last(key)[NEW] for key in self._tips):
             raise ImportRefused("an entry does not match its last change")
         if any(key not in self._tips for key in self._entries.fresh):
@@ -341,8 +341,8 @@ class Continuation(_Import):
     Args:
         header: The header of the view.
         since: The index after which the exported changes begin.
-        base: A state at that index. Do not use it until `finish` has either updated it, or raised
-            and left it unchanged.
+        base: The state at index `since`. Do not use the state until `finish` has returned or
+            raised. If `finish` raises, the state is unchanged.
         entries: The digest of the base's entries, if its store tracks one.
 
     Raises:
@@ -359,7 +359,7 @@ class Continuation(_Import):
         super().__init__(header)
         self._since = since
         self._entries = entries or EntriesDigest()
-        # The header's and the small sections' part of the digest.
+        # The contribution of the header and the small sections to the digest.
         self._hash = header_hash(header)
         history, numbers = base.tree.history, self._numbers
         if not (
@@ -371,13 +371,13 @@ class Continuation(_Import):
             raise ImportRefused("the export does not continue from this state")
         self._base = base
         self._tree = base.tree
-        # Directories get their numbers only after everything was checked.
+        # Directories are numbered only after all rows have been validated.
         self._number = lambda _: NO_DIRECTORY
         self._first = history.sequence
         self._least = since + 1
 
     def add(self, section: str, rows: list[Any]) -> None:
-        """Add rows of a section; sections come in their order.
+        """Add rows of a section. Sections must be added in order.
 
         Raises:
             ImportRefused: A row is malformed or out of order.
@@ -387,7 +387,7 @@ class Continuation(_Import):
             self._hash += rows_hash(section, rows)
 
     def finish(self, digest: int | None = None) -> State:
-        """Apply the changes to the base, and return it.
+        """Apply the changes to the base state, and return that state.
 
         Args:
             digest: The digest that the result must have, or None to skip that check.

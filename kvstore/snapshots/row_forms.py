@@ -1,10 +1,10 @@
-"""How the rows of a snapshot's sections are written: as elements of msgpack, back to back.
+"""The encoding of the rows of a snapshot's sections, as concatenated msgpack elements.
 
-Most rows are tuples, and written as they are. Policies, roles and tokens have the forms that they
-have in commands; the lists within a session are packed as separate byte strings.
+Most rows are tuples and are encoded directly. Policies, roles and tokens have the same encoding as
+in commands. The lists within a session are packed as separate byte strings.
 
-A later minor version may have more fields at the end of a row, which are left out here. Lists
-within a row, and the lock and TTL of an entry, stay as they are.
+A later minor version may append fields to a row, and this decoder drops them. Lists within a row,
+and the lock and TTL fields of an entry, are never truncated.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _WIDTHS: Final[Mapping[str, int]] = {
     "marks": 2,
     "changes": 6,
 }
-# Where the rows of sessions have lists: the bindings, and the pairs of `meta`.
+# The positions of the list fields in a session row: the bindings and `meta`.
 _BINDINGS: Final = 4
 _META: Final = 6
 

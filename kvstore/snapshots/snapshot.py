@@ -8,16 +8,16 @@ frames.py detects corruption. The stream is:
     footer frame   pairs of a section and its number of rows, of "bytes" and their number, and of
                    "digest" and the digest of the whole state
 
-Two replicas at one index write the same bytes: rows come in one order, frames are cut by the sizes
-of the rows alone, and nothing depends on the host.
+Two replicas at the same index write the same bytes. Rows have a canonical order, frame boundaries
+depend only on the sizes of the rows, and nothing depends on the host.
 
-Writing blocks the store for at most the time needed for one piece. Reading builds a new store,
-which is returned only if the footer is valid. An incremental snapshot updates an existing store in
-place, and only if the result has the source's digest: a store with a different history is rejected
-and left unchanged.
+A snapshot is written as a series of byte strings, called pieces, and the store is blocked only
+while one piece is produced. Reading builds a new store, which is returned only if the footer is
+valid. An incremental snapshot updates an existing store in place, and only if the result has the
+source's digest. A store with a different history is rejected and left unchanged.
 
-You can write a whole store while it continues to change, or only the changes that another store
-lacks. Both kinds of snapshot are read in pieces of any size:
+You can write a full snapshot while the store continues to change, or an incremental snapshot with
+only the changes that another store lacks. Both kinds of snapshot are read in pieces of any size:
 
 >>> from kvstore import Put, SnapshotReader, SnapshotWriter, Store
 >>> store = Store()
@@ -38,10 +38,10 @@ lacks. Both kinds of snapshot are read in pieces of any size:
 (b'2', True)
 
 Format evolution: a later minor version may add names to the header and footer, fields at the end of
-rows, and sections whose tag marks them as optional. This reader ignores what it does not know, so
-such additions must not affect a store's results. Any other addition requires a new
-`Config.feature_level`, and a reader refuses a higher level with an error that names it. A new major
-version has a different magic number. Minor version 1 added the digest.
+rows, and sections whose tag marks them as optional. This reader ignores unknown additions, so such
+additions must not affect a store's results. Any other addition requires a new
+`Config.feature_level`, and a reader rejects a higher level with an error that names the level. A
+new major version has a different magic number. Minor version 1 added the digest.
 """
 
 from __future__ import annotations
@@ -82,13 +82,14 @@ class Source(Protocol):
 
     @property
     def header(self) -> Mapping[str, Scalar]:
-        """The values besides the rows, by name."""
+        """The header values of the snapshot, by name."""
 
     def batches(self, since: int | None = None) -> Iterable[Batch]:
-        """Yield the names of sections, each with some rows, in the order of `SECTIONS`.
+        """Yield pairs of a section name and a batch of its rows, in the order of `SECTIONS`.
 
         Args:
-            since: Yield only what a store at this index lacks, None for everything.
+            since: Yield only the changes that a store at this index lacks, or None for a full
+                export.
         """
 
     def close(self) -> None:
@@ -99,10 +100,10 @@ class Sink(Protocol[Restored_co]):
     """An importer, which builds a store from the rows of a snapshot."""
 
     def add(self, section: str, rows: list[Any]) -> None:
-        """Add rows; `ImportRefused` is raised for malformed ones."""
+        """Add rows. Raise `ImportRefused` if a row is malformed."""
 
     def finish(self, digest: int | None) -> Restored_co:
-        """Return the store, after all rows; `ImportRefused` is raised if they are not a store.
+        """Return the store after the last row. Raise `ImportRefused` if the rows are inconsistent.
 
         Args:
             digest: The digest that the store must have, or None to skip that check.
@@ -115,14 +116,14 @@ class Sink(Protocol[Restored_co]):
 class SnapshotWriter:
     """An iterator over the bytes of a snapshot, piece by piece. It may be closed early.
 
-    Pieces are about `PIECE_SIZE` bytes. A piece is larger only if it holds a larger row, and is
-    small or empty if a long scan found few rows, so no piece takes long to produce. Close the
-    writer, or use it in a `with` statement: the history that the view reads is not freed until the
-    writer is closed or exhausted.
+    Pieces are about `PIECE_SIZE` bytes. A piece is larger only if it holds a larger row. To keep
+    each step short, a long scan that finds few rows produces small or empty pieces. Close the
+    writer, or use it in a `with` statement, because the history that the view reads is not freed
+    until the writer is closed or exhausted.
 
     Args:
         view: The view to write. The writer closes the view, so each writer needs a new one.
-        since: Write only what a store at this index lacks, None for everything.
+        since: Write only the changes that a store at this index lacks, or None for a full snapshot.
         compress: Whether to compress; see `FrameWriter`.
 
     Raises:
@@ -158,13 +159,13 @@ class SnapshotWriter:
         try:
             return next(self._pieces)
         except BaseException as error:
-            # The end of the snapshot or an error: either way no further piece follows.
+            # No further piece follows, whether the snapshot ended or an error occurred.
             self._is_complete = isinstance(error, StopIteration)
             self.close()
             raise
 
     def close(self) -> None:
-        """End the snapshot, complete or not."""
+        """Close the writer and its view, even if the snapshot is incomplete."""
         self._is_closed = True
         self._pieces.close()
         self._view.close()
@@ -177,7 +178,7 @@ class SnapshotWriter:
 
 
 def _pieces(writer: FrameWriter, frames: Iterable[bytes | None]) -> Generator[bytes, None, None]:
-    """Yield the stream, cut into pieces."""
+    """Yield the stream in pieces."""
     parts, size, batches_since = [writer.begin()], 0, 0
     for frame in frames:
         if frame is None:
@@ -198,20 +199,20 @@ def _frames(
     batches: Iterable[Batch],
     hashes: Iterable[int] | None,
 ) -> Iterator[bytes | None]:
-    """Yield the frames of the stream, the footer's included, and None before each batch.
+    """Yield the frames of the stream, including the footer, and None before each batch.
 
     An incremental snapshot has no entries, so `hashes` supplies their part of the digest.
     """
     written = header | {_MINOR_NAME: MINOR, _SINCE_NAME: since}
     yield writer.frame(HEADER, pack_list(sorted(written.items())))
-    # The digest of the state is added up from the rows as they are written.
+    # The digest of the state is accumulated from the rows as they are written.
     digest = header_hash(header)
     for part in hashes or ():
         digest += part
         yield None
     counts: dict[str, int] = {}
-    # Rows that are not in a frame yet, and their size. Where frames end depends on the sizes of
-    # rows alone, not on batches or pieces.
+    # Rows that are not in a frame yet, and their size. Frame boundaries depend only on the sizes of
+    # rows, not on batches or pieces.
     rows: list[bytes] = []
     size = 0
     section = ""
@@ -247,10 +248,11 @@ class SnapshotReader(Generic[Restored]):
     """Builds a store from the bytes of a snapshot, which may arrive in pieces of any size.
 
     Args:
-        make: Starts the import, such as `Store.importer`. It receives the snapshot's header and
-            `since`, which is the base index of an incremental snapshot, or None.
+        make: A function that starts the import, such as `Store.importer`. It receives the
+            snapshot's header and `since`, which is the base index of an incremental snapshot, or
+            None.
         verify: Whether to compute the digest of the restored store, and to reject the store if the
-            snapshot's digest differs. This adds about half to the cost of restoring. Corruption is
+            snapshot's digest differs. Verification makes a restore about 50% slower. Corruption is
             always detected; this option also checks that intact bytes produced the right store. The
             check is skipped if the snapshot has no `digest`, or has a later minor version, whose
             rows may have more fields. An incremental snapshot is always verified.
@@ -285,10 +287,10 @@ class SnapshotReader(Generic[Restored]):
 
     @property
     def digest(self) -> int | None:
-        """The digest of the state that was written: what `Store.digest` returned.
+        """The digest of the source state, as returned by `Store.digest`.
 
-        None until the footer was read, and if it has no digest: in snapshots of minor version 0,
-        and in incremental snapshots written by Shoal 0.1.
+        The value is None until the footer has been read. It is also None for snapshots without a
+        digest: snapshots of minor version 0, and incremental snapshots written by Shoal 0.1.
         """
         return self._digest
 
@@ -296,7 +298,8 @@ class SnapshotReader(Generic[Restored]):
         """Read the next piece.
 
         Raises:
-            TypeError: `data` is not of type bytes. Nothing changed, and reading can continue.
+            TypeError: `data` is not of type bytes. The reader is unchanged, and reading can
+                continue.
         """
         if type(data) is not bytes:
             raise TypeError(f"a piece must be bytes, not {type(data).__name__}")
@@ -322,7 +325,7 @@ class SnapshotReader(Generic[Restored]):
         verify = (self._verify or not self._is_whole) and not self._is_later
         try:
             self._frames.finish()
-            assert self._sink is not None  # the footer is refused without a header
+            assert self._sink is not None  # a footer without a header is rejected
             return self._sink.finish(self._digest if verify else None)
         except (DecodeError, ImportRefused) as error:
             raise self._fail(error) from None
@@ -331,7 +334,7 @@ class SnapshotReader(Generic[Restored]):
         self._failed = (
             error if isinstance(error, DecodeError) else DecodeError("bad-state", str(error))
         )
-        # A store that is half read must not be used.
+        # A partially restored store must not be used.
         self._sink = None
         return self._failed
 

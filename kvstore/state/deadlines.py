@@ -1,4 +1,4 @@
-"""Deadlines: names with a logical time each, the earliest first."""
+"""A priority queue of named deadlines in logical time."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from kvstore.state.tables import Table
 
 
 class Deadlines:
-    """Names by deadline.
+    """A set of names, ordered by deadline.
 
-    Besides the valid pairs, which match the table, the heap holds stale ones. It is rebuilt when
-    more than half of it is stale, so renewals cost O(log n) and memory stays bounded.
+    The heap holds valid pairs, which match the table, and stale pairs. The heap is rebuilt when
+    more than half of its pairs are stale, so a renewal costs O(log n) and memory use is bounded.
 
     Attributes:
         table: The deadline of each name, in logical milliseconds.
@@ -29,17 +29,17 @@ class Deadlines:
 
     @property
     def next(self) -> int | None:
-        """The first deadline, or None."""
+        """The earliest deadline, or None."""
         return self._heap[0][0] if self._heap else None
 
     def arm(self, name: str, now: int, after: int) -> int:
-        """Set or move a deadline, and return it. Complexity: O(log n), amortised."""
+        """Set a deadline to `now + after`, and return it. Complexity: O(log n), amortised."""
         deadline = min(now + after, INTEGER_MAX)
         self.put(name, deadline)
         return deadline
 
     def put(self, name: str, deadline: int) -> None:
-        """Set or move a deadline to a time. Complexity: O(log n), amortised."""
+        """Set a deadline to an absolute time. Complexity: O(log n), amortised."""
         self.table.assign(name, deadline)
         heappush(self._heap, (deadline, name))
         self._drop_stale()
@@ -52,7 +52,7 @@ class Deadlines:
     def due(self, now: int, limit: int) -> list[str]:
         """Return the first `limit` names that are due, in the order of their deadlines.
 
-        They stay until they are disarmed. Complexity: O(limit log n).
+        The names remain in the queue until `disarm` removes them. Complexity: O(limit log n).
         """
         heap = self._heap
         found: dict[str, int] = {}

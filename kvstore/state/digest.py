@@ -1,4 +1,4 @@
-"""A digest of the state: replicas at the same index that differ in it have diverged.
+"""A digest of the state. Replicas with different digests at the same index have diverged.
 
 The digest is the sum, modulo 2**64, of the hashes of the export's header and of each row. The order
 of rows does not matter, so the entries' part is updated incrementally with each change. The history
@@ -22,20 +22,20 @@ _MASK: Final = (1 << 64) - 1
 _pack: Final = msgpack.Packer(use_bin_type=True, strict_types=False).pack
 
 
-#: Sections of the export that the digest excludes, because they follow from the entries and the
-#: history. A store's digest has the entries from `EntriesDigest`, and all others from
-#: `View.small_batches`.
+#: Sections of the export that the digest excludes, because they are derived from the entries and
+#: the history. A store's digest takes the entries from `EntriesDigest`, and the remaining sections
+#: from `View.small_batches`.
 LEFT_OUT: Final = frozenset({"directories", "changes"})
 
 
 def row_hash(section: str, row: object) -> int:
-    """Return the hash of one row. The row consists of what msgpack can hold."""
+    """Return the hash of one row, which must be serialisable with msgpack."""
     packed = _pack((section, row))
     return int.from_bytes(blake2b(packed, digest_size=8).digest(), "big")
 
 
 def rows_hash(section: str, rows: Iterable[Any]) -> int:
-    """Return the sum of the hashes of rows; policies, roles and tokens count as their fields."""
+    """Return the sum of the rows' hashes. Policies, roles and tokens are hashed by field."""
     return sum(row_hash(section, _plain(row)) for row in rows)
 
 
@@ -57,17 +57,18 @@ def total(*parts: int) -> int:
 class EntriesDigest:
     """The sum of the hashes of all entries, updated on demand.
 
-    The sum is computed from all entries the first time, and afterwards from the changes since. It
-    is local state: a restored store recomputes it, with the same result.
+    The sum is computed from all entries the first time, and is then updated from new changes. The
+    sum is local state. A restored store recomputes it and gets the same result.
     """
 
     def __init__(self) -> None:
         self._sum = 0
-        # The sum has all changes before this sequence; None until `value` is first called.
+        # The sum includes all changes before this sequence number. The value is None until `value`
+        # is first called.
         self._sequence: int | None = None
 
     def value(self, tree: Tree) -> int:
-        """Return the sum now. Complexity: O(n) the first time, then O(changes since)."""
+        """Return the current sum. Complexity: O(n) the first time, then O(new changes)."""
         history = tree.history
         if self._sequence is None:
             self._sum = sum(map(_record_hash, tree.records.values())) & _MASK

@@ -1,11 +1,12 @@
 """The prefix index: the revision of the last change below each directory.
 
-A directory is the part of a key up to and including a separator. Every change of a key is a change
-of all directories above it, deletions included, so that the index of a directory never decreases
-and changes for no other reason. The root, "", is not kept: its index is the store's revision.
+A directory is the part of a key up to and including a separator. Every change to a key, including a
+deletion, updates the index of all its ancestor directories. The index of a directory never
+decreases, and changes for no other reason. The root, "", is not stored, because its index is the
+store's revision.
 
-Directories have numbers, and records store their directory's number: an update climbs the tree by
-numbers, without slicing and hashing strings. Numbers are local, and never leave the replica.
+Each directory has a number, and each record stores its directory's number. An update therefore
+walks up the tree without slicing or hashing strings. The numbers are local to the replica.
 
 Only the first `LEVELS_MAX` levels of a key are indexed, so that a key made only of separators does
 not cost quadratic space. Deeper prefixes are served by scanning their keys.
@@ -20,15 +21,15 @@ from kvstore.keys import prefix_end
 
 NO_DIRECTORY: Final = -1
 
-#: By number, the revisions of directories that have changed since a view was opened.
+#: The saved revisions of the directories that changed after a view was opened, by number.
 Saved: TypeAlias = dict[int, int]
 
-#: Levels that are indexed.
+#: Maximum number of directory levels that are indexed.
 LEVELS_MAX: Final = 32
 
 
 def directory_of(key: str, separator: str) -> str:
-    """Return the directory of a key: all up to its last separator, "" if it has none.
+    """Return the prefix of a key through its last separator, or "" if it has no separator.
 
     >>> directory_of("web/port/http", "/")
     'web/port/'
@@ -54,11 +55,11 @@ class Directories:
     Attributes:
         separator: The character that ends a directory's name.
         names: The name of each directory by its number.
-        reused: How often a number was given to another directory.
+        reused: The number of times that a directory number has been reassigned.
         revisions: The revision of the last change below each directory, by number.
-        parents: The number of the directory above each.
-        saved: For each open view the revisions that it has to see. Code that writes a revision
-            without `touch` has to call `save` first if there are any views.
+        parents: The number of each directory's parent.
+        saved: The revisions that have been saved for each open view. While a view is open, code
+            that writes a revision without `touch` must call `save` first.
     """
 
     def __init__(self, separator: str) -> None:
@@ -69,7 +70,7 @@ class Directories:
         self.revisions: list[int] = []
         self.parents: list[int] = []
         self.saved: list[Saved] = []
-        # How many subdirectories each directory has, and numbers that can be used again.
+        # The number of subdirectories of each directory, and the directory numbers free for reuse.
         self._children: list[int] = []
         self._free: list[int] = []
 
@@ -77,7 +78,7 @@ class Directories:
         return len(self._numbers)
 
     def index(self, name: str) -> int | None:
-        """Return the revision of the last change below a directory, None if it is not known."""
+        """Return the revision of the last change under a directory, or None if it is unknown."""
         number = self._numbers.get(name)
         return None if number is None else self.revisions[number]
 
@@ -100,16 +101,16 @@ class Directories:
         return self.indexed(common_prefix(low, high))
 
     def above(self, key: str) -> Iterator[str]:
-        """Yield the names of the indexed directories above a key, the lowest first."""
+        """Yield the names of the indexed ancestor directories of a key, deepest first."""
         name = self.indexed(key)
         while name:
             yield name
             name = directory_of(name[:-1], self.separator)
 
     def number(self, key: str) -> int:
-        """Return the number of the lowest directory above a key; it is made if it is new.
+        """Return the number of a key's deepest indexed directory, creating it if necessary.
 
-        Complexity: O(length of the key); O(depth) strings of that length if it is new.
+        Complexity: O(length of the key). A new directory also allocates O(depth) strings.
         """
         name = key[: key.rfind(self.separator) + 1]
         number = self._numbers.get(name)
@@ -132,7 +133,7 @@ class Directories:
             number = parents[number]
 
     def assign(self, name: str, revision: int) -> None:
-        """Set the revision of one directory; an export also has rows for its ancestors."""
+        """Set the revision of one directory only. An export has separate rows for ancestors."""
         self.revisions[self.number(name)] = revision
 
     def release(self, name: str, floor: int) -> bool:
@@ -155,7 +156,7 @@ class Directories:
         """Return whether the directories match `changes`, with revisions at least as new.
 
         Args:
-            changes: The number of a directory with the revision of a change in it.
+            changes: Pairs of a directory number and the revision of a change in that directory.
         """
         revisions, parents = self.revisions, self.parents
         used = set()
@@ -177,14 +178,14 @@ class Directories:
     # --- views
 
     def save(self, number: int) -> None:
-        """Save the revisions of a directory and of those above for the open views."""
+        """Save the revisions of a directory and its ancestors for the open views."""
         while number >= 0:
             for saved in self.saved:
                 saved.setdefault(number, self.revisions[number])
             number = self.parents[number]
 
     def freeze(self) -> Saved:
-        """Open a view of the revisions as they are; `thaw` closes it. Complexity: O(1)."""
+        """Open a view of the current revisions; `thaw` closes the view. Complexity: O(1)."""
         saved: Saved = {}
         self.saved.append(saved)
         return saved
@@ -194,14 +195,14 @@ class Directories:
         self.saved = [view for view in self.saved if view is not saved]
 
     def index_in(self, saved: Saved, name: str) -> int:
-        """Return the revision of a directory in a view, in which it has keys or a history."""
+        """Return a directory's revision in a view. The directory must exist in the view."""
         number = self._numbers[name]
         return saved.get(number, self.revisions[number])
 
     # --- internals
 
     def _make(self, name: str) -> int:
-        """Make a directory and those above that are missing; return its number."""
+        """Create a directory and its missing ancestors, and return its number."""
         above = name[: name.rfind(self.separator, 0, -1) + 1]
         parent = self._numbers.get(above) if above else NO_DIRECTORY
         return self._add(name, self._make(above) if parent is None else parent)

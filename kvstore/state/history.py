@@ -1,4 +1,4 @@
-"""The history: every change above the floor, in order.
+"""The history: an ordered list of all changes that have not been compacted.
 
 Historical reads, watches, `changes_since`, previous values and open views all read this one list. A
 record holds the sequence number of its change, and a change holds the previous record, so a key's
@@ -24,7 +24,8 @@ from kvstore.entry import MOD_REVISION, SEQUENCE, Record
 #: together from a limited history.
 FREED_MAX: Final = 1024
 
-#: The number of marks within `Config.history_age`: a change is discarded at most one mark too late.
+#: The number of time marks (see `History.marks`) per `Config.history_age`. A change is discarded at
+#: most one mark interval late.
 MARKS: Final = 16
 
 _NEVER: Final = 1 << 63
@@ -36,16 +37,18 @@ class History:
     """Changes by sequence number, which is a change's position among all changes ever made.
 
     Attributes:
-        changes: The changes that are kept, the first with the sequence `base`; None if freed.
-        base: The sequence of the first in the list.
-        sequence: The sequence of the next change; also the total number of changes ever made.
+        changes: The retained changes, starting at sequence number `base`. A freed change is None.
+        base: The sequence number of the first element of `changes`.
+        sequence: The sequence number of the next change; also the total number of changes ever
+            made.
         floor: The oldest revision that can be read.
-        floor_sequence: The sequence of the first change above the floor.
-        freed: The sequence below which changes are freed. Invariant: base <= freed <=
+        floor_sequence: The sequence number of the first change above the floor.
+        freed: The sequence number below which changes are freed. Invariant: base <= freed <=
             floor_sequence <= sequence.
-        trim_at: The sequence from which `State.trim_history` has work to do.
-        marks: (clock, sequence): how many changes there were at a logical time, ascending.
-        pins: For each open view, the sequence of the first change that it needs.
+        trim_at: The sequence number from which `State.trim_history` has work to do.
+        marks: Ascending (clock, sequence) pairs, which record the total number of changes at a
+            logical time.
+        pins: For each open view, the sequence number of the first change that the view needs.
     """
 
     def __init__(self, limit: int | None, age: int | None) -> None:
@@ -69,17 +72,17 @@ class History:
     # --- queries
 
     def at(self, sequence: int) -> Change:
-        """Return the change of a sequence that is kept."""
+        """Return the change with this sequence number, which must not have been freed."""
         change = self.changes[sequence - self.base]
         assert change is not None, sequence
         return change
 
     def since(self, sequence: int) -> list[Change]:
-        """Return the changes from a sequence on; none may be freed. Complexity: O(their number)."""
+        """Return the k changes from a sequence number on, in O(k). They must not be freed yet."""
         return cast("list[Change]", self.changes[sequence - self.base :])
 
     def first_after(self, revision: int) -> int:
-        """Return the sequence of the first change above a revision that is not freed.
+        """Return the sequence number of the first unfreed change after a revision.
 
         Complexity: O(log n).
         """
@@ -87,22 +90,22 @@ class History:
         return self.base + bisect_right(self.changes, revision, lo=low, key=_revision)
 
     def past(self, record: Record | None, link: int, revision: int) -> Record | None:
-        """Return the record of a key at a revision that can be read; arguments as for `trace`."""
+        """Return a key's record at a readable revision. The arguments are the same as `trace`'s."""
         return self.trace(record, link, revision)[0]
 
     def trace(self, record: Record | None, link: int, revision: int) -> tuple[Record | None, int]:
-        """Return the record of a key at a revision that can be read, or its last deletion by then.
+        """Return a key's record at a readable revision, or its last deletion up to then.
 
         Args:
             record: The key's current record, None if it is absent.
-            link: The sequence of the deletion if it is absent, or -1.
+            link: The sequence number of the key's deletion if the key is absent, or -1.
             revision: The revision to go back to.
 
         Returns:
-            The record and -1; or, if it was absent, None and the sequence of the deletion, if the
-            history still has it, or -1.
+            `(record, -1)` if the key existed at the revision. Otherwise `(None, sequence)`, with
+            the sequence number of the deletion, or -1 if the history does not have the deletion.
 
-        Complexity: O(changes of the key since then).
+        Complexity: O(changes of the key since `revision`).
         """
         changes, base = self.changes, self.base
         while True:
@@ -122,7 +125,7 @@ class History:
     # --- the floor
 
     def configure(self, limit: int | None, age: int | None) -> None:
-        """Set how much is kept: changes, and milliseconds of logical time; None for all."""
+        """Set the retention limits, in changes and in milliseconds; None means no limit."""
         self._limit, self._age = limit, age
         if age is None:
             self.marks.clear()
@@ -137,7 +140,7 @@ class History:
         return self.floor_sequence - before
 
     def forget_excess(self) -> None:
-        """Discard the changes beyond the limit, once there are enough to be worth it.
+        """Discard the changes beyond the limit, once a full batch of them has accumulated.
 
         All changes of one revision are kept or discarded together.
         """
@@ -167,30 +170,30 @@ class History:
 
     @property
     def free_to(self) -> int:
-        """The sequence below which changes can be freed: no read and no view needs them."""
+        """The sequence number below which changes can be freed, as no read or view needs them."""
         return min(self.floor_sequence, *self.pins) if self.pins else self.floor_sequence
 
     def pin(self) -> int:
-        """Keep the changes above the current floor until they are unpinned; return the pin."""
+        """Retain the changes above the current floor until `unpin` is called; return the pin."""
         self.pins.append(self.floor_sequence)
         self.schedule_trim()
         return self.floor_sequence
 
     def unpin(self, pin: int) -> None:
-        """Remove a pin, so that the changes it kept can be freed."""
+        """Remove a pin, so that the pinned changes can be freed."""
         self.pins.remove(pin)
         self.schedule_trim()
 
     def free(self, to: int) -> list[Change]:
-        """Free the changes below a sequence, and return them.
+        """Free the changes below a sequence number, and return them.
 
-        Complexity: O(number of them), amortised.
+        Complexity: O(changes freed), amortised.
         """
         low, high = self.freed - self.base, to - self.base
         freed = self.changes[low:high]
         self.changes[low:high] = [None] * (high - low)
         self.freed = to
-        # Delete them only when half of the list is freed: then each change is moved at most once.
+        # Shrink the list only when half of it is freed, so that each change is moved at most once.
         if high > FREED_MAX and high * 2 > len(self.changes):
             del self.changes[:high]
             self.base = to
@@ -198,7 +201,7 @@ class History:
         return cast("list[Change]", freed)
 
     def schedule_trim(self) -> None:
-        """Set `trim_at`, the sequence from which there are changes to discard or free."""
+        """Set `trim_at`, the sequence number at which the history next needs trimming."""
         if self.freed < self.free_to:
             self.trim_at = 0
         elif self._limit is None:
@@ -207,6 +210,6 @@ class History:
             self.trim_at = self.floor_sequence + self._limit + self._slack()
 
     def _slack(self) -> int:
-        """How far the history may exceed its limit before it is trimmed again."""
+        """Return the number of changes by which the history may exceed its limit."""
         assert self._limit is not None
         return max(FREED_MAX, self._limit // 8)

@@ -1,4 +1,4 @@
-"""The invariants between the parts of the state. For tests, as all keys are read."""
+"""The invariants between the parts of the state. The checks read all keys and are for tests."""
 
 from __future__ import annotations
 

@@ -11,9 +11,9 @@ from kvstore.keys import VISIBLE
 
 
 class OrderedKeys:
-    """A sorted set of strings. Keys that are added must be absent, those removed present.
+    """A sorted set of strings. An added key must be absent, and a removed key must be present.
 
-    Each call is O(log n), besides the keys that it returns.
+    Each call takes O(log n), plus the time for the keys that it returns.
 
     >>> keys = OrderedKeys(["b", "d"])
     >>> keys.add("c")
@@ -23,7 +23,7 @@ class OrderedKeys:
 
     def __init__(self, keys: Iterable[str] = ()) -> None:
         self._keys = SortedList(keys)
-        # Bound directly to save a call: these run for every key that is created or deleted.
+        # Bind these methods directly to save a call on every creation or deletion of a key.
         self.add = self._keys.add
         self.remove = self._keys.remove
 
@@ -37,13 +37,14 @@ class OrderedKeys:
     def between(
         self, low: str, high: str | None, limit: int | None = None, *, reverse: bool = False
     ) -> list[str]:
-        """Return the keys from `low` up to but not including `high`, the first `limit` of them.
+        """Return at most `limit` keys from `low` (inclusive) to `high` (exclusive).
 
         Args:
-            low: The first key; "" is the first that is not hidden.
+            low: The start of the range; "" starts after the hidden keys.
             high: The exclusive end of the range, or None for no upper bound.
             limit: Maximum number of keys, or None for all.
-            reverse: Begin at the end.
+            reverse: Whether to return the keys in descending order, starting at the end of the
+                range.
         """
         low = low or VISIBLE
         if high is not None and high <= low:

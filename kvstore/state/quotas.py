@@ -1,4 +1,4 @@
-"""Quotas: how much subtrees may hold, and how much they do hold."""
+"""Quotas: the size limits of subtrees, and their current usage."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ _WHAT: Final = ("keys", "bytes")
 
 
 def key_size(key: str) -> int:
-    """Return the bytes of a key in UTF-8."""
+    """Return the size of a key in UTF-8 bytes."""
     return len(key) if key.isascii() else len(key.encode())
 
 
 def weight(key: str, value_size: int | None) -> tuple[int, int]:
-    """Return how many keys and bytes an entry counts for; the size is None without an entry."""
+    """Return an entry's quota usage in keys and bytes. `value_size` is None for no entry."""
     return (0, 0) if value_size is None else (1, key_size(key) + value_size)
 
 
 class Quotas:
-    """Limits by prefix, and how much is below each.
+    """The quota limits and the current usage of each prefix.
 
     Attributes:
         table: The limits of each prefix.
@@ -34,20 +34,20 @@ class Quotas:
 
     def __init__(self) -> None:
         self.table: Table[Limits] = Table()
-        # The keys and bytes that are in use below each prefix; the lengths of prefixes, ascending.
+        # The usage of each prefix in keys and bytes, and the prefix lengths in ascending order.
         self._usage: dict[str, tuple[int, int]] = {}
         self._lengths: list[int] = []
 
     def usage(self, prefix: str) -> tuple[int, int] | None:
-        """Return the keys and the bytes below a quota's prefix, or None without a quota."""
+        """Return the usage of a quota in keys and bytes, or None if the prefix has no quota."""
         return self._usage.get(prefix)
 
     def set(self, prefix: str, limits: Limits, usage: tuple[int, int]) -> None:
-        """Set or replace a quota; `usage` is the keys and the bytes below its prefix now."""
+        """Set or replace a quota; `usage` is the prefix's current usage in keys and bytes."""
         self.load([(prefix, limits)], [usage])
 
     def load(self, rows: Iterable[tuple[str, Limits]], usages: Iterable[tuple[int, int]]) -> None:
-        """Set or replace quotas, each with the keys and the bytes below its prefix now."""
+        """Set or replace several quotas, each with its current usage in keys and bytes."""
         for (prefix, limits), usage in zip(rows, usages, strict=True):
             self.table.assign(prefix, limits)
             self._usage[prefix] = usage
@@ -62,7 +62,7 @@ class Quotas:
     def above(self, key: str) -> Iterator[str]:
         """Yield the prefixes of quotas that apply to a key, the shortest first.
 
-        A quota of the whole store counts its visible keys only.
+        A quota on the whole store excludes hidden keys.
         """
         is_hidden = key.startswith(HIDDEN)
         for length in self._lengths:
@@ -74,10 +74,10 @@ class Quotas:
     def exceeded(self, moves: Iterable[tuple[str, int, int]]) -> QuotaExceeded | None:
         """Return the quota that some changes would exceed, or None.
 
-        Changes that make a subtree smaller never exceed one, however full it is.
+        Changes that shrink a subtree are always allowed, even if the subtree is over its quota.
 
         Args:
-            moves: Each key, with how many keys and bytes its change adds.
+            moves: Triples of a key and the number of keys and bytes that its change adds.
         """
         sums: dict[str, tuple[int, int]] = {}
         for key, keys, size in moves:

@@ -3,9 +3,8 @@
 A counter counts issued numbers, not existing keys, so a name is never issued twice. ZooKeeper
 instead counts every child, in 32 bits.
 
-A directory that is deleted as a whole loses its counter, so that counters do not accumulate. The
-store keeps the greatest of these lost counters, and a directory without a counter starts from that
-value.
+Deleting a whole directory also removes its counter, so that counters do not accumulate. The store
+records the greatest removed counter, and a directory without a counter starts from that value.
 """
 
 from __future__ import annotations
@@ -16,15 +15,15 @@ from kvstore.keys import HIDDEN, prefix_end
 from kvstore.state.ordered import OrderedKeys
 from kvstore.state.tables import Table
 
-#: The row with the greatest counter of all deleted directories; no directory has this name.
+#: The table key for the greatest counter of all deleted directories. No directory has this name.
 LOST: Final = HIDDEN
 
 
 class Sequences:
-    """The next number of each directory.
+    """The next sequence number of each directory.
 
     Attributes:
-        table: The numbers by directory, and the greatest one lost under `LOST`.
+        table: The next number by directory. The greatest removed counter is stored under `LOST`.
     """
 
     def __init__(self) -> None:

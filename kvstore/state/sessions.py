@@ -27,11 +27,12 @@ class Session:
         id: The session ID.
         ttl: The TTL in milliseconds, before it is multiplied by `Config.session_grace`; None for no
             expiry.
-        on_end: What happens to the keys that the session has locked when it ends.
-        lock_delay: Milliseconds for which those keys cannot be locked afterwards.
+        on_end: The action to take on the session's locked keys when the session ends.
+        lock_delay: Milliseconds for which the session's locks cannot be acquired after the session
+            ends.
         bindings: Names whose invalidation ends the session.
         name: A human-readable name.
-        meta: Opaque pairs.
+        meta: Opaque pairs of strings.
         create_revision: The index of the command that opened the session.
     """
 
@@ -60,30 +61,31 @@ class Sessions:
     """All sessions, with the keys and the bindings of each.
 
     Attributes:
-        table: The sessions by id.
-        deadlines: When each session with a TTL ends.
-        delays: Until when a key cannot be locked, by key.
+        table: The sessions by ID.
+        deadlines: The expiry time of each session that has a TTL.
+        delays: The time at which the lock delay of each key ends.
     """
 
     def __init__(self) -> None:
         self.table: Table[Session] = Table()
         self.deadlines = Deadlines()
         self.delays = Deadlines()
-        # The keys that each session holds or owns, and the sessions with each binding. Dicts keep
-        # their order, which sets would not.
+        # The keys that each session holds or owns, and the sessions with each binding. Dicts are
+        # used because, unlike sets, they preserve insertion order.
         self._keys: dict[str, dict[str, None]] = {}
         self._bound: dict[str, dict[str, None]] = {}
 
     def lasts(self, id_: str, now: int) -> bool:
         """Return whether a session may lock or own further keys.
 
-        After its deadline a session exists until the next `Tick`, but would then lose those keys.
+        A session that is past its deadline exists until the next `Tick`, which would immediately
+        release or delete any new keys.
         """
         deadline = self.deadlines.table.get(id_)
         return id_ in self.table if deadline is None else deadline > now
 
     def add(self, session: Session) -> None:
-        """Add a session whose id is free."""
+        """Add a session whose ID is not in use."""
         self.table.assign(session.id, session)
         for binding in session.bindings:
             self._bound.setdefault(binding, {})[session.id] = None
@@ -97,7 +99,7 @@ class Sessions:
             drop(self._bound, binding, session.id)
 
     def replace(self, sessions: Iterable[tuple[Session, int | None]]) -> None:
-        """Replace all sessions and their deadlines; the keys that each holds or owns stay."""
+        """Replace all sessions and their deadlines, but preserve each session's set of keys."""
         self.table, self.deadlines, self._bound = Table(), Deadlines(), {}
         for session, deadline in sessions:
             self.add(session)
@@ -131,7 +133,7 @@ class Sessions:
         return gains
 
     def bound(self, bindings: Iterable[str]) -> list[str]:
-        """Return the sessions with any of some bindings, in the order of ids."""
+        """Return the sessions that have any of these bindings, sorted by ID."""
         found = {id_ for binding in bindings for id_ in self._bound.get(binding, ())}
         return sorted(found)
 
@@ -143,7 +145,7 @@ class Sessions:
             self._keys.setdefault(session, {})[key] = None
 
     def delay(self, key: str, now: int) -> int | None:
-        """Return until when a key cannot be locked, None if it can be."""
+        """Return the time at which a key's lock delay ends, or None if no delay is in effect."""
         until = self.delays.table.get(key)
         return until if until is not None and until > now else None
 

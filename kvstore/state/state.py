@@ -1,8 +1,8 @@
 """The replicated state, through which every change to a key passes.
 
-This module keeps the parts consistent: it applies the effects of a key's change to sessions,
-deadlines and quotas. It makes no decisions. The commands are implemented in `kvstore.applying`,
-using the interface that `State` shares with a transaction's `Draft`.
+This module keeps the parts of the state consistent by applying the effects of each change to
+sessions, deadlines and quotas. It contains no command logic. The commands are implemented in
+`kvstore.applying`, using the interface that `State` shares with a transaction's `Draft`.
 """
 
 from __future__ import annotations
@@ -31,26 +31,26 @@ Move: TypeAlias = tuple[str, Record | None, int | None, LockAndTtl | None]
 
 
 class State:
-    """Everything that is the same on every replica.
+    """The state that is identical on every replica.
 
     Attributes:
         config: The configuration.
         tree: Keys, history and prefix index.
         applied: The index of the command last applied, or being applied.
-        index: The revision that a change by the command last applied, or being applied, gets.
-            It is `applied` unless revisions are counted.
-        counted_from: As in the configuration: 0 unless revisions are counted.
+        index: The revision assigned to the changes of the current or last command. It equals
+            `applied` unless `Config.counted_from` is set.
+        counted_from: A copy of `Config.counted_from`, which is 0 unless revisions are consecutive.
         clock: Logical time in milliseconds.
-        offset: What is added to the proposer's `now` to give logical time.
-        now: The proposer's time of the command being applied, None if it has none.
-        actor: The accessor ID of the token that the command being applied came with, or None.
+        offset: The offset that converts the proposer's `now` to logical time.
+        now: The proposer's time for the current command, or None if the command has no time.
+        actor: The accessor ID of the current command's token, or None.
         answer_max: The maximum size in bytes of the current command's result, or None.
         sessions: Sessions, their deadlines, and lock delays.
-        deadlines: When keys with a TTL are deleted.
+        deadlines: The expiry times of keys that have a TTL.
         sequences: The next sequence number of each directory that has a counter.
-        quotas: Limits of subtrees, and how much they hold.
+        quotas: The limits and the usage of subtrees.
         acl: Policies, roles and tokens.
-        guarded: Whether access is controlled.
+        guarded: Whether access control is enabled.
         limited: Whether there are quotas.
     """
 
@@ -76,7 +76,7 @@ class State:
 
     @property
     def state(self) -> State:
-        """This state: single commands write to it directly."""
+        """This object itself, because commands outside a transaction write to it directly."""
         return self
 
     # --- changes by single commands; the parameter name `bonds` is kept for compatibility
@@ -106,7 +106,7 @@ class State:
             self.follow(old[KEY], old, None)
 
     def follow(self, key: str, old: Record | None, new: Record | None) -> None:
-        """Bring sessions, deadlines and quotas up to date with a change of a key."""
+        """Update sessions, deadlines and quotas after a change to a key."""
         old_lock_and_ttl = None if old is None else old[LOCK_AND_TTL]
         new_lock_and_ttl = None if new is None else new[LOCK_AND_TTL]
         if old_lock_and_ttl != new_lock_and_ttl:
@@ -125,7 +125,7 @@ class State:
         self.sequences.put(directory, number)
 
     def over_limit(self, moves: Sequence[Move]) -> Refusal | None:
-        """Return the limit of a session, or the quota, that changes would exceed, or None."""
+        """Return a refusal if the changes would exceed a session's key limit or a quota."""
         changes = []
         for _, old, _, lock_and_ttl in moves:
             changes.append((None if old is None else old[LOCK_AND_TTL], lock_and_ttl))
@@ -143,7 +143,7 @@ class State:
     # --- the rest of the `Writer` interface
 
     def force(self, key: str) -> None:
-        """Do nothing: a single command always writes its change."""
+        """Do nothing, because a command outside a transaction always writes its change."""
 
     def past(self, key: str, revision: int) -> Record | None:
         """Return the record of a key at a revision."""
@@ -154,7 +154,7 @@ class State:
         return self.tree.past_between(low, high, revision)
 
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
-        """Return the keys of a range that were deleted after a revision, and when, in order."""
+        """Return the keys in a range deleted after `since`, in order, with their revisions."""
         return self.tree.deleted_between(low, high, since)
 
     def is_now(self, revision: int) -> bool:
@@ -164,23 +164,23 @@ class State:
     def index_to_wait(self, index: int) -> int:
         """Return an index for a blocking query: never 0 after the first command.
 
-        Clients use 0 for "do not block".
+        Clients pass an index of 0 to mean "do not block".
         """
         return index or min(1, self.newest)
 
     # --- permissions
 
     def denied(self, operation: str, label: str) -> Refusal | None:
-        """Return why the actor may not do an operation, None if it may.
+        """Return a refusal if the actor lacks permission for an operation, or None.
 
         Args:
             operation: One of `kvstore.acl.access.OPERATIONS` that requires a permission.
-            label: Its target: a key, the node of a session, or "" for the store.
+            label: The target of the operation: a key, a session's node, or "" for the whole store.
         """
         if not self.guarded:
             return None
         if label.startswith(HIDDEN):
-            # Rules for keys do not cover hidden keys: these require the `configure` permission.
+            # Key rules do not cover hidden keys, which require the `configure` permission.
             operation, label = "configure", ""
         right = OPERATIONS[operation]
         assert right is not None, operation
@@ -210,7 +210,7 @@ class State:
     # --- entries
 
     def expires(self, record: Record) -> int | None:
-        """Return when the key of a current record will be deleted, None for never."""
+        """Return the expiry time of a current record's key, or None if it has no TTL."""
         lock_and_ttl = record[LOCK_AND_TTL]
         return None if lock_and_ttl is None else self.deadlines.table.get(record[KEY])
 
@@ -249,7 +249,7 @@ class State:
     # --- time
 
     def advance(self, now: int) -> None:
-        """Advance logical time to the proposer's; it never decreases."""
+        """Advance logical time to match the proposer's time. Logical time never decreases."""
         clock = now + self.offset
         if clock > self.clock:
             self.clock = clock if clock < INTEGER_MAX else INTEGER_MAX  # noqa: FURB136
@@ -262,7 +262,7 @@ class State:
         return min((deadline for deadline in both if deadline is not None), default=None)
 
     def trim_history(self) -> list[Change]:
-        """Cut the history to its limit, and free some of the changes that nothing needs any more.
+        """Trim the history to its limit, and free a batch of changes that are no longer needed.
 
         Returns:
             The changes that were freed.
@@ -277,12 +277,12 @@ class State:
     def room(
         self, key: str, old: Record | None, size: int, lock_and_ttl: LockAndTtl | None, /
     ) -> Refusal | None:
-        """Return which limit a key would exceed: `over_limit` of one change."""
+        """Call `over_limit` for a single change to a key."""
         return self.over_limit([(key, old, size, lock_and_ttl)])
 
 
 def _gain(key: str, old: Record | None, size: int | None) -> tuple[str, int, int]:
-    """Return how many keys and bytes a change adds to quotas; `size` is the new value's."""
+    """Return the keys and bytes that a change adds to quotas; `size` is the new value size."""
     keys_before, size_before = weight(key, None if old is None else len(old[VALUE]))
     keys_after, size_after = weight(key, size)
     return key, keys_after - keys_before, size_after - size_before

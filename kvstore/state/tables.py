@@ -1,7 +1,7 @@
 """A dict that supports point-in-time views.
 
-Small parts of the state are held in such tables. Opening a view costs nothing; while one is
-open, the first write to a row saves what the view has to see.
+Small parts of the state are held in such tables. Opening a view copies nothing. While a view is
+open, the first write to a row saves the old row for the view.
 
 `drop` is a helper for groups: nested dicts that are removed when they become empty.
 """
@@ -17,7 +17,7 @@ ValueT = TypeVar("ValueT")
 
 
 def drop(groups: dict[KeyT, dict[MemberT, ValueT]], key: KeyT, member: MemberT) -> None:
-    """Remove a member from the group of a key, and the group with its last member."""
+    """Remove a member from the group of a key, and remove the group if it becomes empty."""
     group = groups[key]
     del group[member]
     if not group:
@@ -25,10 +25,11 @@ def drop(groups: dict[KeyT, dict[MemberT, ValueT]], key: KeyT, member: MemberT) 
 
 
 class Frozen(Generic[ValueT]):
-    """A table as it was when this view of it was opened.
+    """A view of a table at the time when the view was opened.
 
     Attributes:
-        saved: The rows before they were written, by key; None for a row that was absent.
+        saved: The original values of the rows that have been written, by key; None for a row that
+            was absent.
     """
 
     __slots__ = ("_rows", "saved")
@@ -58,7 +59,7 @@ class Frozen(Generic[ValueT]):
 
 
 class Table(dict[str, ValueT], Generic[ValueT]):
-    """A dict that is written by `assign` and `discard` only, and can be frozen.
+    """A dict that can be frozen. It must be modified only through `assign` and `discard`.
 
     >>> table = Table({"a": 1})
     >>> frozen = table.freeze()
@@ -88,7 +89,7 @@ class Table(dict[str, ValueT], Generic[ValueT]):
         return self.pop(key, None)
 
     def freeze(self) -> Frozen[ValueT]:
-        """Open a view of the table as it is. Complexity: O(1)."""
+        """Open a view of the current contents of the table. Complexity: O(1)."""
         frozen = Frozen(self)
         self._frozen.append(frozen)
         return frozen

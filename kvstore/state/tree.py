@@ -2,7 +2,8 @@
 
 This module holds the records by key, the order of live keys, and tombstones for the deletions in
 the history. Every change to a key is appended to the history and updates the index of the key's
-directories. The tree makes no decisions, and knows nothing of sessions, quotas or permissions.
+directories. The tree contains no command logic, and is independent of sessions, quotas and
+permissions.
 
 A dict serves point reads, and a separate sorted list holds the live keys. This was the fastest
 structure measured, because only creations and deletions touch the order.
@@ -22,9 +23,9 @@ from kvstore.state.quotas import key_size
 class Records(dict[str, Record]):
     """Records by key: a dict that the garbage collector always tracks.
 
-    The collector stops tracking a plain dict of atomic values, and resumes at the next write as if
-    the dict were new. It then visits a million entries in the middle of a command, which takes 20
-    ms.
+    The collector stops tracking a plain dict of atomic values. At the next write, the collector
+    resumes tracking and treats the dict as new. It then visits a million entries in the middle of a
+    command, which takes 20 ms.
     """
 
     __slots__ = ()
@@ -36,9 +37,9 @@ class Tree:
     Attributes:
         records: The record of each live key.
         keys: The live keys in order.
-        tombstones: The sequence of the deletion of each deleted key that the history may still
-            contain.
-        deleted_keys: Those keys in order.
+        tombstones: For each deleted key, the sequence number of its deletion, if the history may
+            still contain that deletion.
+        deleted_keys: The keys of `tombstones`, in order.
         history: All changes above the floor.
         directories: The revision of the last change below each directory.
         revision: The index of the last change, 0 if there was none.
@@ -73,7 +74,7 @@ class Tree:
         self.records[key] = new
         history.changes.append((index, key, new, old, cause, NO_LINK))
         self.revision = index
-        # The same as `touch`, without the call: most commands come here.
+        # This inlines `Directories.touch`, because most commands take this path.
         directories = self.directories
         if directories.saved:
             directories.save(directory)
@@ -165,7 +166,7 @@ class Tree:
         self.commit(revision, key, new, old, cause)
 
     def free_changes(self) -> list[Change]:
-        """Free some of the changes that nothing needs any more, if any, and return them.
+        """Free a batch of changes that are no longer needed, and return them.
 
         Complexity: O(FREED_MAX log n).
         """
@@ -193,19 +194,19 @@ class Tree:
     # --- queries
 
     def weigh(self, prefix: str) -> tuple[int, int]:
-        """Return the keys below a prefix and their bytes. Complexity: O(keys below it)."""
+        """Return the number of keys and bytes under a prefix. Complexity: O(keys under it)."""
         records = self.records
         keys = self.keys.between(prefix, prefix_end(prefix))
         return len(keys), sum(key_size(key) + len(records[key][VALUE]) for key in keys)
 
     def past(self, key: str, revision: int) -> Record | None:
-        """Return the record of a key at a revision. Complexity: O(its changes since then)."""
+        """Return the record of a key at a revision. Complexity: O(later changes to the key)."""
         record = self.records.get(key)
         link = self.tombstones.get(key, NO_LINK) if record is None else NO_LINK
         return self.history.past(record, link, revision)
 
     def index_of(self, key: str) -> int:
-        """Return the index of the last change of a key, as far as the history shows.
+        """Return the index of the last change of a key, according to the retained history.
 
         For an absent key whose history was compacted, the index is the floor, or the last change in
         its directory if that is lower.
@@ -242,8 +243,9 @@ class Tree:
     def visible_revision(self) -> int:
         """Return the index of the last change of a key that is not hidden.
 
-        If the retained history has only hidden keys, return the history's floor. If it is empty,
-        return the index of the last change of any key. Complexity: O(later changes to hidden keys).
+        If the retained history has only hidden keys, return the history's floor. If the history is
+        empty, return the index of the last change of any key. Complexity: O(later changes to hidden
+        keys).
         """
         history = self.history
         for sequence in range(history.sequence - 1, history.floor_sequence - 1, -1):
@@ -253,7 +255,7 @@ class Tree:
         return history.floor if len(history) else self.revision
 
     def index_between(self, low: str, high: str | None, directory: str) -> int:
-        """Return the index of the last change in any range, as far as the history shows.
+        """Return the index of the last change in a range, according to the retained history.
 
         Args:
             low: The first key of the range.
@@ -274,7 +276,7 @@ class Tree:
     def past_between(self, low: str, high: str | None, revision: int) -> list[Record]:
         """Return the records of a range at a revision, in order.
 
-        Complexity: O(keys in the range, including tombstones, and their changes since then).
+        Complexity: O(keys in the range, including tombstones, and their changes since `revision`).
         """
         keys = self.keys.between(low, high)
         if deleted_keys := self.deleted_keys.between(low, high):
@@ -283,7 +285,7 @@ class Tree:
         return [record for record in found if record is not None]
 
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
-        """Return the keys of a range that were deleted after a revision, and when, in order.
+        """Return the keys in a range deleted after `since`, in order, with their revisions.
 
         Complexity: O(tombstones in the range).
         """

@@ -1,7 +1,7 @@
-"""Watches and blocking queries: local, never replicated.
+"""Watches and blocking queries, which are local to a replica and are never replicated.
 
-- watches: the hub of a store;
-- the arguments and results of watches;
-- finds the watches of a key;
-- cursor, wait: the position of one watch; one blocking query.
+- watches: the hub, which manages all watches of a store;
+- values: the arguments and results of watches;
+- index: finds the watches of a key;
+- cursor, wait: the state of one watch and of one blocking query.
 """

@@ -31,14 +31,14 @@ class WatchCursor:
 
     Attributes:
         id: The watch ID.
-        spec: What to watch, and how.
+        spec: The selected keys and the options of the watch.
         place: The sequence number from which the watch reads the history once `pending` is empty;
             None if the watch is notified of every later change.
         pending: Queued changes, in order; all of them come before `place`.
         room: The capacity of `pending` if the watch reports every change and `place` is None;
             otherwise 0, so that `notify` is called.
-        reported: Whether a batch was polled since the last progress mark.
-        mark: Whether a progress mark is due.
+        reported: Whether a batch has been polled since the last progress notification.
+        mark: Whether a progress notification is due.
     """
 
     id: int
@@ -48,7 +48,7 @@ class WatchCursor:
     room: int = attrs.field(init=False)
     reported: bool = attrs.field(init=False, default=False)
     mark: bool = attrs.field(init=False, default=False)
-    # The revision of the change at `place`; 0 if that is the first change with it.
+    # The revision of the change at `place`, or 0 if that change is the first of its revision.
     _place_revision: int = attrs.field(init=False)
     _is_plain: bool = attrs.field(init=False)
 
@@ -83,11 +83,11 @@ class WatchCursor:
         self._go_to(_LOST)
 
     def reached(self, history: History, newest: int) -> int:
-        """Return the revision up to which everything was reported; 0 if it was compacted.
+        """Return the last fully reported revision, or 0 if that revision was compacted.
 
         Args:
             history: The history.
-            newest: The index up to which changes were distributed.
+            newest: The index up to which changes were dispatched to the watches.
         """
         if self.pending:
             return self.pending[0][REVISION] - 1
@@ -104,8 +104,8 @@ class WatchCursor:
 
         Args:
             history: The history.
-            end: The sequence up to which changes were distributed.
-            newest: The revision up to which changes were distributed.
+            end: The sequence number up to which changes were dispatched to the watches.
+            newest: The revision up to which changes were dispatched to the watches.
             events_max: Maximum number of events, 1 or more.
             readable: A function that filters keys to the readable ones; None if all are readable.
         """
@@ -147,7 +147,7 @@ class WatchCursor:
             self._go_to(None)
 
     def _go_to(self, place: int | None, revision: int = 0) -> None:
-        """Set `place`. `revision` is that change's revision, or 0 if the change starts one."""
+        """Set `place`. `revision` is the change's revision, or 0 for a revision's first change."""
         self.place = place
         self._place_revision = revision
         self.room = self.spec.pending_max if place is None and self._is_plain else 0
@@ -180,7 +180,7 @@ class WatchCursor:
             return count, False
         is_kept = self.place is not None and self.place >= history.floor_sequence
         if not complete and is_kept and size < min(events_max, self.spec.pending_max):
-            # There is room for the rest of the revision: report it once it is read.
+            # The rest of the revision fits in the batch, so wait until it has been read.
             return 0, False
         return min(events_max, size), True
 
@@ -206,7 +206,7 @@ class WatchCursor:
 
 
 def coalesced(changes: Sequence[Change]) -> list[Change]:
-    """Return the newest change of each key, with the key's record from before its first change."""
+    """Return the newest change of each key, with the previous record of its oldest change."""
     newest: dict[str, Change] = {}
     for change in changes:
         revision, key, new, old, cause, link = change

@@ -1,9 +1,10 @@
 """An index that finds the watches of a key (exact, prefix or range) without a full scan.
 
 A prefix that ends with the separator is found through the key's parent directories. Any other
-prefix ends within a name, and is found by trying each length that such prefixes have in that
-directory. Watches that cover a whole directory are cached under the directory's number, so most
-changes cost one lookup, however many watches exist. Ranges are kept in an interval tree.
+prefix is a partial prefix, which ends within a name. The index records the lengths of the partial
+prefixes in each directory, and tries each length. Watches that cover a whole directory are cached
+under the directory's number, so most changes cost one lookup, however many watches exist. Ranges
+are kept in an interval tree.
 """
 
 from __future__ import annotations
@@ -28,15 +29,15 @@ _EMPTY: Final[Mapping[int, Any]] = MappingProxyType({})
 #: Maximum number of watches cached for a directory, unless it shares its parent's list.
 TOGETHER_MAX: Final = 64
 
-#: Minimum number of ranges added or removed before all ranges are sorted again.
+#: The ranges are sorted again only after more than this number were added or removed.
 CHANGES_MIN: Final = 16
 
-#: Stands for "not looked up yet"; a list, as it must not equal an empty tuple.
+#: A sentinel for "not looked up yet". It is a list so that it does not equal an empty tuple.
 UNKNOWN: Final[Sequence[Any]] = []
 
 
 class WatchIndex(Generic[WatchT]):
-    """Watches by the keys that they select.
+    """An index of watches by the keys that they select.
 
     Args:
         separator: The character that ends directory names. If it differs from the store's
@@ -51,10 +52,10 @@ class WatchIndex(Generic[WatchT]):
 
     def __init__(self, separator: str) -> None:
         self._separator = separator
-        # The watches by id, for each key and for each prefix.
+        # For each key and each prefix, the watches by ID.
         self._exact: dict[str, dict[int, WatchT]] = {}
         self._prefixes: dict[str, dict[int, WatchT]] = {}
-        # Prefixes that end within a name: how many there are of each length, by directory.
+        # For each directory, the number of partial prefixes of each length.
         self._partial: dict[str, dict[int, int]] = {}
         self._ranges: _Ranges[WatchT] = _Ranges()
         self.remembered: list[Sequence[WatchT] | None] = [()]
@@ -127,7 +128,7 @@ class WatchIndex(Generic[WatchT]):
             The watches; None if the directory's keys may lie in deeper directories, which have no
             number.
 
-        Complexity: O(lengths of prefixes that end within names in the directory above).
+        Complexity: O(distinct lengths of partial prefixes in the parent directory).
         """
         if number == NO_DIRECTORY:
             return self.remembered[0]
@@ -155,7 +156,7 @@ class WatchIndex(Generic[WatchT]):
         return watches
 
     def make_room(self, directories: int) -> None:
-        """Make `remembered` long enough for this many directories."""
+        """Extend `remembered` to hold this number of directories."""
         missing = directories + 1 - len(self.remembered)
         if missing > 0:
             self.remembered += [UNKNOWN] * missing
@@ -167,8 +168,7 @@ class WatchIndex(Generic[WatchT]):
 
         Args:
             directory: The directory.
-            text: The name, with the directory in front: a key, or a directory without its last
-                separator.
+            text: The full path: a key, or a directory without its trailing separator.
         """
         found: list[WatchT] = []
         for length in self._partial.get(directory, ()):
@@ -177,7 +177,7 @@ class WatchIndex(Generic[WatchT]):
         return found
 
     def forget(self) -> None:
-        """Clear `remembered`. Complexity: O(directories remembered since the last time)."""
+        """Clear `remembered`. Complexity: O(directories cached since the last call)."""
         for number in self._known:
             self.remembered[number + 1] = UNKNOWN
         self._known.clear()
@@ -189,7 +189,7 @@ class WatchIndex(Generic[WatchT]):
         self.has_more = bool(self._exact or self._partial or self._ranges)
 
     def _count(self, prefix: str, by: int) -> None:
-        """Count a prefix up or down if it ends within a name."""
+        """Add `by` to the count of partial prefixes of this length, if `prefix` is partial."""
         directory = directory_of(prefix, self._separator)
         if directory == prefix:
             return
@@ -209,12 +209,13 @@ class _Ranges(Generic[WatchT]):
 
     def __init__(self) -> None:
         self._ranges: dict[int, _Range[WatchT]] = {}
-        # Ranges that are not in the tree yet, and how many in the tree were removed.
+        # The ranges that are not in the tree yet, and the number of removed ranges still in it.
         self._new: dict[int, _Range[WatchT]] = {}
         self._gone = 0
         self._sorted: list[tuple[int, _Range[WatchT]]] = []
         self._lows: list[str] = []
-        # Node 1 is the root, node n has the children 2n and 2n + 1: the last end below each.
+        # Node 1 is the root, and node n has the children 2n and 2n + 1. Each node holds the
+        # greatest end in its subtree.
         self._ends: list[str | None] = []
 
     def __bool__(self) -> bool:
@@ -233,7 +234,7 @@ class _Ranges(Generic[WatchT]):
             self._sort()
 
     def over(self, key: str) -> list[WatchT]:
-        """Return the watches of the ranges that a key lies in.
+        """Return the watches of the ranges that contain a key.
 
         Complexity: O(log ranges) for each match, plus O(sqrt ranges); an occasional rebuild costs
         O(n log n).
@@ -245,7 +246,7 @@ class _Ranges(Generic[WatchT]):
         size = len(self._ends) // 2
         ranges = self._ranges
         found = []
-        # Nodes that are still to be visited; the left one is on top.
+        # The stack of nodes to visit, with the leftmost node on top.
         nodes = [(1, 0, size)] if limit else []
         while nodes:
             node, first, width = nodes.pop()

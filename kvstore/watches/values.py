@@ -26,7 +26,7 @@ TIME_MAX: Final = 1e12
 
 
 class Unrestricted(StrEnum):
-    """The actors to which access control does not apply. No plain string is one of them."""
+    """Special actors that bypass access control. A plain string is never treated as one."""
 
     UNRESTRICTED = "unrestricted"
     OMITTED = "omitted"
@@ -44,7 +44,7 @@ CallableT = TypeVar("CallableT", bound=Callable[..., object])
 
 
 def omitted_actor_is_unrestricted(function: CallableT) -> CallableT:
-    """Keep the deprecated meaning of a call without `actor`, which may read everything."""
+    """Make an omitted `actor` mean unrestricted access, which is the deprecated default."""
 
     @wraps(function)
     def call(*args: object, actor: Actor = Unrestricted.OMITTED, **kwargs: object) -> object:
@@ -55,10 +55,10 @@ def omitted_actor_is_unrestricted(function: CallableT) -> CallableT:
 
 @attrs.frozen(kw_only=True)
 class WatchSpec:
-    """What to watch, and how.
+    """The keys that a watch selects, and its options.
 
     Attributes:
-        key: One key; or use a prefix, or a start and an end.
+        key: A single key to watch. Alternatively, use `prefix`, or `start` and `end`.
         prefix: Select the keys that begin with this string.
         start: The first key of a range.
         end: The exclusive end of the range, or None for no upper bound.
@@ -67,24 +67,24 @@ class WatchSpec:
         may_lag: Whether this store may lag behind the store that issued `from_revision`, as a
             replica can. If so, the watch waits for that revision. Otherwise, a `from_revision`
             beyond the next revision is assumed to predate a restore from backup, and the watch is
-            lost.
-        kinds: What to report: "put", "delete".
+            reported as lost.
+        kinds: The kinds of event to report: "put", "delete" or both.
         previous: Whether events include the previous entry.
-        keys_only: Whether to leave values out.
-        once: Whether to end with the first event, as ZooKeeper's triggers do.
+        keys_only: Whether to omit values.
+        once: Whether the watch ends after its first event, like a ZooKeeper watch.
         coalesce: Whether to report only the newest of several pending events for a key. Its
             previous entry is then the entry before the first of those events.
         pending_max: Maximum number of events queued in memory (twice as many with `coalesce`); 1 or
             more. Further events are read from the history when the watch is polled.
         progress_interval: Seconds without a batch after which a "progress" batch reports the
             revision reached; > 0, or None to disable progress batches.
-        actor: The accessor ID of a token: events of keys that it may not read are left out. None is
-            the anonymous token, as in `Store.query`. `UNRESTRICTED` may read everything. Omitting
-            the argument also means `UNRESTRICTED`, which is deprecated, with a warning, while
-            access control is enabled.
+        actor: The accessor ID of a token. Events for keys that the token may not read are omitted.
+            None is the anonymous token, as in `Store.query`. `UNRESTRICTED` may read everything.
+            Omitting the argument also means `UNRESTRICTED`, but is deprecated and emits a warning
+            while access control is enabled.
 
     Raises:
-        TypeError: A field has the wrong type; the message names it.
+        TypeError: A field has the wrong type; the message names the field.
         ValueError: Fields conflict, or one is out of range.
     """
 
@@ -128,7 +128,8 @@ class WatchSpec:
     def bounds(self) -> tuple[str, str | None]:
         """The first watched key, and the exclusive end of the range or None."""
         if self.key is not None:
-            # The smallest string above the key, because a key has no NUL after its first character.
+            # This end is the next possible string, because a key has no NUL after its first
+            # character.
             return self.key, self.key + "\0"
         if self.prefix is not None:
             return first_of(self.prefix), prefix_end(self.prefix)
@@ -175,7 +176,7 @@ def is_hidden(spec: WatchSpec) -> bool:
 
 
 def check_visible(spec: WatchSpec, actor: Actor) -> None:
-    """Check the type of an actor, and deny hidden keys to a token."""
+    """Validate the type of an actor, and reject a token's watch on hidden keys."""
     if isinstance(actor, Unrestricted):
         return
     check_actor(actor)
@@ -185,7 +186,7 @@ def check_visible(spec: WatchSpec, actor: Actor) -> None:
 
 @attrs.frozen
 class WatchBatch:
-    """What one poll of a watch returns.
+    """The result of one poll of a watch.
 
     Attributes:
         watch: The watch ID.
@@ -193,11 +194,13 @@ class WatchBatch:
             reported. "lost" means that events were compacted before they were polled, so the
             program must read the state again, at `revision` or later. "closed" means that the actor
             may no longer watch.
-        revision: The last revision that is reported completely: resume with `revision + 1`. For
-            "lost" the floor of the history.
-        events: In the order of changes. All events of one revision come together.
+        revision: The last fully reported revision. Resume the watch from `revision + 1`. In a
+            "lost" batch, this is the oldest revision that can be read.
+        events: The events, in the order of the changes. The events of one revision are in the same
+            batch, unless `fragment` is set.
         more: Whether another batch is ready to be polled.
-        fragment: Whether the last revision had too many events for one batch, so that more follow.
+        fragment: Whether the last revision has too many events for one batch and continues in the
+            next batch.
         final: Whether the watch has ended.
     """
 
@@ -212,7 +215,7 @@ class WatchBatch:
 
 @attrs.frozen
 class WaitDone:
-    """How a blocking query ended.
+    """The outcome of a blocking query.
 
     Attributes:
         wait: The wait ID.

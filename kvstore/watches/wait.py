@@ -1,4 +1,4 @@
-"""One blocking query: what it reads, and whether its result may have changed.
+"""The state of one blocking query: its read, and whether the result may have changed.
 
 Source: Consul agent/blockingquery.
 """
@@ -23,7 +23,7 @@ class Wait:
     Attributes:
         id: The wait ID.
         query: The read to execute.
-        spec: The keys that it selects, as a watch.
+        spec: The keys that the query selects, as a `WatchSpec`.
         index: A change with a greater revision completes the wait.
         actor: As in `WatchSpec`.
         is_ready: Whether a change occurred or the timeout expired.

@@ -1,13 +1,17 @@
-"""Watches and blocking queries: which changes are reported, and when. Local, never replicated.
+"""The hub of watches and blocking queries, which is local to a replica and is not replicated.
 
-A hub receives every applied command, finds the watches of the changed keys, and is polled for
-events. It has no callbacks and copies nothing: a watch is a position in the shared history, plus a
-bounded queue of changes. The guarantees are etcd's. Events are ordered, unique, and complete within
-the history. A batch holds whole revisions, unless a revision is too large and is marked as a
-fragment. A watch can resume from any revision. A progress mark guarantees that everything up to its
-revision was reported.
+The program publishes every applied command to the hub and polls the hub for events. The hub finds
+the watches of the changed keys. It has no callbacks and copies nothing, because a watch is only a
+position in the shared history plus a bounded queue of changes. A blocking query is also called a
+wait.
 
-Time comes from the caller's monotonic clock, and is used only for progress marks and wait timeouts.
+The guarantees are the same as etcd's. Events are ordered, unique, and complete within the history.
+A batch holds whole revisions, unless a revision is too large and is marked as a fragment. A watch
+can resume from any revision in the history. A progress notification guarantees that every change up
+to its revision has been reported.
+
+Time comes from the caller's monotonic clock, and is used only for progress notifications and wait
+timeouts.
 
 Source: etcd server/storage/mvcc/watchable_store.go, doc "KV API guarantees"; Consul
 agent/blockingquery; ZooKeeper's one-shot triggers (`once`).
@@ -43,22 +47,22 @@ from kvstore.watches.values import (
 )
 from kvstore.watches.wait import Query, Wait, selected_by
 
-#: A watch or a wait, as the hub holds it.
+#: A watch or a wait (a blocking query).
 Watcher: TypeAlias = WatchCursor | Wait
 
-#: Published changes are distributed to watches once this many have accumulated.
+#: Published changes are dispatched to watches once this many have accumulated.
 GATHER: Final = 256
 
 
 class Watches:
-    """A hub of watches and waits over one store.
+    """A hub that manages the watches and waits (blocking queries) of one store.
 
     Args:
         store: The store.
         watches_max: Maximum number of watches and waits; 1 or more.
 
     Raises:
-        TypeError: `store` is not a Store, or `watches_max` not an integer.
+        TypeError: `store` is not a Store, or `watches_max` is not an integer.
         ValueError: `watches_max` is out of range.
 
     >>> from kvstore.commands import Put
@@ -77,20 +81,20 @@ class Watches:
         self._watches_max = watches_max
         self._index: WatchIndex[Watcher] = WatchIndex(store.config.separator)
         self._all: dict[int, Watcher] = {}
-        # Invariant: greater than every id that was ever used.
+        # Invariant: this is greater than every ID that has been used.
         self._next_id = 1
         # IDs of watches with something to poll, in the order in which they became ready.
         self._ready: dict[int, None] = {}
-        # Changes that were published but not distributed yet. They are kept here because the
-        # history may discard them first.
+        # Changes that were published but not dispatched yet. They are kept here because the history
+        # may discard them first.
         self._gathered: list[Change] = []
         self._end = store.state.tree.history.sequence
         self._newest = store.state.newest
         self._directories = store.state.tree.directories
         self._reused = self._directories.reused
-        # (deadline, order, id) of progress marks and of the ends of waits.
+        # A heap of (deadline, order, id) for progress notifications and wait timeouts.
         self._timers: list[tuple[float, int, int]] = []
-        # The valid timer of each id, by its order: other timers in the heap are stale.
+        # The order number of the valid timer of each ID. Other timers in the heap are stale.
         self._armed: dict[int, int] = {}
         self._order = 0
         self._now = float("-inf")
@@ -102,7 +106,7 @@ class Watches:
     # --- queries
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` is due, or None."""
+        """Return the time at which to call `handle_timeout`, or None if no timer is set."""
         return self._timers[0][0] if self._timers else None
 
     def ready(self) -> tuple[int, ...]:
@@ -111,12 +115,12 @@ class Watches:
         return tuple(self._ready)
 
     def progress(self, watch: int) -> int:
-        """Return the revision up to which everything was reported; resume from the next one.
+        """Return the last revision that was fully reported. A watch can resume from the next.
 
         For a watch whose next batch is "lost", the result may be an earlier revision, or 0.
 
         Raises:
-            UnknownWatch: There is no such watch, or it is a wait, which has no progress.
+            UnknownWatch: There is no watch with this ID, or the ID belongs to a wait.
         """
         self._distribute()
         cursor = self._get(watch)
@@ -129,12 +133,13 @@ class Watches:
     def publish(self, applied: Applied) -> None:
         """Record an applied command; publish each command once and in order.
 
-        This call is cheap: changes are distributed at the next query, or once `GATHER` changes have
-        accumulated. Changes not published by then are read from the history.
+        This call is cheap. Changes are dispatched to the watches when the hub is next queried, or
+        once `GATHER` changes have accumulated. Changes that have not been published by then are
+        read from the history.
 
         Raises:
-            TypeError: `applied` is not what `Store.apply` returned.
-            ValueError: `applied` comes from a different store than the hub's: see `reset`.
+            TypeError: `applied` is not a return value of `Store.apply`.
+            ValueError: `applied` comes from a store other than the hub's store (see `reset`).
         """
         try:
             changes = applied.changes
@@ -152,8 +157,9 @@ class Watches:
         """Start a watch, and return its ID.
 
         Args:
-            spec: What to watch, and how. If `from_revision` is not above the floor of the history,
-                or beyond the next revision without `may_lag`, the first batch is "lost".
+            spec: The keys to watch and the options. If `from_revision` is not above the floor of
+                the history, or is beyond the next revision without `may_lag`, the first batch is
+                "lost".
             now: Seconds on the caller's clock.
             id: The ID to use, 0 or more; None for the next free ID.
 
@@ -196,14 +202,16 @@ class Watches:
         actor: Actor = None,
         id: int | None = None,  # noqa: A002
     ) -> int:
-        """Start a blocking query, which is ready when its result may have changed; return its ID.
+        """Start a blocking query and return its ID.
+
+        The query becomes ready when its result may have changed.
 
         Args:
             query: The read to execute.
             index: The index of an earlier result; any later change completes the wait. With -1, the
                 wait is ready immediately. If the store has not reached the index, the query waits
-                until it does, as in Consul. After restoring a backup, therefore, pass a `timeout`
-                and continue from the index of the result.
+                for the store to reach it, as in Consul. After restoring a backup, you should
+                therefore pass a `timeout` and continue from the index of the result.
             now: Seconds on the caller's clock.
             timeout: Seconds after which the wait completes even without a change; 0 or more, or
                 None for no timeout.
@@ -216,7 +224,7 @@ class Watches:
             TooManyWatches: The hub has reached `watches_max`.
             TypeError: `query` is not a read of one key or one selection, or an argument has the
                 wrong type.
-            ValueError: The selection is malformed, or an argument out of range.
+            ValueError: The selection is malformed, or an argument is out of range.
         """
         spec = selected_by(query)
         check_types(query)
@@ -240,25 +248,25 @@ class Watches:
         return id_
 
     def cancel(self, id: int) -> None:  # noqa: A002
-        """Cancel a watch or a wait, and drop anything that was not polled.
+        """Cancel a watch or a wait, and discard its undelivered events or result.
 
         Raises:
-            UnknownWatch: There is no watch or wait with this id.
+            UnknownWatch: There is no watch or wait with this ID.
         """
         self._get(id)
         self._remove(id)
 
     def poll(self, id: int, *, events_max: int = 1000) -> WatchBatch | WaitDone | None:  # noqa: A002
-        """Return what a watch or a wait reports next, or None if there is nothing.
+        """Return the next batch of a watch or the outcome of a wait, or None if none is ready.
 
         After a final batch or a `WaitDone`, the ID is free again.
 
         Args:
-            id: The watch or the wait.
+            id: The ID of the watch or wait.
             events_max: Maximum number of events, 1 or more.
 
         Raises:
-            UnknownWatch: There is no watch or wait with this id.
+            UnknownWatch: There is no watch or wait with this ID.
             TypeError: `events_max` is not an integer.
             ValueError: `events_max` is out of range.
         """
@@ -280,7 +288,9 @@ class Watches:
         return batch
 
     def reset(self, store: Store) -> None:
-        """Switch to another store after a restore: watches become lost and waits become ready.
+        """Switch to another store after a restore.
+
+        Every watch is then reported as lost, and every wait becomes ready.
 
         Raises:
             TypeError: `store` is not a Store.
@@ -298,7 +308,7 @@ class Watches:
                 watcher.lose()
 
     def handle_timeout(self, now: float) -> None:
-        """Complete the waits that timed out, and queue progress marks for idle watches.
+        """Complete the waits that timed out, and queue progress notifications for idle watches.
 
         Raises:
             TypeError: `now` is not a number.
@@ -339,7 +349,7 @@ class Watches:
             )
 
     def _check_own(self, change: Change) -> None:
-        """Raise ValueError if the last change of a command is not in our store's history."""
+        """Raise ValueError if the last change of a command is not in the store's history."""
         history = self._store.state.tree.history
         sequence = history.first_after(change[REVISION]) - 1
         if change[REVISION] > self._store.state.newest or (
@@ -359,7 +369,8 @@ class Watches:
         if first == self._end:
             return
         if first >= history.freed:
-            # The history has each change once, even if one was published late, twice or never.
+            # Read from the history, which has each change exactly once, even if a change was
+            # published late, twice or never.
             changes = history.since(first)
         elif first + len(changes) != self._end:
             self._catch_up(first)
@@ -372,7 +383,7 @@ class Watches:
             for id_, watcher in self._all.items():
                 self._index.add(id_, watcher, watcher.spec)
         if self._reused != directories.reused:
-            # The numbers in these changes may belong to other directories by now.
+            # The directory numbers in these changes may have been reassigned since.
             self._reused = directories.reused
             self._index.forget()
             self._distribute_by_name(changes, first)
@@ -394,8 +405,8 @@ class Watches:
         for sequence, change in enumerate(changes, first):
             record = change[NEW] or change[OLD]
             number = record[DIRECTORY]  # type: ignore[index]  # one of the two is there
-            # The watches of the whole directory; UNKNOWN until they are looked up, None if its keys
-            # may lie in deeper directories, which have no number.
+            # The watches that cover the whole directory. The value is UNKNOWN until they are looked
+            # up, and None if the directory's keys may lie in deeper, unnumbered directories.
             watches = remembered[number + 1]
             if has_more or not watches:
                 if watches is UNKNOWN:
@@ -406,7 +417,7 @@ class Watches:
                     name = directories.names[number] if number >= 0 else ""
                     watches = (*watches, *index.more(name, change[CHANGED_KEY]))
             for watcher in watches:
-                # The same as `notify` for most watches, without the call: most time is spent here.
+                # This inlines `notify` for most watches, because it is the hot path.
                 pending = watcher.pending
                 if len(pending) < watcher.room:
                     if not pending:
@@ -416,7 +427,7 @@ class Watches:
                     ready[watcher.id] = None
 
     def _catch_up(self, first: int) -> None:
-        """Make every watch and wait check for changes, as unpublished changes were compacted."""
+        """Make all watches and waits check for changes after unpublished ones were compacted."""
         for id_, watcher in self._all.items():
             if isinstance(watcher, Wait):
                 if self._is_news(watcher):
@@ -447,7 +458,7 @@ class Watches:
         return spec.prefix == directory or tree.index_between(low, high, directory) > wait.index
 
     def _is_denied(self, wait: Wait) -> bool:
-        """Return whether a query would be refused; its timing must not reveal a change."""
+        """Return whether a query would be denied; a denied wait must not reveal changes."""
         state = self._store.state
         if isinstance(wait.actor, Unrestricted) or not state.guarded:
             return False
@@ -475,7 +486,7 @@ class Watches:
         return (None, False) if authorizer is None else (authorizer.filter_keys, True)
 
     def _claim(self, id_: int | None) -> int:
-        """Return an id that is free."""
+        """Return an unused ID."""
         if id_ is not None:
             check_whole("id", id_, 0)
         if len(self._all) >= self._watches_max:
@@ -511,7 +522,7 @@ class Watches:
         heappush(self._timers, (at, self._order, id_))
 
     def _drop_stale(self) -> None:
-        """Remove the stale timers in front, and all of them when there are many."""
+        """Remove stale timers from the top of the heap, or all of them if there are many."""
         timers, armed = self._timers, self._armed
         if len(timers) > 2 * len(armed) + 64:
             timers[:] = [timer for timer in timers if armed.get(timer[2]) == timer[1]]

@@ -1,9 +1,9 @@
 """Consul's key-value and session API on top of the store.
 
-`Consul` is the server, and `messages` has its requests and responses. HTTP is left to the caller:
-the contents of headers and bodies are plain values here.
+`Consul` is the server, and `messages` has its requests and responses. The dialect does not
+implement HTTP, and represents headers and bodies as plain values.
 
-It differs from Consul 1.10:
+The dialect differs from Consul 1.10 in these ways:
 
 - a session requires a registered node and passing checks only after the first node has been
   registered;
@@ -14,7 +14,7 @@ It differs from Consul 1.10:
   key; in Consul both can happen;
 - keys are limited to 1,024 bytes; Consul's are limited only by the length of a URL;
 - a transaction's size is the size of its shortest JSON encoding, not of the request body;
-- `get-or-empty` is supported, which Consul added in 1.13.
+- `get-or-empty`, which Consul added in 1.13, is supported.
 """
 
 from __future__ import annotations

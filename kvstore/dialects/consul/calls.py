@@ -27,18 +27,18 @@ CONFIG: Final = Config(
     feature_level=2,
     writes_reset_locks=True,
 )
-"""The configuration of a store for `Consul`: Consul's limits."""
+"""The store configuration for `Consul`, which applies Consul's limits."""
 
 # Refusals for which Consul responds with `false`.
 _FALSE: Final = (CasMismatch, Held, Delayed, NotHeld)
 
 
 class Calls:
-    """The calls that one token makes to a store.
+    """Base class that runs commands and reads on a store with the permissions of one token.
 
     Attributes:
         store: The store.
-        token: The accessor ID of the token, None for the anonymous one.
+        token: The accessor ID of the token, or None for the anonymous token.
     """
 
     def __init__(self, store: Store, token: str | None) -> None:
@@ -68,7 +68,7 @@ class Calls:
 
 
 def accepted(result: Result) -> Result:
-    """Return a result; raise Consul's error for a refusal."""
+    """Return a successful result unchanged, or raise Consul's error for a refusal."""
     if not isinstance(result, Refusal):
         return result
     words = words_of(result)

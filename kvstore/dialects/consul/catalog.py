@@ -19,12 +19,12 @@ NODES: Final = "\0consul/nodes/"
 
 
 def registration(node: str, checks: Mapping[str, bool]) -> Put:
-    """Return the command that registers a node with its checks, and whether each passes."""
+    """Return the command that registers a node. `checks` maps each check to whether it passes."""
     return Put(NODES + node, bytes(msgpack.packb(checks)))
 
 
 def checks_of(store: Store, node: str) -> dict[str, bool] | None:
-    """Return the checks of a node, and whether each passes; None if it is not registered."""
+    """Return a node's checks and whether each passes, or None if the node is not registered."""
     entry = store.get(NODES + node)
     return None if entry is None else dict(msgpack.unpackb(entry.value))
 

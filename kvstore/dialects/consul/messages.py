@@ -88,7 +88,7 @@ class TxnError:
 
 @attrs.frozen
 class TxnAnswer:
-    """Results, or errors: never both. False if the transaction was rolled back."""
+    """A transaction's results or its errors, never both. It is false after a rollback."""
 
     results: tuple[KVPair, ...] = ()
     errors: tuple[TxnError, ...] = ()

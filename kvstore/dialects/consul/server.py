@@ -1,8 +1,8 @@
 """A Consul server without a network: keys, transactions, blocking queries and sessions.
 
-Use it to port a program from Consul, or to replace Consul in tests. Responses, status codes and
-messages match Consul 1.10; the package docstring lists the differences. Time advances with the
-`now` (milliseconds) of each call, and sessions expire in `tick`.
+Use this module to port a program from Consul, or to replace Consul in tests. Responses, status
+codes and messages match Consul 1.10; the package docstring lists the differences. Time advances
+with the `now` (milliseconds) of each call, and sessions expire in `tick`.
 
 Source: Consul agent/kvs_endpoint.go, agent/session_endpoint.go, agent/txn_endpoint.go,
 agent/consul/state/kvs.go and txn.go.
@@ -34,8 +34,8 @@ class Consul(Sessions):
     """Consul's KV, transaction and session API, on a new or an existing store.
 
     Args:
-        store: The store, made with `CONFIG`; a new one if None.
-        token: The accessor ID of the token that all calls carry; None is the anonymous one. Several
+        store: A store created with `CONFIG`, or None to create a new store.
+        token: The accessor ID of the token for all calls, or None for the anonymous token. Several
             `Consul` objects may share one store.
 
     >>> consul = Consul()
@@ -54,7 +54,7 @@ class Consul(Sessions):
     # --- keys
 
     def kv_get(self, key: str, *, recurse: bool = False) -> tuple[int, tuple[KVPair, ...]]:
-        """Return the index for a blocking query, and the entries (none where Consul has 404).
+        """Return the index for a blocking query, and the entries (empty for Consul's 404).
 
         Raises:
             ConsulError: `key` is empty, or the token may not read it.
@@ -82,8 +82,8 @@ class Consul(Sessions):
 
         Args:
             key: The key.
-            value: Its value; an empty one reads back as None.
-            flags: Opaque number.
+            value: The value. An empty value is read back as None.
+            flags: An opaque number to store with the key.
             cas: Write only if the key has this modify index; 0 requires the key to be absent.
             acquire: The session that acquires the key's lock.
             release: The session that releases the key's lock.
@@ -109,7 +109,7 @@ class Consul(Sessions):
     def kv_delete(
         self, key: str, *, recurse: bool = False, cas: int | None = None, now: int | None = None
     ) -> bool:
-        """Delete a key, or every key that begins with it; return whether that succeeded.
+        """Delete a key, or with `recurse` all keys with that prefix; return True on success.
 
         Deleting an absent key succeeds, regardless of `cas`. A `cas` of 0 never deletes.
 
@@ -168,7 +168,7 @@ class Consul(Sessions):
         return number
 
     def poll(self, wait: int) -> tuple[int, tuple[KVPair, ...]] | None:
-        """Return the result of a blocking query once it is ready, as `kv_get` does; else None.
+        """Return a blocking query's result in the form of `kv_get`, or None if it is not ready.
 
         Raises:
             ConsulError: The token may not read the key.
@@ -179,7 +179,7 @@ class Consul(Sessions):
         return _read(self._query(self._waits.pop(wait)))
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` is due for a blocking query, or None."""
+        """Return the time at which to call `handle_timeout`, or None if no timer is set."""
         return self._hub.next_timeout()
 
     def handle_timeout(self, now: float) -> None:

@@ -12,7 +12,7 @@ from kvstore.dialects.consul.messages import Behavior, ConsulError, SessionEntry
 from kvstore.results import CloseOk, DeleteOk, PutOk, RenewOk, SessionOk, TickOk
 from kvstore.state.sessions import Session
 
-# Seconds that a session may last without renewal.
+# The minimum and maximum session TTL, in seconds.
 _TTL_MIN: Final = CONFIG.session_ttl_min / 1000
 _TTL_MAX: Final = CONFIG.session_ttl_max / 1000
 
@@ -38,10 +38,11 @@ class Sessions(Calls):
                 with `checks`.
             name: A human-readable name.
             checks: Names of the node's checks; the session ends if one becomes critical.
-            behavior: What happens to the keys that the session has locked when it ends.
+            behavior: The action to take on the session's locked keys when the session ends:
+                "release" or "delete".
             ttl: Seconds that the session lasts without renewal: 10 to 86,400, or 0 for no expiry.
-            lock_delay: Seconds for which the session's keys cannot be locked after it ends; at most
-                60.
+            lock_delay: Seconds for which the session's keys cannot be locked after the session
+                ends; at most 60.
             now: The proposer's time in milliseconds.
 
         Raises:
@@ -96,7 +97,9 @@ class Sessions(Calls):
     def register(
         self, node: str, *, checks: Sequence[str] = ("serfHealth",), now: int | None = None
     ) -> None:
-        """Register a node, with checks that pass. From then on every session needs such a node.
+        """Register a node with passing checks.
+
+        After the first registration, every new session requires a registered node.
 
         Raises:
             ConsulError: The token lacks permission.

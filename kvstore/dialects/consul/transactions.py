@@ -76,17 +76,18 @@ _OPERATIONS: Final[Mapping[Verb, Callable[[KVOp], Operation]]] = {
 }
 
 
-# The check fails, as no key has this name; the other operations are still tried and reported.
+# This check always fails, because no key has this name. The other operations still run and report
+# their errors.
 _NEVER: Final = Check("\0consul/never")
 
 
 def _both(op: KVOp, check: Check) -> Txn:
-    """Also check that the key exists, because the store gives an absent key the index 0."""
+    """Combine `check` with an existence check, because an absent key has the index 0."""
     return Txn(then=(Check(op.key), check))
 
 
 def operation(op: KVOp) -> Operation:
-    """Return the operation for a verb; a check that fails if the operation is malformed."""
+    """Return the store operation for `op`, or a check that always fails if `op` is malformed."""
     return _NEVER if _fault(op) else _OPERATIONS[op.verb](op)
 
 
@@ -121,7 +122,7 @@ def _size(op: KVOp) -> int:
 
 
 def pre_check(store: Store, operations: Sequence[KVOp]) -> tuple[TxnError, ...]:
-    """Return the errors that Consul finds before all others: missing keys, and delayed locks."""
+    """Return the errors that Consul checks first: empty keys, and locks under a lock delay."""
     errors = []
     for place, op in enumerate(operations):
         if not op.key and op.verb != "delete-tree":

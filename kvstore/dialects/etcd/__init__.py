@@ -1,7 +1,7 @@
 """etcd's version 3 API over the store: keys, transactions, leases, compaction and watches.
 
-`Etcd` is the server, and `messages` has its requests and responses. HTTP and gRPC are left to the
-caller.
+`Etcd` is the server, and `messages` has its requests and responses. The dialect does not implement
+HTTP or gRPC.
 
 >>> from kvstore.dialects.etcd.messages import Compare, PutRequest, TxnRequest
 >>> etcd = Etcd()
@@ -11,17 +11,17 @@ caller.
 True
 
 With `CONFIG`, the store permanently numbers revisions consecutively, as etcd does, instead of using
-log indexes (`Config.counted_from`). A store created with another configuration starts to do so at
-the dialect's first write, continuing above its existing indexes.
+log indexes (`Config.counted_from`). A store created with another configuration switches to
+consecutive revisions at the dialect's first write, continuing above its existing indexes.
 
-It differs from etcd 3.4:
+The dialect differs from etcd 3.4 in these ways:
 
 - compacting at revision 1 discards nothing and may be repeated; etcd allows it once;
 - a watch that starts at the compacted revision reports a deletion made at that revision, which etcd
   loses;
 - sorting keeps equal values in key order; in etcd their order is undefined;
-- a watch that starts at a future revision gets no progress report before that revision, as in etcd
-  3.5;
+- a watch that starts at a future revision gets no progress notification before that revision, as in
+  etcd 3.5;
 - generated lease IDs are sequential, not random.
 """
 

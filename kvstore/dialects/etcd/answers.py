@@ -51,13 +51,13 @@ _ERRORS: Final[Mapping[type[Refusal], tuple[Code, str]]] = {
 
 
 def error_of(kind: type[Refusal]) -> EtcdError:
-    """Return the error that stands for a kind of refusal."""
+    """Return the etcd error that corresponds to a kind of refusal."""
     code, words = _ERRORS[kind]
     return EtcdError(code, f"etcdserver: {words}")
 
 
 def accepted(result: Result) -> Result:
-    """Return a result; raise etcd's error for a refusal.
+    """Return a successful result unchanged, or raise etcd's error for a refusal.
 
     A refusal that etcd does not have, such as an exceeded store quota, keeps the store's message.
     """
@@ -141,7 +141,7 @@ def txn_response(request: TxnRequest, result: TxnOk, before: int, after: int) ->
 
     Args:
         request: The transaction.
-        result: Its result.
+        result: The result of the transaction.
         before: The revision before the transaction.
         after: The revision after the transaction.
     """

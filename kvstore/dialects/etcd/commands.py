@@ -1,4 +1,4 @@
-"""etcd's requests as commands of the store."""
+"""Converts etcd's requests to store commands."""
 
 from __future__ import annotations
 
@@ -45,11 +45,12 @@ _OPERATORS: Final[dict[str, Operator]] = {
 
 
 def command_of(request: RequestOp, compacted: int = 0) -> Operation:
-    """Return the command that does what is requested.
+    """Return the store command for a request.
 
     Args:
         request: A request that `requests.check` accepts.
-        compacted: The compacted revision: a read below it becomes one that the store refuses.
+        compacted: The compacted revision. A read of an earlier revision is converted to a read that
+            the store refuses.
     """
     match request:
         case RangeRequest():
@@ -70,7 +71,7 @@ def command_of(request: RequestOp, compacted: int = 0) -> Operation:
 
 
 def _put(request: PutRequest) -> Put | Txn:
-    """Return the command that writes a key; to keep its lease, the key must exist."""
+    """Return the command that writes a key. With `ignore_lease`, the key must exist."""
     key = to_text(request.key)
     put = Put(
         key,
@@ -91,7 +92,8 @@ def _range(request: RangeRequest, compacted: int) -> Range:
     start, end = bounds(request.key, request.range_end)
     revision = request.revision if request.revision > 0 else None
     if revision is not None and revision < compacted:
-        # The store keeps one revision more than etcd, as watches may still begin with it.
+        # The store retains one more revision than etcd, because a watch may start at the compacted
+        # revision.
         revision = 0
     if sorts_first_keys_only(request) and not request.count_only:
         # Sorting, the limit and the removal of values are applied when the response is built.
@@ -127,7 +129,7 @@ def _condition(compare: Compare) -> Check:
 
 
 def _number(target: CompareTarget, operator: Operator, number: int) -> tuple[Operator, int | str]:
-    """Return the comparison with a number as the store makes it."""
+    """Return the store's operator and operand for a comparison with a number."""
     if target == "LEASE":
         return operator, session_of(number) if number else ""
     if number < 0:

@@ -12,7 +12,7 @@ from typing import Final
 
 _SESSION: Final = re.compile("[0-9a-f]{16}")
 
-#: The `range_end` that stands for "no end".
+#: The `range_end` value that means "no upper bound".
 NO_END: Final = b"\0"
 
 
@@ -43,7 +43,8 @@ def bounds(key: bytes, range_end: bytes) -> tuple[str, str | None]:
     """Return the first key and the exclusive end (None if unbounded) that a request selects."""
     start = to_text(key)
     if not range_end:
-        # No key lies between: what follows `start` in an escaped key is \x01\x01 or greater.
+        # The range contains only `start`, because any longer escaped key continues with \x01\x01 or
+        # a greater string.
         return start, start + "\x01"
     return start, None if range_end == NO_END else to_text(range_end)
 

@@ -1,6 +1,6 @@
 """Requests and responses of etcd's version 3 API, as plain values with etcd's field names.
 
-Absent fields have the values that protocol buffers give them: 0, empty, false.
+Omitted fields have the protocol buffer defaults: 0, empty or false.
 
 Source: etcd api/etcdserverpb/rpc.proto, api/mvccpb/kv.proto, api/v3rpc/rpctypes/error.go.
 """
@@ -53,7 +53,7 @@ class EtcdError(Exception):
 
 @attrs.frozen
 class KeyValue:
-    """One key. `lease` is 0 for none."""
+    """A key with its value and metadata. `lease` is 0 if the key has no lease."""
 
     key: bytes
     create_revision: int = 0
@@ -107,7 +107,7 @@ class DeleteRangeRequest:
 
 @attrs.frozen
 class Compare:
-    """Compare a key, or all of a range, with `value` (bytes for VALUE, else a number)."""
+    """Compare a key, or every key in a range, with `value` (bytes for VALUE, else a number)."""
 
     key: bytes
     target: CompareTarget = "VERSION"
@@ -173,7 +173,7 @@ class DeleteRangeResponse:
 
 @attrs.frozen
 class TxnResponse:
-    """One response for each operation of the branch; true only if the comparisons succeeded.
+    """The responses to the executed branch. It is true only if the comparisons succeeded.
 
     As in etcd, the response of a nested transaction has revision 0.
     """
@@ -234,7 +234,7 @@ class LeaseTimeToLiveResponse:
 
 @attrs.frozen
 class LeaseLeasesResponse:
-    """The ids of all leases in order."""
+    """The IDs of all leases, in ascending order."""
 
     revision: int
     leases: tuple[int, ...] = ()
@@ -242,7 +242,7 @@ class LeaseLeasesResponse:
 
 @attrs.frozen
 class WatchEvent:
-    """A change. For a deletion `kv` has only the key and its revision."""
+    """A change to a key. For a deletion, `kv` has only the key and its revision."""
 
     type: EventType
     kv: KeyValue
@@ -251,7 +251,7 @@ class WatchEvent:
 
 @attrs.frozen
 class WatchResponse:
-    """What a watch reports: its creation, changes, progress (no events), or its cancellation."""
+    """A watch response: creation, changes, progress (no events), or cancellation."""
 
     revision: int
     watch_id: int = 0

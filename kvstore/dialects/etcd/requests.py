@@ -1,4 +1,4 @@
-"""Requests that etcd refuses without reading the store: malformed ones, and those too large.
+"""Rejects malformed and oversized requests, as etcd does before it reads the store.
 
 Source: etcd api/v3rpc/key.go (checkRangeRequest and its siblings, checkIntervals).
 """
@@ -55,7 +55,7 @@ def sorts_first_keys_only(request: RangeRequest) -> bool:
 def check(
     request: RequestOp, operations_max: int = OPERATIONS_MAX, size_max: int = REQUEST_SIZE_MAX
 ) -> None:
-    """Refuse a malformed request, as etcd does.
+    """Reject a malformed or oversized request, as etcd does.
 
     Raises:
         EtcdError: A key is missing, fields contradict each other, or the request is too large.
@@ -107,9 +107,10 @@ def only_reads(request: RequestOp) -> bool:
 
 
 def _check_intervals(operations: Sequence[RequestOp]) -> tuple[set[str], list[_Range]]:
-    """Refuse keys that are put twice, or put and deleted; return the keys put, and ranges deleted.
+    """Reject keys that are put twice, or put and deleted. Return the put keys and deleted ranges.
 
-    `success` and `failure` of a nested transaction exclude each other, and may put the same key.
+    The `success` and `failure` branches of a nested transaction are mutually exclusive, so both may
+    put the same key.
     """
     deleted = [
         bounds(op.key, op.range_end) for op in operations if isinstance(op, DeleteRangeRequest)
@@ -128,7 +129,7 @@ def _check_intervals(operations: Sequence[RequestOp]) -> tuple[set[str], list[_R
 
 
 def _add(keys: set[str], put: set[str], deleted: list[_Range]) -> None:
-    """Add keys to `put`; refuse them if any is already in it, or is in a deleted range."""
+    """Add keys to `put`; raise if a key is already in `put` or is in a deleted range."""
     if keys & put or any(_covers(selected, key) for selected in deleted for key in keys):
         raise _invalid("duplicate key given in txn request")
     put |= keys

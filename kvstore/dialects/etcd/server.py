@@ -1,12 +1,12 @@
 """An etcd server without a network: keys, transactions, leases, compaction and watches.
 
-Use it to port a program from etcd, or to replace etcd in tests. Responses and error messages match
-etcd 3.4; the package docstring lists the differences. Time advances with the `now` (milliseconds)
-of each request, and leases expire in `tick`.
+Use this module to port a program from etcd, or to replace etcd in tests. Responses and error
+messages match etcd 3.4; the package docstring lists the differences. Time advances with the `now`
+(milliseconds) of each request, and leases expire in `tick`.
 
-Everything that etcd replicates is in the store: the store counts revisions, and the compacted
-revision is one above the floor of its history. Several `Etcd` objects on one store, on its replicas
-or on a restored copy therefore respond identically.
+All the state that etcd replicates is in the store. The store numbers revisions consecutively, and
+the compacted revision is one above the floor of its history. Several `Etcd` objects on one store,
+on its replicas or on a restored copy therefore respond identically.
 """
 
 from __future__ import annotations
@@ -82,21 +82,25 @@ CONFIG: Final = Config(
     feature_level=2,
     counted_from=1,
 )
-"""The configuration of a store for `Etcd`: etcd's limits, revisions that count changes, and all
-history until compaction."""
+"""The store configuration for `Etcd`.
+
+It applies etcd's limits, numbers revisions consecutively, and retains all history until compaction.
+"""
 
 
 class Etcd:
     """etcd's API on a new or an existing store.
 
     Args:
-        store: The store, made with `CONFIG`; a new one if None. A store with another configuration
-            begins to count its revisions at the first write through an `Etcd`.
-        lease_ttl_min: Minimum lease TTL in seconds; shorter TTLs are raised to it. 1 or more.
+        store: A store created with `CONFIG`, or None to create a new store. A store with another
+            configuration switches to consecutive revisions at the first write through an `Etcd`.
+        lease_ttl_min: Minimum lease TTL in seconds, 1 or more. A shorter TTL is raised to this
+            value.
         progress_interval: Milliseconds after which an idle watch reports progress, if it set
             `progress_notify`; 1 or more.
-        max_txn_ops: Maximum number of operations in a transaction, as etcd's `--max-txn-ops`.
-        max_request_bytes: Maximum size of a write, as etcd's `--max-request-bytes`; at most 2**30.
+        max_txn_ops: Maximum number of operations in a transaction, like etcd's `--max-txn-ops`.
+        max_request_bytes: Maximum size of a write, like etcd's `--max-request-bytes`; at most
+            2**30.
 
     Raises:
         ValueError: A number is out of range.
@@ -134,7 +138,7 @@ class Etcd:
 
     @property
     def revision(self) -> int:
-        """The newest revision; 1 if there never was a key."""
+        """The current revision, which is 1 before the first write."""
         return max(1, self.store.state.newest)
 
     @property
@@ -146,7 +150,7 @@ class Etcd:
     # --- keys
 
     def range(self, request: RangeRequest) -> RangeResponse:
-        """Read keys, now or at an earlier revision.
+        """Read keys at the current revision or an earlier one.
 
         Raises:
             EtcdError: The key is empty, or the revision is compacted or in the future.
@@ -210,7 +214,7 @@ class Etcd:
         """Discard the history before a revision; that revision stays readable.
 
         Raises:
-            EtcdError: The revision is compacted already, or in the future.
+            EtcdError: The revision is already compacted, or is in the future.
         """
         if revision < 1 or revision <= self.compacted_revision:
             raise error_of(Compacted)
@@ -287,7 +291,7 @@ class Etcd:
     # --- watches
 
     def watch(self) -> WatchStream:
-        """Open a watch stream. To release it, close it or drop all references to it."""
+        """Open a watch stream. Release the stream by closing it or dropping all references."""
         interval = self.progress_interval / 1000
         return WatchStream(self.store, progress_interval=interval, hub=self._hub)
 
@@ -313,15 +317,15 @@ class Etcd:
         self._hub.pass_time(now)
 
     def replace_store(self, store: Store) -> None:
-        """Switch to another copy of the store, as after a snapshot; watches miss no change."""
+        """Switch to a copy of the store, such as a restored snapshot; watches miss no change."""
         self.store = store
         self._hub.replace(store)
 
     def note_changes(self) -> None:
         """Queue all changes so far in their watches, so that a compaction does not lose them.
 
-        Call this before other code applies a command that compacts the store. It is not needed
-        otherwise, because watches read changes from the history.
+        Call this method before other code applies a command that compacts the store. The call is
+        not needed otherwise, because watches read changes from the history.
         """
         self._hub.watches.ready()
 
@@ -336,7 +340,7 @@ class Etcd:
         return self.store.apply(command, now=now).result
 
     def _count_revisions(self) -> None:
-        """Enable counted revisions in the store, as `CONFIG` does."""
+        """Enable consecutive revisions in the store, as `CONFIG` does."""
         config = self.store.config
         if not config.counted_from:
             level = max(config.feature_level, CONFIG.feature_level)
@@ -344,7 +348,7 @@ class Etcd:
             accepted(self.store.apply(Configure(counted)).result)
 
     def _granted(self, lease: int) -> int:
-        """Return the seconds for which a lease was granted, 0 for an unknown one."""
+        """Return the granted TTL of a lease in seconds, or 0 for an unknown lease."""
         session = self.store.session(session_of(lease))
         return 0 if session is None else (session.ttl or 0) // 1000
 

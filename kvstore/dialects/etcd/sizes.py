@@ -50,7 +50,7 @@ def request_size(request: RequestOp) -> int:
 
 def _compare_size(compare: Compare) -> int:
     fields = (compare.key, compare.target, compare.result, compare.range_end)
-    # The operand is one of several fields, and is sent even if it is 0 or empty.
+    # The operand is a protobuf `oneof`, so it is sent even if it is 0 or empty.
     operand = _field_size(compare.value) or 2
     return sum(map(_field_size, fields)) + operand + bool(compare.range_end)
 

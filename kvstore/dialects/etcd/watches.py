@@ -35,8 +35,8 @@ PENDING_MAX: Final = 10_000
 #: Milliseconds after which an idle watch reports progress, if it set `progress_notify`.
 PROGRESS_INTERVAL: Final = 600_000
 
-#: The id in responses that belong to no watch: a refused watch, and the progress of the whole
-#: stream.
+#: The watch ID in responses that belong to no watch: a rejected watch request, or a progress
+#: notification for the whole stream.
 NO_WATCH: Final = -1
 
 _FILTERS: Final[dict[Kind, FilterType]] = {"put": "NOPUT", "delete": "NODELETE"}
@@ -47,9 +47,10 @@ class _Watch:
     """One watch.
 
     Attributes:
-        id: Its id in the stream.
-        request: The request that created it.
-        created: The revision at its creation. Newer changes are reported revision by revision.
+        id: The watch ID within the stream.
+        request: The request that created the watch.
+        created: The store's revision when the watch was created. Later changes are reported in one
+            response per revision.
     """
 
     id: int
@@ -68,7 +69,7 @@ class WatchHub:
         self.store = store
         self.watches = Watches(store)
         self._streams: WeakValueDictionary[int, WatchStream] = WeakValueDictionary()
-        # The history's sequence number and the time when changes were last distributed.
+        # The history's sequence number and the time when changes were last dispatched.
         self._seen: tuple[int, float] | None = None
         self._time: float | None = None
 
@@ -82,7 +83,7 @@ class WatchHub:
         return min(self.store.clock / 1000 if self._time is None else self._time, TIME_MAX)
 
     def pass_time(self, now: float) -> None:
-        """Record the time; the store's clock does not advance while nothing is written."""
+        """Set the local time. The store's clock cannot be used, as it advances only on writes."""
         self._time = now
 
     def begin(self, stream: WatchStream, spec: WatchSpec) -> int:
@@ -112,7 +113,7 @@ class WatchHub:
         found: dict[WatchStream, None] = {}
         for number in self.watches.ready():
             stream = self._streams.get(number)
-            if stream is None:  # the program has dropped it
+            if stream is None:  # the program has dropped the stream
                 self.watches.cancel(number)
                 continue
             stream.ready[number] = None
@@ -132,7 +133,7 @@ class WatchHub:
 
 
 class WatchStream:
-    """Watches that one client created together. `poll` it when the store may have changed.
+    """One client's stream of watches. Call `poll` when the store may have changed.
 
     Args:
         store: The store to watch.
@@ -169,7 +170,7 @@ class WatchStream:
 
     @property
     def numbers(self) -> tuple[int, ...]:
-        """The numbers of its watches in the hub."""
+        """The hub's numbers for the watches of this stream."""
         return tuple(self._watches)
 
     def close(self) -> None:
@@ -181,15 +182,17 @@ class WatchStream:
         self.ready.clear()
 
     def requests(self) -> dict[int, WatchCreateRequest]:
-        """Return the request of each running watch, by the watch's id."""
+        """Return the request of each running watch, by watch ID."""
         return {watch.id: watch.request for watch in self._watches.values()}
 
     def __contains__(self, watch: int) -> bool:
-        """Return whether the watch with this id is running."""
+        """Return whether the watch with this ID is running."""
         return watch in self._numbers
 
     def create(self, request: WatchCreateRequest) -> int:
-        """Start a watch; return its id, or -1 if it was refused. A response gives the reason.
+        """Start a watch and return its ID, or -1 if it is rejected.
+
+        For a rejected watch, a queued response gives the reason.
 
         Raises:
             ValueError: The stream is closed.
@@ -202,7 +205,7 @@ class WatchStream:
             return self.refuse(reason)
         id_ = request.watch_id or self._free_id()
         self._waiting.append(WatchResponse(revision, id_, created=True))
-        # etcd counts -1 as the compacted revision of a store that never was compacted.
+        # etcd uses -1 as the compacted revision of a store that has never been compacted.
         compacted = self._compacted or -1
         if request.start_revision < min(compacted, 0):
             self._waiting.append(_lost(id_, compacted))
@@ -213,7 +216,7 @@ class WatchStream:
         return id_
 
     def refuse(self, reason: str) -> int:
-        """Queue the response that refuses a watch; return -1.
+        """Queue the response that rejects a watch request, and return -1.
 
         Raises:
             ValueError: The stream is closed.
@@ -223,7 +226,7 @@ class WatchStream:
         return NO_WATCH
 
     def cancel(self, watch: int, *, is_denied: bool = False) -> None:
-        """Cancel a watch; a response confirms the cancellation after all changes so far.
+        """Cancel a watch. The confirmation is queued after the watch's pending changes.
 
         An unknown watch gets no response.
 
@@ -240,7 +243,7 @@ class WatchStream:
             self._waiting.append(WatchResponse(self._revision, watch, canceled=True))
 
     def progress(self) -> None:
-        """Request the current revision; the response follows all changes up to that revision.
+        """Request a progress notification, which follows all changes up to the current revision.
 
         There is no response while a watch waits for a later start revision, because a client would
         resume that watch from the reported revision.
@@ -333,8 +336,7 @@ class WatchStream:
             end=end,
             from_revision=request.start_revision if request.start_revision > 0 else None,
             may_lag=True,
-            # A watch that filters out both kinds exists nonetheless; `_responses` drops its
-            # changes.
+            # A watch that filters out both kinds must still exist. `_responses` drops its changes.
             kinds=kinds or ("put",),
             previous=request.prev_kv,
             pending_max=PENDING_MAX,

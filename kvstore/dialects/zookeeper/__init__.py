@@ -3,7 +3,7 @@
 `Zookeeper` is the server, `Session` is one client's session, and `values` has the requests and
 responses.
 
-It differs from ZooKeeper 3.8:
+The dialect differs from ZooKeeper 3.8 in these ways:
 
 - "/zookeeper" does not exist, and quotas are the store's (`SetQuota`);
 - there are no access control lists, `reconfig` or `whoAmI`;
@@ -16,7 +16,7 @@ It differs from ZooKeeper 3.8:
   same transaction;
 - timestamps stop advancing after the year 2527;
 - changes that other code makes to the store are reported by their net effect, once for each node;
-- below the 30th level `pzxid` needs the history of the store.
+- for nodes more than 30 levels deep, `pzxid` depends on the store's retained history.
 """
 
 from __future__ import annotations

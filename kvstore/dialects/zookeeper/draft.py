@@ -66,9 +66,9 @@ class Draft:
         self._session = session
         self._time = time
         self._extended_types = extended_types
-        # The index of the transaction, or its revision where the store counts revisions.
+        # The zxid is the transaction's index, or its revision if `Config.counted_from` is set.
         self._zxid = store.state.newest + 1
-        # Nodes as they are in the store, and the changed ones as they will be.
+        # The nodes as stored before the transaction, and the new state of each changed node.
         self._before: dict[str, Node | None] = {}
         self._after: dict[str, Node | None] = {}
         self.events: list[WatchedEvent] = []

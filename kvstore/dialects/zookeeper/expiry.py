@@ -1,7 +1,7 @@
 """Tracks the containers and TTL nodes that may be due for deletion.
 
-Candidates are found from the store's changes, so a tick spends no time on nodes that stay. If
-changes by other code were missed, all containers and TTL nodes are checked once.
+Candidates are found from the store's changes, so a tick spends no time on nodes that are not due.
+If this module missed changes that other code made, all containers and TTL nodes are checked once.
 
 Source: ZooKeeper ContainerManager.java (getCandidates).
 """
@@ -28,11 +28,12 @@ from kvstore.store import Store
 
 
 class Expiry:
-    """The nodes of a store that may have to be deleted."""
+    """Tracks the nodes of a store that are candidates for expiry."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        # The sequence up to which changes were noticed; None if all nodes have to be checked.
+        # The sequence number up to which changes were recorded, or None if all nodes must be
+        # checked.
         is_empty = not expiring(store)
         self._noticed = store.state.tree.history.sequence if is_empty else None
         self._suspects: set[str] = set()
@@ -49,7 +50,7 @@ class Expiry:
         for change in changes:
             key = change[CHANGED_KEY]
             if change[OLD] is None and key.endswith("//") and key != "//":
-                # A first child, which the same transaction may have deleted again.
+                # The node got its first child, which the same transaction may have deleted again.
                 self._suspects.add(key[:-2])
             path = path_of_birth(key)
             if path is None:
@@ -72,7 +73,7 @@ class Expiry:
 
         Args:
             time: Logical time in milliseconds.
-            limit: The maximum number of paths; the others stay due.
+            limit: The maximum number of paths. The remaining paths are returned by a later call.
         """
         end = self._store.state.tree.history.sequence
         if self._noticed != end:
@@ -91,7 +92,7 @@ class Expiry:
         """Return whether a node has expired; if not, record when it may expire."""
         lasts = lifetime(self._store, path)
         if not lasts or has_children(self._store, path):
-            # The deletion of its last child adds it to `_suspects` again.
+            # Deleting the node's last child adds the node to `_suspects` again.
             return False
         if lasts == CONTAINER:
             return had_children(self._store, path)

@@ -4,13 +4,13 @@ A node is stored as several keys, chosen so that the store itself maintains ever
 ZooKeeper's stat, including when sessions end, on replicas and in snapshots. For the node /a/b:
 
 - "/a/b" holds only the data, so that the other dialects can read it unchanged. The key changes only
-  with the data: its create and mod revisions are czxid and mzxid, and its version counts the
-  transactions that set it. For its flags, see `_flags`. An ephemeral node's key is owned by its
-  session.
+  when the data is set. Its create and mod revisions are czxid and mzxid, and its version counts the
+  transactions that set the data. For its flags, see `_flags`. An ephemeral node's key is owned by
+  its session.
 - "/a//b", the birth key, is written once when the node is created, and is deleted with the node.
   The keys below "/a//" are therefore the children of /a, and the last change among them is pzxid.
-  The birth key holds ctime and the lifetime. It has the same owner as the data key, so it is
-  deleted when that session ends.
+  The birth key holds ctime and the lifetime. It has the same owner as the data key, so both are
+  deleted when the owning session ends.
 - "/a/b//" exists once the node has had a child. Its flags count all children ever created. This is
   ZooKeeper's hidden counter, which numbers sequential nodes and determines cversion.
 - "expiring/a/b" lists the node as a container or TTL node, so that a tick can find it.
@@ -46,17 +46,18 @@ EXPIRING: Final = "expiring"
 
 ROOT: Final = "/"
 
-# ctime and lifetime.
+# The value of a birth key: ctime and lifetime.
 _BIRTH: Final = struct.Struct(">qq")
 
-# Flags of a node's data: whether it is null, 19 bits of versions beyond the store's, 44 of mtime.
+# The flags of a data key hold 1 bit for null data, 19 bits for the versions that the store did not
+# count, and 44 bits for mtime.
 _EXTRA_MAX: Final = 2**19 - 1
 _TIME_MAX: Final = 2**44 - 1
 
 _SESSION: Final = re.compile("[0-9a-f]{16}")
 
-# Characters that ZooKeeper refuses in paths: control characters, those beyond one UTF-16 unit, and
-# private ones.
+# ZooKeeper rejects control characters, private-use characters, and characters that need more than
+# one UTF-16 code unit in paths.
 _INVALID: Final = re.compile(
     "[\0-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\uffff\U00010000-\U0010ffff]|//|/\\.\\.?(?:/|$)"
 )
@@ -67,7 +68,7 @@ class Node:
     """One node.
 
     Attributes:
-        data: Its data, which may be null.
+        data: The node's data, or None for ZooKeeper's null.
         stat: The node's metadata, as ZooKeeper reports it.
         lifetime: `CONTAINER`, a TTL in milliseconds, or 0 for no expiry.
         writes: The node's version in the store; 0 if the node is not stored yet.
@@ -80,7 +81,7 @@ class Node:
 
     @property
     def creates(self) -> int:
-        """Children that were ever created; `cversion` counts their deletions too."""
+        """The total number of children ever created. `cversion` also counts deletions."""
         return (self.stat.cversion + self.stat.numChildren) // 2
 
     def with_data(self, data: bytes | None, zxid: int, time: int) -> Node:
@@ -130,7 +131,7 @@ def is_at_or_below(path: str, other: str) -> bool:
 
 
 def session_id(session: int) -> str:
-    """Return the store's id of a session."""
+    """Return the store's session ID for a ZooKeeper session number."""
     return f"{session:016x}"
 
 
@@ -171,7 +172,7 @@ def _birth(path: str) -> str:
 def read_node(store: Store, path: str) -> Node | None:
     """Return the node at a path, or None.
 
-    Complexity: O(log n), however many children it has.
+    Complexity: O(log n), regardless of the number of children.
     """
     tree = store.state.tree
     records = tree.records
@@ -234,7 +235,7 @@ def children(store: Store, path: str) -> tuple[str, ...]:
 
 
 def count_below(store: Store, path: str) -> int:
-    """Return how many nodes are below a path, at any depth. Complexity: O(these nodes)."""
+    """Return the number of descendants of a path. Complexity: O(descendants)."""
     prefix = ROOT if path == ROOT else f"{path}/"
     return sum(record[KEY] != path and is_path(record[KEY]) for record in store.records(prefix))
 
@@ -250,7 +251,7 @@ def expiring(store: Store) -> tuple[str, ...]:
 
 
 def changes(path: str, before: Node | None, after: Node | None, zxid: int) -> Iterator[Operation]:
-    """Yield the operations by which a transaction changes a node in the store.
+    """Yield the store operations that apply a transaction's change to a node.
 
     Args:
         path: The path of the node.
@@ -308,8 +309,8 @@ def _removal(path: str, node: Node) -> Iterator[Operation]:
 def _flags(node: Node) -> int:
     """Return the flags of a node's data.
 
-    The store increments a key's version once per transaction, but ZooKeeper does so for each
-    `setData` in it. The flags hold the difference, along with mtime.
+    The store increments a key's version once per transaction, but ZooKeeper increments it for each
+    `setData` in the transaction. The flags hold the difference, along with mtime.
     """
     extra = min(node.stat.version - node.writes, _EXTRA_MAX)
     return min(node.stat.mtime, _TIME_MAX) << 20 | extra << 1 | (node.data is None)

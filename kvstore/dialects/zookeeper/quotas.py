@@ -37,7 +37,7 @@ _PAIR: Final = re.compile(rb"([A-Za-z]+)=(-?[0-9]{1,19})(?![0-9])")
 
 
 def read_limits(data: bytes) -> dict[str, int]:
-    """Return the limits that are set: `count` and `bytes` are soft ones.
+    """Parse the limits that are set. `count` and `bytes` are soft limits.
 
     >>> read_limits(b"count=5,bytes=-1=;byteHardLimit=-1;countHardLimit=9")
     {'count': 5, 'countHardLimit': 9}
@@ -91,7 +91,7 @@ class Allowance:
 
         Args:
             request: The request.
-            result: Its result.
+            result: The result of the request.
             size_before: The size of the node's data before the request.
 
         Raises:

@@ -1,9 +1,9 @@
 """A ZooKeeper server without a network: nodes, transactions, sessions and expiry.
 
-Use it to port a program from ZooKeeper, or to replace ZooKeeper in tests. Responses, stats, error
-codes and events match ZooKeeper 3.8; the package docstring lists the differences. A zxid is an
-index of the store. Every write request consumes one, even if it fails, and so does opening or
-closing a session. `nodes` describes how nodes are stored.
+Use this module to port a program from ZooKeeper, or to replace ZooKeeper in tests. Responses,
+stats, error codes and events match ZooKeeper 3.8; the package docstring lists the differences. A
+zxid is an index of the store. Every write request consumes a zxid, even if it fails, and so does
+opening or closing a session. The `nodes` module describes how nodes are stored.
 
 Time advances with the `now` (milliseconds) of each request. `tick` expires sessions, containers and
 TTL nodes.
@@ -76,16 +76,18 @@ CONFIG: Final = Config(
     history_changes=0,
     feature_level=2,
 )
-"""The configuration of a store for `Zookeeper`: ZooKeeper's limits, and no more history than the
-store needs for itself."""
+"""The store configuration for `Zookeeper`.
+
+It applies ZooKeeper's limits and retains only the minimum history.
+"""
 
 
 class Zookeeper:
     """ZooKeeper's API on a new or an existing store.
 
     Args:
-        store: The store, made with `CONFIG` or greater limits; a new one if None.
-        tick_time: Milliseconds; sessions last 2 to 20 times that. 1 or more.
+        store: A store created with `CONFIG` or with higher limits, or None to create a new store.
+        tick_time: The tick length in milliseconds, 1 or more. A session timeout is 2 to 20 ticks.
         extended_types: Whether nodes may have a time to live, as with ZooKeeper's
             `extendedTypesEnabled`, which is off by default.
 
@@ -94,7 +96,7 @@ class Zookeeper:
         tick_time: The tick length in milliseconds.
         extended_types: Whether nodes may have a time to live.
         watches: The watches of all sessions, and their pending events.
-        expiry: The nodes that may have to be deleted.
+        expiry: The tracker of nodes that are candidates for expiry.
         usage: The number and total size of the nodes.
 
     Raises:
@@ -155,7 +157,7 @@ class Zookeeper:
         return Session(self, session_number(result.session.id))
 
     def session(self, id: int) -> Session:  # noqa: A002 (ZooKeeper's name)
-        """Return a session that has not ended, such as one in a restored store.
+        """Return a handle for an existing session, for example in a restored store.
 
         Raises:
             ZookeeperError: The session has ended.
@@ -176,7 +178,7 @@ class Zookeeper:
         Args:
             now: Milliseconds on the caller's clock.
             wall: The time to compare with node timestamps, if `write` was called with `time`.
-            limit: The maximum number of nodes to delete; the others wait for a later call.
+            limit: The maximum number of nodes to delete. A later call deletes the rest.
 
         Returns:
             The sessions that ended.
@@ -234,12 +236,12 @@ class Zookeeper:
             session: The ID of the requesting session.
             requests: The requests.
             now: Milliseconds on the caller's clock.
-            permit: Called with each request before it is tried, in order; it raises a
-                `ZookeeperError` to refuse it.
+            permit: A callback that receives each request, in order, before the request runs. It
+                raises `ZookeeperError` to reject the request.
             time: The timestamp for ctime and mtime, in milliseconds; the logical time if None.
-            enforces_quotas: Whether to refuse what would exceed a hard limit.
+            enforces_quotas: Whether to reject requests that would exceed a hard quota limit.
             size_max: The maximum size of the packet, in bytes; ZooKeeper's `jute.maxbuffer`.
-            on_result: Called with the provisional result of each request that has passed.
+            on_result: A callback that receives the provisional result of each successful request.
 
         Returns:
             One result for each request. If any request fails, every result is an `ErrorResult`.
@@ -289,8 +291,8 @@ class Zookeeper:
         ZooKeeper's quotas.
 
         Returns:
-            The new stat; or None, with nothing changed, if the node is absent or has another
-            version. In that case `write` produces the error.
+            The new stat, or None if the node is absent or has a different version. If the result is
+            None, nothing has changed, and `write` produces the error.
 
         Raises:
             ZookeeperError: The data exceeds a limit of the store.
@@ -309,13 +311,13 @@ class Zookeeper:
 
 
 class Session:
-    """One client's session. Every method but `poll` raises SessionExpired once it has ended.
+    """One client's session. After it ends, every method but `poll` raises SessionExpired.
 
     There are no connections: a session is a handle, and its events are queued until they are
     polled.
 
     Attributes:
-        id: Its id, which is the `ephemeralOwner` of its nodes.
+        id: The session ID, which is the `ephemeralOwner` of the session's ephemeral nodes.
     """
 
     __slots__ = ("_zookeeper", "id")
@@ -347,10 +349,10 @@ class Session:
         *,
         now: int | None = None,
     ) -> CreateResult:
-        """Create a node under an existing parent; the result has its path, with any suffix.
+        """Create a node under an existing parent. The result's path includes any sequence number.
 
         Raises:
-            ZookeeperError: NoNode for the parent, NodeExists, NoChildrenForEphemerals,
+            ZookeeperError: NoNode (the parent is absent), NodeExists, NoChildrenForEphemerals or
                 BadArguments.
         """
         result = self._write(CreateRequest(path, data, mode, ttl), now)
@@ -383,7 +385,7 @@ class Session:
         return tuple(self._zookeeper.write(self.id, requests, now))
 
     def exists(self, path: str, *, watch: bool = False) -> Stat | None:
-        """Return the stat of a node, or None; a watch may wait for its creation."""
+        """Return the stat of a node, or None. A watch can be set even if the node is absent."""
         node = self._read(path)
         if watch:
             self._zookeeper.watches.watch_data(self.id, path)
@@ -415,7 +417,7 @@ class Session:
         """Read several nodes atomically; return a result or an `ErrorResult` for each.
 
         Raises:
-            ZookeeperError: BadArguments, if any of them has an invalid path.
+            ZookeeperError: BadArguments, if any request has an invalid path.
         """
         self.check()
         for request in requests:
@@ -445,7 +447,7 @@ class Session:
         return tuple(path for path in paths if path.startswith(prefix_path))
 
     def sync(self, path: str) -> str:
-        """Return the path, which need not exist. There is nothing to wait for, as no server lags.
+        """Return the path, which need not exist. The call never waits, as there is no replica lag.
 
         Raises:
             ZookeeperError: BadArguments.
@@ -468,7 +470,7 @@ class Session:
         """Remove watches of a path.
 
         Raises:
-            ZookeeperError: NoWatcher, if there is none; BadArguments.
+            ZookeeperError: NoWatcher (the path has no matching watch) or BadArguments.
         """
         self._check_path(path)
         if not self._zookeeper.watches.remove(self.id, path, kind):

@@ -1,7 +1,8 @@
 """Counts the nodes at and below a path, and their bytes of data.
 
 The usage of a path is counted when it is first requested, and then updated from the store's
-changes. It therefore costs nothing for other paths, and is the same on all replicas.
+changes. Tracking therefore costs nothing for other paths, and the usage is the same on all
+replicas.
 
 Source: ZooKeeper DataTree.java (updateQuotaStat).
 """
@@ -18,7 +19,7 @@ from kvstore.store import Store
 
 
 def lineage(path: str) -> Iterator[str]:
-    """Yield a path and those above it, up to "/".
+    """Yield a path and its ancestors, up to "/".
 
     >>> list(lineage("/a/b"))
     ['/a/b', '/a', '/']
@@ -39,7 +40,7 @@ class Usage:
         self._found: dict[str, tuple[int, int]] = {}
 
     def of(self, path: str) -> tuple[int, int]:
-        """Return how many nodes there are at and below a path, and the bytes of their data.
+        """Return the number of nodes in a path's subtree, and the size of their data in bytes.
 
         Complexity: O(1); O(nodes counted) for the first call, and after other code changed the
         store.

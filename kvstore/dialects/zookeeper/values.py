@@ -10,12 +10,12 @@ from typing import Final, TypeAlias
 
 import attrs
 
-#: The version that matches any.
+#: The version value that matches any version.
 ANY_VERSION: Final = -1
 
 
 class Code(IntEnum):
-    """ZooKeeper's error codes; `str()` returns its text for each."""
+    """ZooKeeper's error codes. `str()` returns ZooKeeper's message for the code."""
 
     OK = 0
     RUNTIME_INCONSISTENCY = -2
@@ -68,7 +68,7 @@ class ZookeeperError(Exception):
 
 
 class CreateMode(IntEnum):
-    """What kind of node to create, by ZooKeeper's flags."""
+    """The kind of node to create. The values are ZooKeeper's flags."""
 
     PERSISTENT = 0
     EPHEMERAL = 1
@@ -103,9 +103,9 @@ class Stat:
         mzxid: The zxid of the transaction that last set the node's data.
         ctime: The creation time, in milliseconds.
         mtime: The time at which the data was last set, in milliseconds.
-        version: How often its data was set.
-        cversion: How often a child was created or deleted.
-        aversion: 0, as there are no access control lists.
+        version: The number of times that the node's data was set.
+        cversion: The number of times that a child was created or deleted.
+        aversion: Always 0, because the dialect has no access control lists.
         ephemeralOwner: The session that owns an ephemeral node, or 0.
         dataLength: The size of the data, in bytes.
         numChildren: The number of children.
@@ -125,7 +125,7 @@ class Stat:
     pzxid: int
 
 
-# --- what a transaction is made of
+# --- the requests and results of a transaction
 
 
 @attrs.frozen
@@ -209,7 +209,7 @@ class ErrorResult:
 Result: TypeAlias = CreateResult | DeleteResult | SetDataResult | CheckResult | ErrorResult
 
 
-# --- what several reads are made of
+# --- the requests and results of a multi-read
 
 
 @attrs.frozen
@@ -251,7 +251,7 @@ ReadResult: TypeAlias = GetDataResult | GetChildrenResult | ErrorResult
 
 
 class EventType(IntEnum):
-    """What happened to a node."""
+    """The kind of change that a watch event reports."""
 
     CREATED = 1
     DELETED = 2
@@ -261,7 +261,7 @@ class EventType(IntEnum):
 
 @attrs.frozen
 class WatchedEvent:
-    """An event that a session watched for."""
+    """A notification from a watch."""
 
     type: EventType
     path: str
