@@ -2,23 +2,26 @@
 
 The caller provides the transport, the disk and the time; `Raft` implements the protocol:
 
-- **Inputs** (`receive`, `persisted`, `handle_timeout`, `propose`, `read`, ...) take `now`, seconds
-  on any monotonic clock, as their last positional argument; options follow it. They return
-  nothing, or a handle.
-- **`poll()`** returns one output at a time until None. Outputs are effects for the driver
-  (`SendMessage`, `Persist`) and events for the application, in the order in which they happened.
-  The time of a poll does not affect the protocol. Work between two polls is batched: a thousand
-  proposals are one `Persist`, one message to each follower, one `EntriesCommitted`.
+- **Inputs** (`receive`, `persisted`, `handle_timeout`, `propose`, `read`, ...) take `now` as their
+  last positional argument, followed by any keyword options. `now` is in seconds on any monotonic
+  clock. An input returns either nothing or a handle that identifies the request.
+- **`poll()`** returns one output at a time until it returns None. Outputs are I/O requests
+  ("effects") for the driver (`SendMessage`, `Persist`) and events for the application, in the order
+  in which they happened. The time of a poll does not affect the protocol. Work between two polls is
+  batched. For example, a thousand proposals produce one `Persist`, one message to each follower,
+  and one `EntriesCommitted`.
 - **`Persist`** must be written to disk and reported with `persisted(seq, now)`. Outputs that depend
-  on it are withheld until then, so every returned message may be sent immediately. A missing report
-  stalls the server, but never loses data.
-- **`next_timeout()`** is when `handle_timeout` is due, or None; early calls change nothing.
+  on the write are withheld until then, so every returned message may be sent immediately. A missing
+  report stalls the server, but never loses data.
+- **`next_timeout()`** returns when `handle_timeout` is due, or None. An early call of
+  `handle_timeout` has no effect.
 - **Peer input never raises.** A message that cannot be handled is dropped, counted and reported
   (`MessageRejected`). A caller's mistake raises an exception before any state changes.
 - **Behaviour is deterministic**: all randomness comes from the `rng` argument. Pass `Random()` in
   production and a seeded generator in tests.
-- **Every request has an outcome**: proposals are committed, lost or unknown; reads are ready or
-  failed; changes and transfers succeed or fail.
+- **Every request has an outcome.** A proposal is reported as committed, as lost, or as having an
+  unknown outcome. A read becomes ready or fails. A membership change or a leadership transfer
+  succeeds or fails.
 
 Messages are objects; `raft.codec` converts them to bytes and back. `raft.wal` stores the log and
 streams large snapshots, `raft.sessions` applies each command of a client once, and `raft.promotion`
@@ -200,7 +203,7 @@ __all__ = [
     "UpdateMember",
 ]
 
-# Names are imported on first use, so that importing one module does not import all of them.
+# Names are imported on first use, so that importing one module does not import all modules.
 _HOMES = {
     "config": ("Config",),
     "entries": (
@@ -305,5 +308,5 @@ def __dir__() -> list[str]:
     return sorted({*globals(), *__all__})
 
 
-if not TYPE_CHECKING:  # a type checker would accept any name then
+if not TYPE_CHECKING:  # A type checker that saw `__getattr__` would accept any name.
     __getattr__ = _load

@@ -14,12 +14,15 @@ from raft.membership.changes import Change, SingleChange
 from raft.membership.configuration import Configuration
 from raft.stored import HardState, Snapshot, SnapshotData, SnapshotFile, Stored
 
-#: Latest time, in seconds: floats beyond it are too coarse for deadlines.
+#: Maximum time value, in seconds. Larger floats are too imprecise for deadlines.
 TIME_MAX = 1e12
 
 Time: TypeAlias = Any
-"""A time as a caller passed it. If signatures said float, compiled modules would refuse other
-types before `check_time` can say what is wrong."""
+"""An unvalidated time argument.
+
+If the signatures used `float`, compiled modules would reject other types before `check_time` could
+raise a descriptive error.
+"""
 
 
 def check_type(value: object, kind: type, name: str) -> None:
@@ -31,7 +34,7 @@ def check_type(value: object, kind: type, name: str) -> None:
 def check_time(now: Time) -> float:
     """Return a time, which must be a number within `TIME_MAX`."""
     if type(now) is float and -TIME_MAX <= now <= TIME_MAX:
-        return now  # nearly always
+        return now  # The common case.
     if isinstance(now, bool) or not isinstance(now, (int, float)):
         raise TypeError(f"now must be a number of seconds, not {type(now).__name__}")
     if not -TIME_MAX <= now <= TIME_MAX:
@@ -94,7 +97,7 @@ def check_message(message: object) -> None:
 
 
 def check_change(change: Change | Iterable[SingleChange]) -> Change:
-    """Return a `Change`; a list of single changes is converted to one."""
+    """Return the argument as a `Change`, converting a list of single changes if necessary."""
     if isinstance(change, Change):
         return change
     if isinstance(change, (str, bytes)) or not isinstance(change, Iterable):

@@ -1,15 +1,15 @@
 """Encoding of messages and entries, each as a versioned msgpack array.
 
-This codec is optional: `Raft` works on message objects, and any codec may carry them. It does no
-framing: one call encodes or decodes one message.
+This codec is optional: `Raft` works on message objects, and any codec may encode them. The codec
+does no framing: one call encodes or decodes one message.
 
-A message is `[version, kind, to, source, term, fields...]`, fields in the order of its constructor;
-entries are the columns of `raft.packing`. The cluster ID and the supplement of `raft.packing`
-follow, if there are any. A receiver handles unknown data as follows:
+A message is `[version, kind, to, source, term, fields...]`, with the fields in the order of the
+message's constructor. Entries are encoded as the columns of `raft.packing`. The cluster ID and the
+supplement of `raft.packing` follow, if there are any. A receiver handles unknown data as follows:
 - unknown version or kind: the message is rejected. A change that receivers must not ignore needs a
   new version or kind;
-- extra elements: they are ignored. A later release may append an optional element, and uses its
-  default for messages from earlier releases;
+- extra elements: the elements are ignored. A new release may therefore append an optional element,
+  and use a default when a sender omits the element;
 - unknown enumeration value: the message is rejected.
 
 Length fields are not trusted: decoding allocates at most twenty times the input size plus half a
@@ -64,17 +64,17 @@ from raft.packing import (
 )
 
 VERSION: Final = 1
-"""First element of every encoding. It rises with each change that old receivers would misread."""
+"""The first element of every encoding. Increment it for any change that old receivers misread."""
 
 MESSAGE_BYTES_MAX: Final = 64 * 2**20
-"""Longer messages are not decoded by default. Pass a larger `size_max` for larger payloads."""
+"""Default maximum size of a message to decode. Pass a larger `size_max` for larger payloads."""
 
-# Bytes that a batch adds to its messages and group names: once, and for each message.
+# Encoding overhead of a batch in bytes: per batch, and per message.
 _BATCH_OVERHEAD, _BATCH_ITEM_OVERHEAD = 22, 8
 _ELEMENTS_MAX = 64
 _PRIORITY_MAX = 2**31
 
-# The numbers on the wire are the positions of the members.
+# An enumeration member is encoded as its position in these tuples.
 _REFUSALS = tuple(Refusal)
 _DROPS = (None, *Drop)
 
@@ -99,42 +99,42 @@ _Unpack: TypeAlias = Callable[[Any], Any]
 
 
 def _count(value: Any) -> int:
-    """Return an index, a term or a size."""
+    """Validate and return an index, a term or a size."""
     if type(value) is not int or not 0 <= value <= INDEX_MAX:
         raise ValueError(f"not a count: {type(value).__name__}")
     return value
 
 
 def _priority(value: Any) -> int:
-    """Return a priority."""
+    """Validate and return a priority."""
     if type(value) is not int or not -_PRIORITY_MAX <= value <= _PRIORITY_MAX:
         raise ValueError(f"not a priority: {type(value).__name__}")
     return value
 
 
 def _flag(value: Any) -> bool:
-    """Return a bool."""
+    """Validate and return a bool."""
     if type(value) is not bool:
         raise ValueError(f"not a bool: {type(value).__name__}")
     return value
 
 
 def _id(value: Any) -> str:
-    """Return the id of a server."""
+    """Validate and return a server ID."""
     if type(value) is not str or not 0 < len(value) <= ID_BYTES_MAX:
         raise ValueError(f"not an id: {type(value).__name__}")
     return value
 
 
 def _bytes(value: Any) -> bytes:
-    """Return bytes."""
+    """Validate and return bytes."""
     if type(value) is not bytes:
         raise ValueError(f"not bytes: {type(value).__name__}")
     return value
 
 
 def _member_of(members: Sequence[Any]) -> _Unpack:
-    """Return a function that turns the number of a member of an enumeration into the member."""
+    """Return a function that converts an encoded position to an enumeration member."""
 
     def unpack(value: Any) -> Any:
         if type(value) is not int or not 0 <= value < len(members):
@@ -145,14 +145,14 @@ def _member_of(members: Sequence[Any]) -> _Unpack:
 
 
 class _Field:
-    """The encoding of a field: one element, or several, which `unpack` gets as a list."""
+    """The encoding of a field as one or more elements. `unpack` receives several as a list."""
 
     __slots__ = ("pack", "size", "unpack")
 
     def __init__(self, unpack: _Unpack, size: int = 1, pack: _Pack | None = None) -> None:
         self.unpack = unpack
         self.size = size
-        # None if the value is written as it is.
+        # None if the value needs no conversion.
         self.pack = pack
 
 
@@ -190,7 +190,7 @@ _FIELDS: dict[type[Message], tuple[_Field, ...]] = {
     Propose: (_COUNT, _PAYLOADS),
     ProposeResponse: (_COUNT, _COUNT, _COUNT, _DROP),
 }
-#: Number of trailing fields that earlier releases omit; omitted fields get their defaults.
+#: Number of trailing fields that a sender may omit. Omitted fields get their defaults.
 _APPENDED: dict[type[Message], int] = {HeartbeatResponse: 2, TimeoutNow: 1}
 
 
@@ -204,11 +204,10 @@ class _Layout:
         self.kind = kind
         self.get: Callable[[Message], tuple[Any, ...]] = attrgetter(*message.__match_args__)
         self.unpacks = [(at, field.unpack) for at, field in enumerate(fields, 2)]
-        # From the last field to the first: a field of several elements shifts all elements after
-        # it.
+        # Process the fields last to first, because a multi-element field shifts all later elements.
         backwards = list(enumerate(fields, 2))[::-1]
         self.packs = [(at, field.pack) for at, field in backwards if field.pack is not None]
-        # Where the elements of each field begin and end, as some fields have several elements.
+        # The start and end position of each field; some fields have several elements.
         ends = [0, 1, *accumulate((field.size for field in fields), initial=2)]
         self.wide = [(ends[at], ends[at + 1]) for at, field in backwards if field.size > 1]
         self.size = ends[-1]
@@ -245,13 +244,13 @@ def encode(message: Message) -> bytes:
 
 
 def _packed(elements: Sequence[Any]) -> bytes:
-    """Return elements as bytes, in half the time that `msgpack.packb` takes for a few."""
+    """Encode elements. For a short list, this takes half the time of `msgpack.packb`."""
     data: bytes = msgpack.Packer().pack(elements)
     return data
 
 
 def decode(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Message:
-    """Return the message that was encoded.
+    """Decode a message.
 
     Args:
         data: Untrusted bytes from a peer.
@@ -382,7 +381,7 @@ def encode_entries(entries: Entries) -> bytes:
 
 
 def decode_entries(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Entries:
-    """Return the entries that were encoded.
+    """Decode the result of `encode_entries`.
 
     Raises:
         DecodeError: `data` is not a valid encoding of this version, or has extra elements.

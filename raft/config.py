@@ -3,7 +3,7 @@
 The constructor validates all settings, so every `Config` instance is usable.
 
 Source: Raft dissertation chapters 3, 4, 6 and 9; etcd-io/raft Config, whose names are given where
-they differ. Unsafe settings that etcd accepts (a limit of no bytes, leases without check-quorum)
+they differ. Unsafe settings that etcd accepts (a size limit of zero, leases without check-quorum)
 are rejected here.
 """
 
@@ -58,42 +58,42 @@ class Config:
         election_timeout_max: The randomized election timeout is uniform in [`election_timeout`,
             `election_timeout_max`); 0 means twice `election_timeout`.
         heartbeat_interval: Time between a leader's heartbeats. It must be less than
-            `election_timeout`; a tenth of that is recommended.
+            `election_timeout`; a tenth of the election timeout is recommended.
         pre_vote: Whether a server checks that it could win an election before it increments its
             term (dissertation 9.6). Voters in contact with a leader deny pre-votes only with
-            `check_quorum`; without it, a partitioned server whose log is up to date may depose the
-            leader when it reconnects.
+            `check_quorum`. Without `check_quorum`, a partitioned server whose log is up to date may
+            depose the leader when it reconnects.
         check_quorum: Whether a leader steps down when it loses contact with a quorum, and whether
             servers in contact with a leader deny votes (leader stickiness, dissertation 6.2 and
             4.2.3).
         lease_reads: Whether `read(lease=True)` is allowed. If so, a restarted server denies votes
-            for one `election_timeout`, because a leader's lease may depend on that.
+            for one `election_timeout`, because a leader's lease may depend on that server.
         clock_drift_bound: Maximum rate difference between the fastest and the slowest clock, as a
             fraction. Leases are shortened accordingly.
         priority: A server refuses to vote for a candidate of a lower priority, unless the
-            candidate's log is longer. A hint for liveness only (as in raft-rs).
+            candidate's log is longer. Priorities affect only liveness, not safety (as in raft-rs).
         priority_transfer: Whether a leader transfers leadership to the voter with the highest
             priority above its own, once that voter has kept up for three election timeouts.
         reuse_ids: Whether the ID of a removed server may be added again. That is safe only if the
             server returns with its disk intact. Use the same value on all servers.
         disk_timeout: A leader steps down if its disk finishes no write for this long while the
-            followers commit entries without it; 0 means four times `election_timeout`. While the
-            leader writes a snapshot, the timeout is one second longer for each 10 MB.
+            followers commit entries without the leader; 0 means four times `election_timeout`.
+            While the leader writes a snapshot, the timeout is one second longer for each 10 MB.
         append_size_max: Maximum size of a message with entries or with a snapshot chunk, as
             `raft.codec.encode` returns it (MaxSizePerMsg). A single larger entry is sent alone. A
-            limit below 512 counts only the payloads of entries.
+            limit below 512 applies only to the entries' payloads.
         append_entries_max: Maximum number of entries in one message.
         inflight_messages_max: Maximum number of unacknowledged messages with entries per follower
             (MaxInflightMsgs).
         inflight_size_max: Maximum size of the entries in those messages; at least
             `append_size_max`.
         uncommitted_size_max: Maximum size of the proposals that are not yet both committed and
-            durable on the leader (MaxUncommittedEntriesSize). If there are none, a proposal of any
-            size is accepted. A follower also stops accepting entries while this many bytes wait for
-            its disk.
-        uncommitted_entries_max: The same limit as a number of entries.
+            durable on the leader (MaxUncommittedEntriesSize). If no such proposal exists, a
+            proposal of any size is accepted. A follower also stops accepting entries while this
+            many bytes wait for its disk.
+        uncommitted_entries_max: Like `uncommitted_size_max`, but as a number of entries.
         gated_messages_max: Maximum number of messages that wait for a disk write; further messages
-            are dropped, like network losses. At least `persists_max`.
+            are dropped, as if the network had lost them. Must be at least `persists_max`.
         payload_size_max: Maximum size of one proposal.
         committed_entries_max: Maximum number of entries in one `EntriesCommitted`.
         forwarding: Whether this server forwards proposals to the leader, and accepts forwarded
@@ -116,7 +116,8 @@ class Config:
             another.
         snapshot_chunk_size: Size of a snapshot chunk, further limited by `append_size_max`.
         snapshot_chunks_max: Maximum number of snapshot chunks in flight to one follower.
-        snapshot_size_max: A follower rejects a larger snapshot as `snapshot too large`.
+        snapshot_size_max: Maximum size of a received snapshot. A follower rejects a larger snapshot
+            as `snapshot too large`.
         quiescence: Whether `quiesce` may stop the heartbeats of an idle leader and the timers of
             its followers. The driver must then report failed servers with `unreachable`.
     """
@@ -177,9 +178,9 @@ class Config:
         """Check that a running server can switch from these settings to the new ones.
 
         Raises:
-            ValueError: `lease_reads`, `quiescence`, `persists_max` or `gated_messages_max` differ:
-                these need a restart. With leases, `election_timeout` differs: voters have promised
-                the leader to wait for the old one.
+            ValueError: A setting that needs a restart differs: `lease_reads`, `quiescence`,
+                `persists_max` or `gated_messages_max`. With lease reads, `election_timeout` cannot
+                change either, because the leader's lease relies on the old value.
         """
         for name in _FIXED:
             if getattr(self, name) != getattr(later, name):

@@ -1,9 +1,9 @@
 """Log entries, which are replicated, stored and delivered to the application.
 
-`Entries` represents consecutive entries as one value: the payloads in one tuple, the terms as runs,
-and marks for internal entries (empty entries and configurations). A batch of a thousand entries is
-therefore one object, shared by the leader, followers, storage and application, and no protocol step
-does per-entry work.
+`Entries` represents consecutive entries as one value. The payloads are stored in one tuple, and the
+terms are run-length encoded ("runs"). Internal entries, which are empty entries and configurations,
+are listed separately ("marks"). A batch of a thousand entries is therefore one object, shared by
+the leader, followers, storage and application, and no protocol step does per-entry work.
 """
 
 from __future__ import annotations
@@ -18,15 +18,16 @@ from attrs import define, frozen
 
 from raft.membership.configuration import Configuration
 
-#: Largest index and largest term: what formats with signed integers of 64 bits can hold.
+#: Maximum index and maximum term; both fit in a signed 64-bit integer.
 INDEX_MAX = TERM_MAX = 2**63 - 1
 #: First index and term of consecutive entries of one term.
 TermRun: TypeAlias = tuple[int, int]
-#: Index of an entry that Raft itself wrote, with its configuration; None if the entry is empty.
+#: The index and the configuration of an internal entry; the configuration of an empty entry is
+#: None.
 Mark: TypeAlias = tuple[int, Configuration | None]
-#: Bytes that a configuration counts as when the size of entries is limited.
+#: The nominal size of a configuration in bytes, for limits on the size of entries.
 CONFIGURATION_SIZE = 256
-#: Returns the index of a run or a mark: the key to search for it.
+#: A search key that returns the index of a run or a mark.
 index_of: Callable[[tuple[int, object]], int] = itemgetter(0)
 
 
@@ -42,12 +43,15 @@ class EntryKind(Enum):
     """The type of an entry."""
 
     COMMAND = "command"
-    """The application's."""
+    """A command of the application."""
     EMPTY = "empty"
-    """The first of a leader's term, which commits those of earlier terms (paper 8); on a witness
-    also each entry that is a command elsewhere."""
+    """The no-op entry that begins a leader's term.
+
+    It commits the entries of earlier terms (paper 8). A witness also stores every command as an
+    empty entry.
+    """
     CONFIGURATION = "configuration"
-    """The configuration that is in force once it is applied; the payload is its context."""
+    """A configuration, which takes effect when applied. The payload is the change's context."""
 
 
 @frozen
@@ -101,9 +105,10 @@ class Entries(Sequence[Entry]):
     """An immutable sequence of consecutive log entries.
 
     Attributes:
-        first_index: Index of the first entry; if there are none, the index that it would have.
+        first_index: Index of the first entry; if the sequence is empty, of the next entry.
         runs: First index and term of each run of one term, in order; () for no entries.
-        payloads: The payload of each entry; b"" for empty ones, the context for configurations.
+        payloads: The payload of each entry. An empty entry has b"", and a configuration entry has
+            the change's context.
         marks: Index and configuration of each internal entry, in order; the configuration is None
             for empty entries.
         size: Total size of the payloads, plus `CONFIGURATION_SIZE` for each configuration.
@@ -197,8 +202,8 @@ class Entries(Sequence[Entry]):
     def without_payloads(self) -> Entries:
         """Return these entries for a witness, with only their terms and configurations.
 
-        Commands are marked as empty entries: a server that has them knows that there is nothing to
-        apply, even before it learns that it is a witness.
+        Commands are marked as empty entries, so the receiver applies nothing, even before it learns
+        that it is a witness.
         """
         configurations = dict(self.marks)
         marks = tuple(
@@ -256,7 +261,7 @@ class Entries(Sequence[Entry]):
 
 
 def _size_of(payloads: tuple[bytes, ...], marks: tuple[Mark, ...]) -> int:
-    """Return the size of entries as limits count it, bytes."""
+    """Return the size of entries in bytes, as used for size limits."""
     configurations = sum(configuration is not None for _, configuration in marks) if marks else 0
     return sum(map(len, payloads)) + CONFIGURATION_SIZE * configurations
 
@@ -278,5 +283,5 @@ def slice_marks(marks: Sequence[Mark], first: int, last: int) -> tuple[Mark, ...
     return tuple(marks[begin : bisect_right(marks, last, key=index_of)])
 
 
-#: No entries at all.
+#: The empty sequence of entries.
 NO_ENTRIES = Entries(1, (), ())

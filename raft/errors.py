@@ -1,4 +1,4 @@
-"""The exceptions of this package. A call that raises one has changed no state."""
+"""The exceptions of this package. A call that raises one of them has changed no state."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Drop(Enum):
     DISK_BEHIND = "too much is proposed and not yet durable on the leader"
 
 
-#: The remedy, which is appended to the reason.
+#: The remedy that the error message appends to each reason.
 _ADVICE = {
     Drop.BACKLOG_FULL: ": wait for BacklogDrained",
     Drop.DISK_BEHIND: ": wait for BacklogDrained",
@@ -39,7 +39,7 @@ class ProposalDropped(RaftError):
 
     Attributes:
         reason: Why the proposal was dropped.
-        leader: The leader, or None if it is not known here.
+        leader: The leader, or None if the leader is unknown.
     """
 
     def __init__(self, reason: Drop, leader: str | None = None) -> None:
@@ -50,7 +50,7 @@ class ProposalDropped(RaftError):
 
 
 class NotLeader(ProposalDropped):
-    """The request needs the leader. `leader` is its ID, or None if the leader is unknown."""
+    """The request must be sent to the leader. `leader` is the leader's ID, or None if unknown."""
 
     def __init__(self, leader: str | None = None) -> None:
         super().__init__(Drop.NOT_LEADER, leader)
@@ -88,7 +88,7 @@ class ReadRefused(RaftError):
     """A read was rejected before it started.
 
     Attributes:
-        leader: The leader, or None if it is not known here.
+        leader: The leader, or None if the leader is unknown.
     """
 
     def __init__(self, why: str, leader: str | None = None) -> None:

@@ -5,16 +5,19 @@ check the types of their fields, so the decoder must (`raft.codec` does). Any va
 type is safe.
 
 To add a message, write its class, append it to `Message`, define its encoding in `raft.codec`, and
-add its handler to `raft.server.server.HANDLERS`. Earlier releases drop it.
+add its handler to `raft.server.server.HANDLERS`. A server that does not support the new message
+drops it.
 
-Every message has the server IDs `to` and `source`, and `term`. That is the sender's term, except in
+Every message has the server IDs `to` and `source`, and `term`. `term` is the sender's current term,
+except in
 - `RequestPreVote`, which carries the term in which its sender would campaign, and a granted
   `RequestPreVoteResponse`, which repeats that term;
 - `Propose`, `ReadIndex` and `TransferLeadership`, which are client requests forwarded by a
   follower. They carry term 0 and are never stale.
 
-Every message also has `cluster_id`: the sender's cluster, or "" if it is unknown. It is not listed
-in `fields` and is ignored by comparisons. A custom codec should carry it and set the attribute.
+Every message also has `cluster_id`: the sender's cluster ID, or "" if the ID is unknown.
+`cluster_id` is not listed in `fields` and is ignored by comparisons. A custom codec should transmit
+the ID and set the attribute.
 
 Some field names are shorter than in the paper: `prev_index` is prevLogIndex, `commit` is
 leaderCommit, `last_index` in a vote request is lastLogIndex, and `index` and `index_term` in a
@@ -59,7 +62,7 @@ class Refusal(Enum):
 
 @attrs.define
 class _Message:
-    """The fields of all messages; messages on the hot path declare them explicitly."""
+    """The fields of all messages. Messages on the hot path declare these fields themselves."""
 
     to: str
     source: str
@@ -112,7 +115,7 @@ class AppendEntriesResponse(Value):
             before `index` whose term is not above `prev_term`.
         hint_term: If rejected, the term of that entry; 0 if unknown.
         regressed: Whether the follower lost entries that it had acknowledged; if so, `index` is the
-            last index that it is certain to have.
+            last index that the follower is certain to have.
     """
 
     __match_args__ = (
@@ -174,7 +177,7 @@ class Heartbeat(Value):
         term: int,
         commit: int = 0,
         match: int = 0,
-        round: int = 0,  # noqa: A002  # the word for it
+        round: int = 0,  # noqa: A002  # the standard name
         quiesce: bool = False,
         cluster_id: str = "",
     ) -> None:
@@ -193,7 +196,7 @@ class HeartbeatResponse(_Message):
     """The response to `Heartbeat`.
 
     Attributes:
-        round: The heartbeat's round; 0 in an unsolicited response, which wakes a sleeping leader.
+        round: The heartbeat's round; 0 in an unsolicited response, which wakes a quiescent leader.
         regressed: Whether the follower lost acknowledged entries and does not vote.
         priority: The follower's `Config.priority`.
     """
@@ -205,7 +208,7 @@ class HeartbeatResponse(_Message):
 
 @attrs.define
 class _Candidacy(_Message):
-    """The fields about a candidate that both requests have.
+    """The fields that vote and pre-vote requests share.
 
     Attributes:
         last_index: Index of the candidate's last entry.
@@ -241,7 +244,7 @@ class _Vote(_Message):
 
 @attrs.define
 class RequestVote(_Candidacy):
-    """A candidate's vote request. It is sent only once the term and log it reports are durable.
+    """A candidate's vote request, sent only once the candidate's term and log are durable.
 
     Attributes:
         transfer: Whether the election is a leadership transfer. Voters then consider the request
@@ -263,7 +266,7 @@ class RequestPreVote(_Candidacy):
 
 @attrs.define
 class RequestPreVoteResponse(_Vote):
-    """The response to `RequestPreVote`; a grant has the request's term, a denial the voter's."""
+    """The response to `RequestPreVote`. It has the request's term if granted, else the voter's."""
 
 
 @attrs.define
@@ -277,8 +280,8 @@ class InstallSnapshot(_Message):
         configuration_index: Index of the entry with that configuration.
         size: Size of the whole snapshot.
         checksum: CRC-32 of the whole snapshot.
-        offset: Where the chunk begins.
-        chunk: The bytes; fewer than the leader's chunk size only at the end.
+        offset: The chunk's offset in the snapshot.
+        chunk: The chunk's data. Only the last chunk is smaller than the leader's chunk size.
     """
 
     index: int
@@ -293,9 +296,9 @@ class InstallSnapshot(_Message):
 
 @attrs.define
 class InstallSnapshotResponse(_Message):
-    """How much of a snapshot a follower has.
+    """A follower's report of how much of a snapshot it has received.
 
-    The follower confirms the whole snapshot by an accepting `AppendEntriesResponse`.
+    The follower confirms a complete snapshot with a successful `AppendEntriesResponse`.
 
     Attributes:
         index: The snapshot's index.
@@ -313,9 +316,9 @@ class TimeoutNow(_Message):
     """The leader's request that the receiver campaign immediately, to transfer leadership.
 
     Attributes:
-        index: Index of the last entry that the leader sent. If the message overtook entries, the
-            receiver waits for them, because it cannot win without them. 0 from releases that did
-            not send it.
+        index: Index of the last entry that the leader sent. If this message arrives before those
+            entries, the receiver waits for the entries, because it cannot win the election without
+            them. 0 if the sender omitted the field.
     """
 
     index: int = 0
@@ -323,7 +326,7 @@ class TimeoutNow(_Message):
 
 @attrs.define
 class TransferLeadership(_Message):
-    """A follower forwards a request to transfer leadership. Its term is 0.
+    """A leadership transfer request that a follower forwards to the leader. Its term is 0.
 
     Attributes:
         transferee: The server that should become the leader.
@@ -337,7 +340,7 @@ class ReadIndex(_Message):
     """A follower's request for the read index of a linearizable read. Its term is 0.
 
     Attributes:
-        request: A number that the response repeats; never reused, even after a restart.
+        request: A request ID that the response echoes; never reused, even after a restart.
     """
 
     request: int
@@ -361,10 +364,10 @@ class ReadIndexResponse(_Message):
 
 @attrs.define
 class Propose(_Message):
-    """A follower forwards proposals. Its term is 0.
+    """Proposals that a follower forwards to the leader. The message's term is 0.
 
     Attributes:
-        request: A number that the response repeats; never reused, even after a restart.
+        request: A request ID that the response echoes; never reused, even after a restart.
         payloads: The proposed commands, in order.
     """
 
@@ -378,9 +381,9 @@ class ProposeResponse(_Message):
 
     Attributes:
         request: The number from the `Propose`.
-        log_term: Term of their entries.
+        log_term: Term of the proposals' entries.
         first_index: Index of the first entry.
-        reason: Why they were dropped, or None.
+        reason: Why the proposals were dropped, or None.
     """
 
     request: int
@@ -412,4 +415,4 @@ Message: TypeAlias = (
 KINDS: tuple[type[Message], ...] = get_args(Message)
 
 for _kind in KINDS:
-    _kind.fields = _kind.__match_args__  # type: ignore[union-attr]  # its former name
+    _kind.fields = _kind.__match_args__  # type: ignore[union-attr]  # alias for compatibility

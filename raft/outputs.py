@@ -1,9 +1,9 @@
-"""The outputs of `Raft`: effects for the driver, and events for the application.
+"""The outputs of `Raft`: I/O requests ("effects") for the driver, and events for the application.
 
-Effects are named in the imperative, and events in the past tense. They share one queue, in order of
-occurrence. `SendMessage`, `Persist` and `EntriesCommitted` are built when they are polled, so the
-work between two polls is batched. These three are created on hot paths and are not frozen; never
-modify them.
+Effects are named in the imperative, and events in the past tense. All outputs share one queue, in
+order of occurrence. `SendMessage`, `Persist` and `EntriesCommitted` are built when they are polled,
+so the work between two polls is batched. These three are created on hot paths and are not frozen;
+never modify them.
 """
 
 from __future__ import annotations
@@ -35,9 +35,10 @@ class Role(Enum):
 
 
 class SendMessage(Value):
-    """Send `message` to the server that `message.to` names; it may be lost.
+    """Send `message` to the server `message.to`. Delivery may be unreliable.
 
-    Nothing needs to be written first: a message that depends on a write comes after `persisted`.
+    The message may be sent immediately. A message that depends on a write is output only after
+    `persisted`.
     """
 
     __match_args__ = ("message",)
@@ -48,15 +49,16 @@ class SendMessage(Value):
 
     @property
     def to(self) -> str:
-        """The server to send it to."""
+        """The ID of the recipient."""
         return self.message.to
 
 
 class Persist(Value):
-    """Write this durably, then call `persisted(seq)`.
+    """Write this state durably, then call `persisted(seq)`.
 
-    `Persist`s must reach the disk in order. Several may share one sync and be reported by the last
-    `seq`. A server that cannot write must stop: never report a write that is not durable.
+    `Persist`s must reach the disk in order. Several may share one sync and be reported together,
+    with the last `seq`. A server that cannot write must stop: never report a write that is not
+    durable.
 
     Apply the fields in this order, atomically: `truncate_from`, `snapshot`, `entries`,
     `hard_state`. A snapshot that contradicts the log, or lies beyond its end, always comes with a
@@ -68,7 +70,8 @@ class Persist(Value):
         snapshot: If not None, replaces the stored snapshot. Delete the entries up to its index.
         entries: Replace all entries from `entries.first_index` on; may be empty.
         truncate_from: If above 0, delete the entry at this index and all later ones.
-        chunks: Only with `Stored.streaming`: append these to their files and sync them first.
+        chunks: Only with `Stored.streaming`: snapshot chunks to append to their files and sync
+            before the other fields are written.
         obsolete_files: Only with `Stored.streaming`: snapshot files to delete once the rest of this
             `Persist` is durable.
     """
@@ -105,7 +108,7 @@ class Persist(Value):
 
 @frozen
 class PersistGroups:
-    """An effect of `raft.groups.Groups`: write this durably, in order, then call `persisted(seq)`.
+    """A combined write of `raft.groups.Groups`: store it durably, then call `persisted(seq)`.
 
     Attributes:
         seq: The sequence number; the first is 1.
@@ -127,7 +130,8 @@ class EntriesCommitted(Value):
     Each index is delivered once, without gaps, starting after `Stored.applied` or the last
     installed snapshot. A proposal's outcome is known when its `LogId` is delivered.
 
-    A witness has nothing to apply, and needs no application: commands are empty entries there.
+    A witness has nothing to apply, and needs no application, because it stores commands as empty
+    entries.
 
     Attributes:
         entries: All committed entries; `commands()` returns only the application's entries.
@@ -140,7 +144,7 @@ class EntriesCommitted(Value):
         self.entries = entries
 
     def commands(self) -> Iterable[tuple[int, bytes]]:
-        """Return index and payload of each of the application's entries."""
+        """Return the index and payload of each command, skipping internal entries."""
         return self.entries.commands()
 
 
@@ -148,8 +152,9 @@ class EntriesCommitted(Value):
 class SnapshotInstalled:
     """Replace the application's state with this snapshot.
 
-    The snapshot is either the leader's, and is now durable here, or the stored one: after a restart
-    it is the first event for the application, unless `Stored.applied` has reached its index.
+    The snapshot is either the leader's snapshot, which is now durable on this server, or the stored
+    snapshot. After a restart, the stored snapshot is the application's first event, unless
+    `Stored.applied` has reached the snapshot's index.
     """
 
     snapshot: Snapshot
@@ -159,11 +164,11 @@ class SnapshotInstalled:
 class SnapshotChunkRequested:
     """A follower needs a chunk of a streamed snapshot: read it and call `snapshot_chunk_read`.
 
-    Only a server with `Stored.streaming` reports this. Reads may finish in any order.
+    Only a server with `Stored.streaming` emits this event. Reads may finish in any order.
 
     Attributes:
         file: The file to read from.
-        offset: Where the chunk begins.
+        offset: The chunk's offset in the file.
         size: The size of the chunk.
         header: The message that will carry the chunk.
     """
@@ -178,7 +183,7 @@ class SnapshotChunkRequested:
 class ProposalsLost:
     """Entries that this server proposed as leader are lost: other entries replaced them.
 
-    They will never take effect, so it is safe to propose them again.
+    The entries will never take effect, so their commands can safely be proposed again.
 
     Attributes:
         ids: The lost entries; consecutive, of one term.
@@ -191,8 +196,9 @@ class ProposalsLost:
 class ProposalsExpired:
     """This server cannot determine the outcome of entries that it proposed as leader.
 
-    Another leader's snapshot covers them, this server was removed and receives no more entries, or
-    its disk has stalled. Sessions (`raft.sessions`) make it safe to propose them again elsewhere.
+    There are three causes: another leader's snapshot covers the entries, this server was removed
+    and receives no more entries, or its disk has stalled. With sessions (`raft.sessions`), the
+    commands can safely be proposed again at another server.
 
     Attributes:
         ids: The affected entries; consecutive, of one term.
@@ -202,28 +208,28 @@ class ProposalsExpired:
 
 
 class Outcome(Enum):
-    """How a request of this server ended."""
+    """The outcome of a forwarded proposal."""
 
     COMMITTED = "committed"
-    """It took effect."""
+    """The proposal was committed."""
     DROPPED = "dropped"
-    """It never began and never will."""
+    """The proposal did not enter the log and will never take effect."""
     LOST = "lost"
-    """It began, and was replaced by another leader's entries: it will never take effect."""
+    """Another leader's entries replaced the proposal, so it will never take effect."""
     EXPIRED = "expired"
     """No response arrived in time: the proposal may or may not take effect."""
 
 
 @frozen
 class ForwardFinished:
-    """The outcome of a forwarded batch. If it was committed, this follows `EntriesCommitted`.
+    """The outcome of a forwarded batch. For a committed batch, it follows `EntriesCommitted`.
 
     Attributes:
         request: The number that `forward` returned.
         outcome: The outcome of the batch.
         ids: The position of the batch in the log, if known.
-        reason: Why it was dropped.
-        leader: The leader, or None if it is not known here.
+        reason: Why the batch was dropped.
+        leader: The leader, or None if the leader is unknown.
     """
 
     request: int
@@ -238,9 +244,9 @@ class LogRegression:
     """This server lost entries that it had acknowledged: its disk lost a write after a sync.
 
     The server continues to receive entries, but neither votes nor campaigns until it has been
-    demoted to a learner (or removed) and made a voter again. It never votes in the term in which
-    that happens. If it also lost a vote in a later term, it could vote twice in that term; only
-    replacing it with a server that has a new ID prevents that.
+    demoted to a learner (or removed) and made a voter again. The server never votes in the term of
+    that membership change. If the server also lost a vote in a later term, it could vote twice in
+    that term. The only way to prevent this is to replace the server with one that has a new ID.
 
     Attributes:
         last_index: Index of the last entry in the local log.
@@ -273,9 +279,9 @@ class ReadFailure(Enum):
 
     NO_LEADER = "no leader is known"
     LEADER_CHANGED = "the leader changed meanwhile"
-    """No longer reported, because the request goes to the next leader; kept for compatibility."""
+    """Not reported, because the read is sent to the next leader. Exists for compatibility."""
     REFUSED = "the asked leader could not tell"
-    """No longer reported, because the request is retried; kept for compatibility."""
+    """Not reported, because the read is retried. Exists for compatibility."""
     EXPIRED = "no quorum answered in time"
 
 
@@ -283,7 +289,7 @@ class ReadFailure(Enum):
 class ReadReady:
     """The application's state is now recent enough to serve a read.
 
-    It comes after every `EntriesCommitted` that the read depends on.
+    This event follows every `EntriesCommitted` that the read depends on.
 
     Attributes:
         read: The number that `read` returned.
@@ -301,7 +307,7 @@ class ReadFailed:
     Attributes:
         read: The number that `read` returned.
         reason: Why the read failed.
-        leader: The leader, or None if it is not known here.
+        leader: The leader, or None if the leader is unknown.
     """
 
     read: int
@@ -365,10 +371,10 @@ class ElectionFailed:
     """This server did not win a quorum of votes; it campaigns again automatically.
 
     Attributes:
-        term: The term that it campaigned for.
-        pre_vote: Whether it was for a pre-vote only.
-        refusals: The voters that refused, and why, in order of ids. `Refusal.NOT_A_MEMBER` is a
-            hint that this server was removed and does not know it.
+        term: The term for which the server campaigned.
+        pre_vote: Whether the failed election was a pre-vote.
+        refusals: The voters that denied their votes, with their reasons, sorted by ID.
+            `Refusal.NOT_A_MEMBER` suggests that this server was removed without being notified.
     """
 
     term: int
@@ -380,15 +386,15 @@ class ElectionFailed:
 class ConfigurationChanged:
     """A configuration took effect: its entry was applied, or a snapshot was installed.
 
-    It comes before the `EntriesCommitted` of later entries, and after the `EntriesCommitted` of
-    earlier entries. After a restart it follows the `SnapshotInstalled` of the stored snapshot, with
-    an empty `previous`.
+    This event comes before the `EntriesCommitted` of later entries, and after the
+    `EntriesCommitted` of earlier entries. After a restart, the event follows the
+    `SnapshotInstalled` of the stored snapshot, with an empty `previous`.
 
     Attributes:
         configuration: The new configuration.
         previous: The previous configuration.
         index: Index of the entry with the new configuration.
-        context: The `context` of the `Change`; b"" from a snapshot.
+        context: The `context` of the `Change`; b"" if the configuration comes from a snapshot.
     """
 
     configuration: Configuration
@@ -409,7 +415,7 @@ class TransferOutcome(Enum):
 
 @frozen
 class TransferFinished:
-    """A transfer of leadership has ended; it was requested, or begun because of a priority.
+    """A leadership transfer has ended. It was started by `transfer` or by `Config.priority`.
 
     Attributes:
         to: The transferee.
@@ -427,7 +433,7 @@ class BacklogDrained:
 
 @frozen
 class QuiescenceChanged:
-    """This server became quiescent, or woke."""
+    """This server became quiescent (stopped its timers), or woke up."""
 
     quiescent: bool
 

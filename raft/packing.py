@@ -1,8 +1,9 @@
 """Encoding of entries as flat columns of bytes, for the wire and for the disk.
 
-Numbers are columns of little-endian integers; byte strings are a column of lengths and one blob.
-Nothing is nested, so decoding malicious input takes memory proportional to its length, and each
-entry costs one slice. `raft.codec` and `raft.wal` put the columns into msgpack arrays.
+Numbers are encoded as a column of little-endian integers. Byte strings are encoded as a column of
+lengths and one blob. Nothing is nested, so decoding malicious input takes memory proportional to
+its length, and each entry costs one slice. `raft.codec` and `raft.wal` put the columns into msgpack
+arrays.
 
 A new column needs a new version of the enclosing message or record: a server that ignored the
 column would store a different entry from the other servers.
@@ -21,11 +22,14 @@ from raft.entries import INDEX_MAX, NO_ENTRIES, TERM_MAX, Entries, Mark, TermRun
 from raft.membership.configuration import Configuration
 
 ENTRIES_COLUMNS = 8
-"""The number of columns of an entry."""
+"""The number of columns that encode a sequence of entries."""
 
 Columns: TypeAlias = tuple[int, bytes, bytes, bytes, bytes, bytes, bytes, bytes]
-"""First index; runs as index and term in turn; lengths and blob of payloads; indexes of empty
-entries; of configurations the indexes, lengths and blob."""
+"""The columns that encode a sequence of entries.
+
+In order, they are the first index; the term runs, as alternating index and term; the payloads'
+lengths and blob; the indexes of empty entries; and the configurations' indexes, lengths and blob.
+"""
 
 _SUPPLEMENT = b"cfg"
 _NO_MARKS = (b"", b"", b"", b"")
@@ -82,7 +86,7 @@ def unpack_strings(lengths: bytes, blob: bytes) -> tuple[bytes, ...]:
     sizes = struct.unpack(f"<{count}I", lengths)
     if sum(sizes) != len(blob):
         raise ValueError("the lengths do not match the blob")
-    # A third less time than slicing; not `struct.unpack`, which would keep each format in a cache.
+    # This takes a third less time than slicing. `struct.unpack` would cache every format.
     return struct.Struct("%ds" * count % sizes).unpack(blob)
 
 
@@ -111,11 +115,11 @@ def _pack_marks(marks: Sequence[Mark], *, portable: bool) -> tuple[bytes, bytes,
 
 
 def pack_supplement(entries: Entries, snapshot: Configuration | None) -> tuple[bytes, ...]:
-    """Return the elements that hold what portable configurations omit; none if nothing is omitted.
+    """Return the supplement: elements with the data that portable configurations omit, if any.
 
-    The elements follow all others in a message or a record, where a reader that does not know them
-    ignores them. They contain the full encoding of each configuration in `entries`, and then of a
-    snapshot's configuration.
+    The elements follow all others in a message or a record, where a reader that does not support
+    them ignores them. The elements contain the full encoding of each configuration in `entries`,
+    and then of a snapshot's configuration.
     """
     configurations = _configurations(entries, snapshot)
     if not any(each.cluster_id or each.removed for each in configurations):
@@ -126,7 +130,7 @@ def pack_supplement(entries: Entries, snapshot: Configuration | None) -> tuple[b
 def apply_supplement(
     elements: Sequence[Any], entries: Entries, snapshot: Configuration | None
 ) -> tuple[Entries, Configuration | None]:
-    """Return `entries` and `snapshot` with full configurations, if `elements` start with them.
+    """Return `entries` and `snapshot`, completed from the supplement in `elements`, if any.
 
     Raises:
         ValueError: The supplement is malformed, or belongs to different configurations.
@@ -149,7 +153,7 @@ def _configurations(entries: Entries, snapshot: Configuration | None) -> list[Co
 
 
 def unpack_entries(columns: Sequence[Any]) -> Entries:
-    """Return the entries of columns.
+    """Decode entries from their columns.
 
     Args:
         columns: `ENTRIES_COLUMNS` elements of any type and content.
@@ -183,7 +187,7 @@ def unpack_entries(columns: Sequence[Any]) -> Entries:
 
 
 def _check_runs(runs: Sequence[TermRun], first: int, count: int) -> None:
-    """Raise ValueError unless runs of terms cover entries, each run with a higher term."""
+    """Raise ValueError unless the runs cover the entries and have increasing terms."""
     if not runs or runs[0][0] != first or runs[-1][0] >= first + count:
         raise ValueError("the terms do not match the entries")
     if not 0 < runs[0][1] <= runs[-1][1] <= TERM_MAX:

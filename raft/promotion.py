@@ -1,14 +1,14 @@
 """Deciding when a learner has caught up and can be promoted to a voter.
 
 Promoting a server before it has the log reduces availability: no quorum that needs the server can
-commit until it has caught up. Its lag at one moment is a poor measure because the log keeps
-growing, so progress is measured in rounds. A round ends when the learner has all entries that the
-leader had at the start of the round. Rounds get shorter if the learner is faster than the log
-grows. A round shorter than the election timeout shows that the promotion costs no more availability
-than a leader failure.
+commit until the server has caught up. The server's lag at one moment is a poor measure because the
+log keeps growing, so progress is measured in rounds. A round ends when the learner has all entries
+that the leader had at the start of the round. Rounds get shorter if the learner is faster than the
+log grows. A round shorter than the election timeout shows that the promotion costs no more
+availability than a leader failure.
 
-`CatchUp` tracks one learner. Pass it the leader's `Status` regularly, for example after each
-`AppendEntriesResponse` or on a timer.
+`CatchUp` tracks one learner. Pass the leader's `Status` to `observe` regularly, for example after
+each `AppendEntriesResponse` or on a timer.
 
 Source: Raft dissertation 4.2.1.
 """
@@ -20,11 +20,11 @@ from enum import Enum
 from raft.status import Status
 
 ROUNDS_MAX = 10
-"""Rounds after which a learner counts as too slow, as in the dissertation."""
+"""Number of rounds after which a learner is considered too slow, as in the dissertation."""
 
 
 class Readiness(Enum):
-    """Whether a learner is ready for promotion. Only `READY` is true."""
+    """Whether a learner is ready for promotion. Only `READY` is truthy."""
 
     CATCHING_UP = "it lacks what the log had when the round began"
     READY = "its last round was shorter than an election timeout: promote it"
@@ -37,7 +37,7 @@ class Readiness(Enum):
 
 
 class CatchUp:
-    """The rounds in which one learner catches up with one leader.
+    """Tracks the rounds in which one learner catches up with the leader.
 
     Args:
         learner: The learner's ID.
@@ -79,7 +79,7 @@ class CatchUp:
         self._rounds_max = rounds_max
         self.rounds = 0
         # The leader and its term for which rounds are counted. A new leader starts again with round
-        # 1, because it does not know yet what the learner has.
+        # 1, because it does not yet know the learner's progress.
         self._leading: tuple[str, int] | None = None
         self._target = 0
         self._began = 0.0

@@ -38,15 +38,15 @@ FOLLOWER, LEADER = Role.FOLLOWER, Role.LEADER
 
 
 class Raft:
-    """One server: pass it messages, carry out its outputs, and call it at its timeouts.
+    """One Raft server. The caller passes it messages and timeouts, and processes its outputs.
 
     Every input takes the caller's monotonic time in seconds as its last positional argument and
-    queues outputs; `poll` returns them one at a time. Options follow the time.
+    queues outputs; `poll` returns the outputs one at a time. Keyword options follow the time.
 
     The driver handles each output at its own pace:
-    - `SendMessage`: send it, now, later or never; nothing has to be durable first.
-    - `Persist`: write it, in order, then call `persisted(seq)`. Several may share one sync (group
-      commit). Outputs that depend on the write are withheld until then.
+    - `SendMessage`: send the message at any time, or drop it. Nothing has to be written first.
+    - `Persist`: write the state, in order, then call `persisted(seq)`. Several writes may share one
+      sync (group commit). Outputs that depend on the write are withheld until then.
     - events: apply `EntriesCommitted` and `SnapshotInstalled` in order; the others are
       informational.
 
@@ -57,10 +57,10 @@ class Raft:
     leader of a cluster to which it was added.
 
     Args:
-        id: Unique in the cluster, and never used again by a server that lost its disk.
+        id: The server's ID, unique in the cluster. A server that lost its disk must use a new ID.
         config: The server's settings.
         rng: The only source of randomness: `Random()` in production, a seeded generator in tests.
-            One number from it is combined with `id` to seed a private generator, so servers with
+            One number from `rng` is combined with `id` to seed a private generator, so servers with
             equal seeds do not campaign simultaneously.
         now: The current time.
         stored: The state that was read from disk.
@@ -74,7 +74,7 @@ class Raft:
 
     def __init__(
         self,
-        id: str,  # noqa: A002  # the word for it
+        id: str,  # noqa: A002  # the standard name
         config: Config,
         *,
         rng: Random,
@@ -101,7 +101,7 @@ class Raft:
 
     @property
     def cluster_id(self) -> str:
-        """The ID of this server's cluster; "" before it has joined one, or if that has no ID."""
+        """The cluster ID; "" if this server has not joined a cluster or the cluster has no ID."""
         return self._core.cluster_id
 
     @property
@@ -131,7 +131,7 @@ class Raft:
 
     @property
     def leader_heard_at(self) -> float:
-        """The time of the last message from another server as leader, on the caller's clock."""
+        """The time of the last message received from a leader, on the caller's clock."""
         return self._core.leader_heard_at
 
     @property
@@ -173,7 +173,7 @@ class Raft:
 
     @property
     def configuration_index(self) -> int:
-        """Index of the entry with that configuration: the `expected_index` of `change`."""
+        """Index of the current configuration's entry; see `expected_index` of `change`."""
         return self._core.configuration_index
 
     @property
@@ -187,7 +187,7 @@ class Raft:
         return self._core.stats
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of an entry; None if it is compacted or not there yet."""
+        """Return the term of an entry; None if it is compacted or beyond the end of the log."""
         return self._core.log.term_at(index)
 
     def entries(self, first: int, last: int) -> Entries:
@@ -284,7 +284,7 @@ class Raft:
     def persisted(self, seq: int, now: float) -> None:
         """Report that everything up to `Persist(seq)` is durable.
 
-        Outputs: those that waited for the write. Repeating a `seq` has no effect.
+        Outputs: the messages and events that waited for the write. Repeating a `seq` has no effect.
 
         Raises:
             UnknownSequence: `poll` has not returned that `Persist`.
@@ -294,15 +294,16 @@ class Raft:
     def unreachable(self, peer: str, now: float) -> None:
         """Report that a server is down, or that the connection to it broke.
 
-        A leader stops pipelining entries to the server, and may put the group to sleep without it.
-        A sleeping follower wakes if `peer` is its leader, and a sleeping leader if it has lost its
-        quorum. The report holds until `reachable` is called or a message from `peer` arrives.
+        A leader stops pipelining entries to `peer`, and may quiesce the group without `peer`. A
+        quiescent follower wakes if `peer` is its leader, and a quiescent leader wakes if it has
+        lost its quorum. The report applies until `reachable` is called or a message from `peer`
+        arrives.
         """
         self._core.clock(now)
         self._server.unreachable(peer)
 
     def reachable(self, peer: str, now: float) -> None:
-        """Report that an unreachable server is back: a sleeping leader wakes to update it."""
+        """Report that a server is reachable again. A quiescent leader wakes to update it."""
         self._core.clock(now)
         self._server.reachable(peer)
 
@@ -345,8 +346,8 @@ class Raft:
         """Propose a command for the replicated log.
 
         Returns:
-            The entry's `LogId`. The command is committed when `EntriesCommitted` has that term
-            and index, and lost when `ProposalsLost` names it; until then the outcome is unknown.
+            The entry's `LogId`. The command is committed when `EntriesCommitted` has that term and
+            index, and lost when `ProposalsLost` lists the entry; until then the outcome is unknown.
 
         Raises:
             NotLeader: This server is not the leader; retry at the exception's `leader`.
@@ -372,10 +373,10 @@ class Raft:
         return LogIds(core.term, first, first + len(checked) - 1)
 
     def forward(self, payloads: Sequence[bytes], now: float) -> int:
-        """Propose locally if this server is the leader, else forward; see `Config.forwarding`.
+        """Propose commands, forwarding them to the leader if needed; see `Config.forwarding`.
 
         Returns:
-            A number that `ForwardFinished` repeats.
+            A request number, which identifies the batch in `ForwardFinished`.
 
         Raises:
             ProposalDropped: Forwarding is off, too many batches are pending, or no leader is known.
@@ -391,10 +392,11 @@ class Raft:
         Args:
             now: The current time.
             lease: Whether a leader with a valid lease may skip the heartbeat round
-                (`Config.lease_reads`). Without a valid lease, it confirms the read with a quorum.
+                (`Config.lease_reads`). Without a valid lease, the leader confirms the read with a
+                quorum.
 
         Returns:
-            A number that `ReadReady` or `ReadFailed` repeats.
+            A request number, which identifies the read in `ReadReady` or `ReadFailed`.
 
         Raises:
             ReadRefused: Too many reads are pending, or lease reads are disabled.
@@ -404,7 +406,7 @@ class Raft:
         return number
 
     def compact(self, index: int, data: SnapshotData | SnapshotFile, now: float) -> None:
-        """Replace the log up to `index` by a snapshot of the application's state there.
+        """Replace the log up to `index` with a snapshot of the application's state at `index`.
 
         Some compacted entries stay in memory (`Config.trailing_entries`). A leader also keeps
         entries that a follower still needs (`Config.trailing_size_max`).
@@ -418,7 +420,8 @@ class Raft:
         Outputs: `Persist` with the snapshot.
 
         Raises:
-            CompactionRefused: `index` is above `applied_index`, or not above the last snapshot's.
+            CompactionRefused: `index` is above `applied_index`, or not above the last snapshot's
+                index.
         """
         core = self._core
         data = check_snapshot(index, data, streaming=core.streaming)
@@ -473,16 +476,17 @@ class Raft:
     def bootstrap(self, configuration: Configuration, now: float) -> None:
         """Bootstrap a new cluster: the configuration becomes the first entry of the log.
 
-        Call this on one voter, or on several with the same configuration. The others learn the
-        configuration from the leader. Never call it on a server that is to join a cluster.
+        Call this method on one voter, or on several with the same configuration. The other servers
+        receive the configuration from the leader. Never call it on a server that is to join a
+        cluster.
 
         Without a `cluster_id`, a single server generates a random ID, and several servers derive
         the ID from the configuration. Clusters with equal server IDs and addresses therefore need
-        an explicit `cluster_id` to be told apart.
+        an explicit `cluster_id` to be distinguishable.
 
         Raises:
-            AlreadyBootstrapped: The server has a log or has been in a term.
-            ValueError: The configuration lacks the server.
+            AlreadyBootstrapped: The server has a log or a nonzero term.
+            ValueError: The configuration does not contain this server.
         """
         core = self._core
         check_configuration(configuration)
@@ -508,12 +512,13 @@ class Raft:
         *,
         expected_index: int | None = None,
     ) -> LogId:
-        """Change the membership; on the leader only.
+        """Propose a membership change. Only the leader accepts this call.
 
         Args:
             change: The membership change.
             now: The current time.
-            expected_index: If given, the `configuration_index` that the change was made for.
+            expected_index: If given, the change is rejected unless `configuration_index` has this
+                value.
 
         Returns:
             The entry's `LogId`. `ConfigurationChanged` reports that the change took effect, and
@@ -536,11 +541,11 @@ class Raft:
     def transfer(self, to: str, now: float) -> None:
         """Transfer leadership to the server `to`; a follower forwards the request to its leader.
 
-        Outputs: `TransferFinished` on the leader, by `Config.transfer_timeout` at the latest.
-        Until then it accepts no proposals.
+        Outputs: `TransferFinished` on the leader, by `Config.transfer_timeout` at the latest. Until
+        then, the leader accepts no proposals.
 
         Raises:
-            TransferRefused: `to` cannot be the leader, or already is.
+            TransferRefused: `to` cannot be the leader, or is the leader already.
             NotLeader: No leader is known to forward the request to.
         """
         core = self._core
@@ -570,7 +575,7 @@ class Raft:
     def step_down(self, now: float) -> None:
         """Step down immediately, and ask the most up-to-date follower to take over.
 
-        By contrast, `transfer` names the next leader and waits until it has all entries.
+        By contrast, `transfer` names the next leader and waits until that server has all entries.
 
         Raises:
             NotLeader: This server is not the leader.
@@ -582,7 +587,7 @@ class Raft:
         self._server.leader.resign(Cause.STEPPED_DOWN)
 
     def forget_leader(self, now: float) -> None:
-        """Assume that the leader has failed, so that another can be elected immediately.
+        """Assume that the leader has failed, so that a new one can be elected immediately.
 
         Raises:
             CampaignRefused: The leader may have a lease.
@@ -598,11 +603,11 @@ class Raft:
     def unsafe_force_configuration(self, configuration: Configuration, now: float) -> LogId:
         """Declare this server's whole log committed, with a new configuration. UNSAFE.
 
-        Use this only if the quorum is permanently lost. Committed entries that this server lacks
-        are lost; entries that only this server has are committed. Call it on the one server with
-        the longest log of the latest term; all others must never come back with their data. The
-        cluster keeps its ID, the remaining members keep their addresses and metadata, and all other
-        members count as removed.
+        Use this method only if the quorum is permanently lost. Committed entries that this server
+        lacks are lost; entries that only this server has are committed. Call the method on one
+        server only: the server with the most up-to-date log. The other servers must never restart
+        with their old data. The cluster keeps its ID, the remaining members keep their addresses
+        and metadata, and all other members are recorded as removed.
 
         Raises:
             ValueError: This server could not be the leader, or the cluster ID differs.
@@ -613,7 +618,7 @@ class Raft:
         if not configuration.is_electable(core.id):
             raise ValueError(f"{core.id} must be a voter that is eligible to be leader")
         configuration = self._forced(configuration)
-        if core.term + 2 > TERM_MAX:  # one term for the configuration, one to be elected in
+        if core.term + 2 > TERM_MAX:  # One term for the configuration, one for the election.
             raise CampaignRefused("the term has reached its maximum: no new term can begin")
         self._core.clock(now)
         self._server.wake_if_quiescent()
@@ -640,7 +645,7 @@ class Raft:
         return completed if core.config.reuse_ids else completed.retiring(last)
 
     def _adopt(self, configuration: Configuration) -> None:
-        """Append a configuration, and count our whole log as committed."""
+        """Append a configuration, and mark the whole local log as committed."""
         core = self._core
         core.log.append_mark(core.term, configuration)
         core.commit = core.log.last_index
@@ -661,18 +666,18 @@ class Raft:
         self._core.clock(now)
         self._server.reload(config)
 
-    # --- inputs from the application: sleep --------------------------------------------------
+    # --- inputs from the application: quiescence ---------------------------------------------
 
     def quiesce(self, now: float) -> bool:
-        """Put an idle group to sleep: no heartbeats, no timers, until something happens.
+        """Quiesce an idle group: stop its heartbeats and timers until the next activity.
 
         Any proposal, read or change wakes the group, as does a message from a server that is awake.
-        Followers do not monitor the leader, so the driver must report its failure with
+        Followers do not monitor the leader, so the driver must report a leader failure with
         `unreachable`. A learner that restarts meanwhile discovers the leader when the group wakes.
 
         Returns:
-            Whether the group sleeps. Only a leader can put it to sleep, and only if nothing is
-            pending, a quorum is reachable, and each member is up to date or was reported by
+            Whether the group is quiescent. Only a leader can quiesce the group, and only if nothing
+            is pending, a quorum is reachable, and each member is up to date or reported
             `unreachable`.
         """
         self._core.clock(now)
@@ -682,6 +687,6 @@ class Raft:
         return leader.quiesce()
 
     def wake(self, now: float) -> None:
-        """Wake a sleeping group."""
+        """Wake a quiescent group."""
         self._core.clock(now)
         self._server.wake_if_quiescent()

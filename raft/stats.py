@@ -15,7 +15,7 @@ class Stats:
         proposed: Entries appended as leader.
         appends_rejected: `AppendEntries` messages that failed this server's consistency check.
         truncated: Entries removed because they conflicted with a leader's log.
-        snapshots_sent: Snapshots to followers, counted when their sending began.
+        snapshots_sent: Snapshot transfers to followers that were started.
         snapshots_installed: Snapshots received and installed.
         reads: Reads that succeeded; `reads_failed`: reads that failed.
         gated_dropped: Messages dropped because too many were waiting for a disk write.

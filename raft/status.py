@@ -1,6 +1,6 @@
 """An immutable view of a server's state, for monitoring.
 
-It includes the reason why replication to a follower is paused.
+The view includes the reason why replication to a follower is paused.
 
 Source: etcd-io/raft status.go.
 """
@@ -55,20 +55,20 @@ class Status:
         id: The server.
         role: Follower, pre-candidate, candidate or leader.
         term: The current term.
-        voted_for: The server that it voted for in that term, or None.
+        voted_for: The candidate that the server voted for in that term, or None.
         leader: The leader, or None if the leader is unknown.
         commit_index: The highest index that is known to be committed.
         applied_index: The last index that `poll` has returned to the application.
         durable_index: The last index that is durable on this server.
-        first_index: First entry in memory.
-        last_index: Last entry.
+        first_index: Index of the first entry in memory.
+        last_index: Index of the last entry.
         snapshot_index: Last index that the last snapshot covers; 0 without one.
         configuration: The current configuration.
         configuration_index: Index of the entry with that configuration.
-        regressed: Whether it lost entries and may not vote.
-        quiescent: Whether the group sleeps.
+        regressed: Whether the server lost entries and may not vote.
+        quiescent: Whether the group has stopped its heartbeats and timers.
         transferee: The server that leadership is being transferred to, or None.
-        peers: The other members in order of ids; only a leader knows them.
+        peers: The other members, sorted by ID; empty unless the server is the leader.
     """
 
     id: str
@@ -91,7 +91,7 @@ class Status:
 
 
 def peer_statuses(core: Core, leader: Leader | None) -> tuple[PeerStatus, ...]:
-    """Return the status of each other member; only a leader has any."""
+    """Return the status of each other member; empty unless this server is the leader."""
     if leader is None:
         return ()
     return tuple(

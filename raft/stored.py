@@ -22,14 +22,15 @@ SnapshotData: TypeAlias = bytes | memoryview
 
 @define
 class HardState:
-    """The persistent term, vote and commit index. Not frozen, because each `Persist` has one.
+    """The persistent term, vote and commit index. The class is not frozen, for speed.
 
     Attributes:
         term: The current term.
-        voted_for: The server that it voted for in that term, or None.
-        commit: An index known to be committed. It may be stale, but is never lower than it was when
-            a log entry was returned in a `Persist`: a server with a later configuration in its log
-            must know that the earlier one is committed (`raft.server.applying`).
+        voted_for: The candidate that the server voted for in that term, or None.
+        commit: An index known to be committed. The value may be stale, but is at least the commit
+            index at the time of the last `Persist` with entries. The reason is that a server with a
+            later configuration in its log must know that the earlier configuration is committed
+            (`raft.server.applying`).
         regressed: Whether the server lost entries it had acknowledged, and so may not vote until
             it has been a learner.
     """
@@ -69,7 +70,7 @@ class SnapshotFile:
             raise ValueError(f"size {self.size} or checksum {self.checksum} is out of range")
 
     def reference(self) -> bytes:
-        """Return the bytes that stand for the file in `Snapshot.data`."""
+        """Return the reference to this file that is stored in `Snapshot.data`."""
         numbers = _REFERENCE_NUMBERS.pack(self.size, self.checksum)
         return _REFERENCE_PREFIX + numbers + self.name.encode()
 
@@ -109,15 +110,15 @@ class _NotTheState(bytes):
 
 @frozen
 class Snapshot:
-    """The application's state after a prefix of the log, which it replaces.
+    """The application's state after a prefix of the log. The snapshot replaces that prefix.
 
     Attributes:
-        index: Last index that it covers.
+        index: Last index that the snapshot covers.
         term: Term of the entry at `index`.
         configuration: The configuration as of `index`.
         configuration_index: Index of the entry with that configuration; at most `index`.
-        data: The application's state. In a streamed snapshot it is a short reference to `file`,
-            which a storage keeps like any other data.
+        data: The application's state. In a streamed snapshot, `data` is a short reference to
+            `file`, which a storage keeps like any other data.
     """
 
     index: int
@@ -149,17 +150,17 @@ def for_application(snapshot: Snapshot) -> Snapshot:
 class Stored:
     """The state that is read from disk when a server starts; a new server has none.
 
-    It is the combined result of all durable `Persist`s: the last hard state, the last snapshot, and
-    all entries, where those of a later `Persist` replace everything from their first index on.
-    Entries up to the snapshot's index may be left out.
+    The state is the combined result of all durable `Persist`s: the last hard state, the last
+    snapshot, and the entries. The entries of a later `Persist` replace all entries from their first
+    index on. Entries up to the snapshot's index may be left out.
 
     Attributes:
         hard_state: Term, vote and commit index.
         snapshot: The last snapshot, or None.
-        entries: The log after the snapshot; it may begin earlier, and then overlaps it.
+        entries: The log after the snapshot. The entries may also overlap the snapshot.
         applied: The last index that the application's own durable state includes; 0 if the
-            application keeps its state in memory. If it is below the snapshot's index, the server
-            begins with `SnapshotInstalled`. Later committed entries are delivered again.
+            application keeps its state in memory. If `applied` is below the snapshot's index, the
+            server begins with `SnapshotInstalled`. Later committed entries are delivered again.
         streaming: Whether the storage handles `Persist.chunks` and `Persist.obsolete_files`. This
             turns on streamed snapshots; `raft.wal.StreamingStorage` sets it.
     """
@@ -171,5 +172,5 @@ class Stored:
     streaming: bool = False
 
 
-#: The disk of a server that starts for the first time.
+#: The stored state of a server that starts for the first time.
 NOTHING_STORED = Stored()

@@ -1,7 +1,7 @@
 """A base class for values that are created per entry and have a handwritten constructor.
 
-mypyc compiles a handwritten constructor, which makes it five times faster, but cannot compile one
-that attrs generates. All other values are attrs classes.
+mypyc compiles a handwritten constructor, which makes the constructor five times faster, but cannot
+compile a constructor that attrs generates. All other values are attrs classes.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ import attrs
 
 
 class Value:
-    """Compared and printed by the fields in `__match_args__`; not hashable.
+    """An unhashable value that is compared and printed by the fields in `__match_args__`.
 
     Attributes:
-        fields: The same names, under the attribute that all messages have.
+        fields: An alias of `__match_args__`. All message classes have this attribute.
     """
 
     __slots__ = ()
@@ -30,7 +30,7 @@ class Value:
         cls.__attrs_attrs__ = attrs.fields(attrs.make_class(cls.__name__, cls.fields))
 
     def __reduce__(self) -> tuple[type[Value], tuple[Any, ...]]:
-        # Copying and pickling call the constructor: a compiled object can't be made without it.
+        # Copying and pickling must call the constructor, because compiled classes require it.
         arguments = [getattr(self, name) for name in self.fields]
         if cluster_id := getattr(self, "cluster_id", ""):
             arguments.append(cluster_id)

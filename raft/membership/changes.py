@@ -1,7 +1,7 @@
 """Membership changes: single changes, and batches of them.
 
-This module defines the kinds of change and the reasons to reject one; `Configuration` applies them.
-A `Change` is never replicated: the log contains the resulting configuration.
+This module defines the kinds of change and the reasons to reject a change. `Configuration` applies
+the changes. A `Change` is never replicated: the log contains the resulting configuration.
 
 Source: Raft dissertation chapter 4; etcd-io/raft raftpb/confchange.go (ConfChangeV2) and, for the
 error messages, confchange/confchange.go.
@@ -20,13 +20,13 @@ from raft.errors import RaftError
 from raft.membership.details import check_address, check_cluster_id, check_metadata
 
 ID_BYTES_MAX = 255
-"""Longest id of a server, as UTF-8."""
+"""Maximum size of a server ID in bytes, encoded as UTF-8."""
 
 MEMBERS_MAX = 1024
-"""Most servers in one set of a configuration, and most single changes in one change."""
+"""Maximum number of servers in one set of a configuration, and of single changes in a `Change`."""
 
 CONTEXT_BYTES_MAX = 65536
-"""Longest `Change.context`."""
+"""Maximum size of `Change.context`, in bytes."""
 
 
 def check_id(server: str) -> str:
@@ -34,11 +34,11 @@ def check_id(server: str) -> str:
 
     Raises:
         TypeError: `server` is not a str.
-        ValueError: It is empty, longer than `ID_BYTES_MAX` as UTF-8, or not Unicode text.
+        ValueError: `server` is empty, longer than `ID_BYTES_MAX` as UTF-8, or not valid Unicode.
     """
     if not isinstance(server, str):
         raise TypeError(f"an id must be text, such as 'n1', not {type(server).__name__}")
-    size = len(server.encode())  # lone surrogates are a ValueError too
+    size = len(server.encode())  # A lone surrogate raises a `ValueError` too.
     if not 0 < size <= ID_BYTES_MAX:
         raise ValueError(f"an id must have 1 to {ID_BYTES_MAX} bytes, not {size}")
     return server
@@ -46,7 +46,7 @@ def check_id(server: str) -> str:
 
 @attrs.frozen
 class _OfOneServer:
-    """The field that all single changes have: the id of the server."""
+    """The base class of single changes that concern one server, which `id` identifies."""
 
     id: str = field(converter=check_id)
 
@@ -82,10 +82,10 @@ class AddLearner(_WithDetails):
 
 @attrs.frozen
 class AddWitness(_WithDetails):
-    """Add a voter that stores no payloads. It can never be the leader or change its kind.
+    """Add a witness: a voter that stores no payloads and can never be the leader.
 
-    That also applies after its removal, because its log lacks the commands: a replacement needs an
-    empty disk and a new ID.
+    A witness cannot become a full voter or a learner, even after its removal, because its log lacks
+    the commands. A replacement needs an empty disk and a new ID.
     """
 
 
@@ -114,7 +114,7 @@ class UpdateMember(_WithDetails):
 
 @attrs.frozen
 class SetClusterId:
-    """Give an ID to a cluster that was bootstrapped without one; an ID never changes."""
+    """Assign an ID to a cluster that has none. A cluster ID cannot be changed later."""
 
     id: str = field(converter=check_cluster_id, validator=attrs.validators.min_len(1))
 
@@ -130,11 +130,11 @@ class Transition(Enum):
     """Whether a change goes through a joint configuration, and how it leaves that configuration."""
 
     AUTO = "auto"
-    """Joint if there is more than one single change, and then as `IMPLICIT`."""
+    """Like `IMPLICIT` if there are several single changes; otherwise, no joint configuration."""
     IMPLICIT = "implicit"
-    """A joint configuration, which the leader leaves automatically as soon as it can."""
+    """Use a joint configuration, which the leader leaves automatically as soon as possible."""
     EXPLICIT = "explicit"
-    """Joint until `Change.leave_joint()` is proposed."""
+    """Use a joint configuration, which lasts until `Change.leave_joint()` is proposed."""
 
 
 def _check_changes(changes: Iterable[SingleChange]) -> tuple[SingleChange, ...]:
@@ -152,15 +152,16 @@ def _check_changes(changes: Iterable[SingleChange]) -> tuple[SingleChange, ...]:
 
 @attrs.frozen(init=False)
 class Change:
-    """A change of the membership, to be proposed as one entry of the log.
+    """A membership change, which is proposed as one log entry.
 
     Attributes:
-        changes: The single changes that affect membership or votes, in order. Without any changes
-            or updates, `Transition.AUTO` leaves a joint configuration.
-        updates: The `UpdateMember` and `SetClusterId` changes, which are made last. The
+        changes: The single changes that affect membership or votes, in order. A `Change` with
+            `Transition.AUTO` and no changes or updates leaves a joint configuration.
+        updates: The `UpdateMember` and `SetClusterId` changes, which are applied last. The
             constructor also accepts them among `changes`.
         transition: Whether to go through a joint configuration.
-        context: Bytes for the application, not kept by snapshots; at most `CONTEXT_BYTES_MAX`.
+        context: Application-defined bytes, at most `CONTEXT_BYTES_MAX`. Snapshots do not store
+            them.
 
     >>> Change([AddVoter("n4"), RemoveMember("n1")]).enters_joint
     True
@@ -205,7 +206,7 @@ class Change:
 
     @property
     def enters_joint(self) -> bool:
-        """Whether this change leads into a joint configuration."""
+        """Whether this change enters a joint configuration."""
         return self.transition is not Transition.AUTO or len(self.changes) > 1
 
 

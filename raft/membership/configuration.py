@@ -1,11 +1,12 @@
 """The cluster configuration, and the rules for changing it safely.
 
 `Configuration` is immutable. There are three transitions: a simple change of at most one voter,
-entering a joint configuration, and leaving it. `raft.server` decides when a change may be proposed.
+entering a joint configuration, and leaving a joint configuration. `raft.server` decides when a
+change may be proposed.
 
-A joint configuration has two sets of voters, and every decision needs a majority of each. A voter
-that is demoted stays a voter of the old set until the joint configuration is left; only then does
-it become a learner (`learners_next`).
+A joint configuration has two sets of voters, and every decision needs a majority of each set. A
+voter that is demoted stays a voter of the old set until the joint configuration is left; only then
+does it become a learner (`learners_next`).
 
 Witnesses are an extension of the dissertation: they vote and acknowledge entries without storing
 payloads. No quorum may consist only of witnesses, so every committed payload is stored on at least
@@ -69,7 +70,7 @@ _ENCODED_BYTES_MAX = MEMBERS_MAX * (6 * _ID_SIZE + 3 * _DETAILS_SIZE) + 256
 
 
 def _sorted_ids(servers: Iterable[str]) -> tuple[str, ...]:
-    """Return ids in order."""
+    """Validate IDs and return them sorted."""
     if isinstance(servers, str) or not isinstance(servers, Iterable):
         raise TypeError(
             "voters, learners and witnesses are lists of ids, such as ['n1', 'n2'], not"
@@ -112,12 +113,12 @@ def _items(values: Mapping[str, Any]) -> Iterable[tuple[str, Any]]:
 
 
 def _only(values: Mapping[str, Any], servers: Collection[str]) -> dict[str, Any]:
-    """Return the values of some servers."""
+    """Return only the values that belong to `servers`."""
     return {server: value for server, value in values.items() if server in servers}
 
 
 def _witnesses_decide(witnesses: Iterable[str], *halves: Collection[str]) -> bool:
-    """Return whether some quorum of a half would consist of witnesses only."""
+    """Return whether the witnesses alone would be a majority of either voter set."""
     return any(half and len({*witnesses} & {*half}) >= majority(len(half)) for half in halves)
 
 
@@ -131,18 +132,19 @@ class Configuration:
         learners: Servers that receive the log and don't vote; disjoint from both kinds of voters.
         learners_next: Outgoing voters that become learners as soon as the joint configuration
             is left.
-        witnesses: Voters, new and outgoing, that keep no payloads.
+        witnesses: Voters, new and outgoing, that store no payloads.
         auto_leave: Whether the leader leaves the joint configuration automatically.
         addresses: The address of each member that has one, in any format that the driver chooses.
         metadata: Application-defined bytes for each member that has any.
         cluster_id: The cluster's ID, or "" if it has none. `Raft.bootstrap` generates a missing ID.
-        removed: The IDs of the last 1,024 removed servers, oldest first. The leader maintains it.
+        removed: The IDs of the last 1,024 removed servers, oldest first. The leader maintains this
+            list.
 
     Member IDs are sorted, so that equal configurations are equal values. Comparison ignores
     `cluster_id` and `removed`.
 
     Raises:
-        ValueError: An id is not valid, or listed twice, or the parts contradict each other.
+        ValueError: An ID is invalid or listed twice, or the attributes contradict each other.
 
     >>> str(Configuration(voters=("n1", "n2", "n3")).apply(Change([AddLearner("n4")])))
     'voters=(n1 n2 n3) learners=(n4)'
@@ -230,7 +232,7 @@ class Configuration:
     # --- transitions
 
     def apply(self, change: Change) -> Configuration:
-        """Return the configuration that a change leads to.
+        """Return the configuration that results from a change.
 
         Raises:
             ChangeRefused: The configuration does not allow the change.
@@ -260,14 +262,14 @@ class Configuration:
         return attrs.evolve(self, removed=gone[-MEMBERS_MAX:])
 
     def simple(self, changes: Iterable[SingleChange]) -> Configuration:
-        """Return the configuration after changes that touch at most one voter.
+        """Return the configuration after changes that add or remove at most one voter.
 
         Every old majority overlaps every new majority, so no joint configuration is needed
         (dissertation 4.1).
 
         Raises:
-            ChangeRefused: The configuration is joint, more than one voter would change, or as for
-                `apply`.
+            ChangeRefused: The configuration is joint, more than one voter would change, or a single
+                change is not allowed.
         """
         if self.is_joint:
             raise ChangeRefused(ChangeRefusal.JOINT)
@@ -280,10 +282,11 @@ class Configuration:
     def enter_joint(
         self, changes: Iterable[SingleChange], *, auto_leave: bool = False
     ) -> Configuration:
-        """Return the joint configuration between this one and the one after any changes.
+        """Return the joint configuration that leads from this one to the result of `changes`.
 
         Raises:
-            ChangeRefused: The configuration is joint already or has no voters, or as for `apply`.
+            ChangeRefused: The configuration is already joint or has no voters, or a single change
+                is not allowed.
         """
         if self.is_joint:
             raise ChangeRefused(ChangeRefusal.ALREADY_JOINT)
@@ -295,7 +298,7 @@ class Configuration:
         return draft.finish(self, auto_leave=auto_leave)
 
     def leave_joint(self) -> Configuration:
-        """Return the new configuration alone, with `learners_next` as learners.
+        """Return the configuration without its outgoing voters; `learners_next` become learners.
 
         Raises:
             ChangeRefused: The configuration is not joint.
@@ -319,7 +322,7 @@ class Configuration:
         """Return the configuration as bytes, in the lowest version that can represent it.
 
         Args:
-            portable: Omit `cluster_id` and `removed`, so that a server that knows only version 1
+            portable: Omit `cluster_id` and `removed`, so that a server that supports only version 1
                 can decode a configuration without addresses and metadata.
         """
         votes = (
@@ -337,7 +340,7 @@ class Configuration:
 
     @classmethod
     def decode(cls, data: bytes) -> Configuration:
-        """Return the configuration that was encoded.
+        """Decode the result of `encode`.
 
         Raises:
             ValueError: `data` is not an encoded configuration of this version.
@@ -362,8 +365,8 @@ def _unpack_elements(data: bytes) -> Sequence[Any]:
     if len(data) > _ENCODED_BYTES_MAX:
         raise ValueError(f"not an encoded configuration: more than {_ENCODED_BYTES_MAX} bytes")
     try:
-        # Msgpack reserves room for every element that a header claims, at each level. Skipping
-        # reserves none, and fails unless all claimed elements are there.
+        # Msgpack allocates memory for every element that a header declares, at each nesting level.
+        # `skip` allocates none, and fails unless all declared elements are present.
         claims = msgpack.Unpacker(read_size=1, max_buffer_size=_ENCODED_BYTES_MAX)
         claims.feed(data)
         claims.skip()
@@ -441,16 +444,16 @@ class _Draft:
                 assert_never(change)
 
     def finish(self, before: Configuration, *, auto_leave: bool = False) -> Configuration:
-        """Return the result as a value.
+        """Return the draft as a `Configuration`.
 
         Raises:
-            ChangeRefused: The result breaks a rule of witnesses.
+            ChangeRefused: The result violates a witness rule, or reuses a removed ID.
         """
         voters = self.voters | self.voters_outgoing
         self.witnesses &= voters
         stayed = (voters | self.learners).intersection(before.members)
-        # Removed and added again within one change is a change of kind, too: the server stays a
-        # member, and what it has acknowledged still counts.
+        # Removing and re-adding a server in one change also counts as changing its kind, because
+        # the server stays a member and its acknowledgements remain valid.
         if self.witnesses.symmetric_difference(before.witnesses) & stayed:
             raise ChangeRefused(ChangeRefusal.WITNESS_FIXED)
         if _witnesses_decide(self.witnesses, self.voters, self.voters_outgoing):
@@ -488,38 +491,38 @@ class _Draft:
         self.cluster_id = cluster_id
 
     def _add_voter(self, server: str) -> None:
-        """Give a server a vote, in the new configuration if joint."""
+        """Make a server a voter; in a joint configuration, a voter of the new set."""
         self._refuse_witness(server)
         self.learners.discard(server)
         self.learners_next.discard(server)
         self.voters.add(server)
 
     def _add_learner(self, server: str) -> None:
-        """Make a server a learner, or mark it to be one if it is still an outgoing voter."""
+        """Make a server a learner, or add it to `learners_next` if it is an outgoing voter."""
         self._refuse_witness(server)
         self.voters.discard(server)
         (self.learners_next if server in self.voters_outgoing else self.learners).add(server)
 
     def _add_witness(self, server: str) -> None:
-        """Give a server a vote without payloads."""
+        """Make a server a witness."""
         self._remove(server)
         self.witnesses.add(server)
         self.voters.add(server)
 
     def _promote(self, server: str) -> None:
-        """Give a learner a vote."""
+        """Promote a learner to a voter."""
         if server not in self.learners and server not in self.learners_next:
             raise ChangeRefused(ChangeRefusal.NOT_A_LEARNER)
         self._add_voter(server)
 
     def _demote(self, server: str) -> None:
-        """Make a voter a learner."""
+        """Demote a voter to a learner."""
         if server not in self.voters:
             raise ChangeRefused(ChangeRefusal.NOT_A_VOTER)
         self._add_learner(server)
 
     def _remove(self, server: str) -> None:
-        """Remove a server; its outgoing vote stays until the joint configuration is left."""
+        """Remove a server. An outgoing voter votes until the joint configuration is left."""
         self.voters.discard(server)
         self.learners.discard(server)
         self.learners_next.discard(server)

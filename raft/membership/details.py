@@ -1,4 +1,4 @@
-"""What a configuration records in addition to votes: the cluster ID, addresses and metadata.
+"""The cluster ID, addresses and metadata that a configuration stores in addition to its members.
 
 This module defines the limits of these values and the immutable mapping that holds them.
 """
@@ -29,17 +29,17 @@ def _check_text(value: str, name: str, size_max: int) -> str:
 
 
 def check_cluster_id(cluster_id: str) -> str:
-    """Return a valid cluster ID; the empty string stands for none."""
+    """Validate and return a cluster ID. The empty string means that there is no ID."""
     return _check_text(cluster_id, "a cluster ID", CLUSTER_ID_BYTES_MAX)
 
 
 def check_address(address: str) -> str:
-    """Return a valid address; its format is the driver's choice."""
+    """Validate and return an address. The driver defines its format."""
     return _check_text(address, "an address", ADDRESS_BYTES_MAX)
 
 
 def check_metadata(metadata: bytes) -> bytes:
-    """Return valid metadata; its format is the application's choice."""
+    """Validate and return metadata. The application defines its format."""
     if not isinstance(metadata, bytes):
         raise TypeError(f"metadata must be bytes, not {type(metadata).__name__}")
     if len(metadata) > METADATA_BYTES_MAX:

@@ -1,4 +1,4 @@
-"""Quorum arithmetic: what a majority, or both majorities of a joint configuration, agree on.
+"""Quorum arithmetic for simple majorities and for joint configurations.
 
 This module computes whether an election is decided, and which index a quorum has reached.
 
@@ -15,7 +15,7 @@ from enum import Enum
 from typing import TypeVar
 
 INFINITY = 2**64 - 1
-"""The value that an empty half has reached: beyond every index, so the other half decides alone."""
+"""The value of an empty voter set. It exceeds every index, so the other set decides alone."""
 
 Value = TypeVar("Value", int, float)
 
@@ -46,8 +46,8 @@ def quorum_reached(values: Sequence[Value], outgoing: Sequence[Value] = ()) -> V
     Given the last durable index of each voter, the result is the index that may be committed.
 
     Args:
-        values: The value that each voter has reached (an index, a round of heartbeats, a time); in
-            a joint configuration each voter of the new one.
+        values: The value that each voter has reached, such as an index, a heartbeat round or a
+            time. In a joint configuration, pass the values of the new voters.
         outgoing: The values of the voters of the old configuration; empty unless joint.
 
     Returns:
@@ -58,7 +58,7 @@ def quorum_reached(values: Sequence[Value], outgoing: Sequence[Value] = ()) -> V
     >>> quorum_reached([9, 7, 8], [5])
     5
     """
-    # A majority is at or above the element with majority(size) - 1 others above it.
+    # Choose the value that has majority(size) - 1 values after it in sorted order.
     reached = sorted(values)[(len(values) - 1) // 2] if values else INFINITY
     return min(reached, quorum_reached(outgoing)) if outgoing else reached
 
@@ -83,7 +83,8 @@ def vote_result(
     outgoing_result = _majority_vote(votes, outgoing)
     if incoming_result is outgoing_result:
         return incoming_result
-    # An election is lost if either half is; otherwise one half has won and the other is undecided.
+    # The election is lost if it is lost in either voter set. Otherwise, it is won in one set and
+    # undecided in the other.
     return _LOST if _LOST in (incoming_result, outgoing_result) else _PENDING
 
 

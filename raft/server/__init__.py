@@ -2,16 +2,17 @@
 
 Suggested reading order:
 
-- `core`: the state of figure 2, which all others share; `log`: its entries.
+- `core`: the state of figure 2, which all modules share; `log`: the log entries.
 - `server`: the rules for servers, message dispatch, and the construction of the components.
 - `elections`: timers, campaigns and votes (5.2, 5.4.1; dissertation 9.6).
-- `leading`, `replication`, `progress`: what a leader does (5.3, 5.4.2), with `transfer` of
-  leadership (dissertation 3.10); `following`: what a follower does (5.3).
+- `leading`, `replication`, `progress`: the leader's rules (5.3, 5.4.2); `transfer`: leadership
+  transfer (dissertation 3.10); `following`: the follower's rules (5.3).
 - `succession`: when a leader steps down on its own; `message_size`: message size limits.
 - `snapshot_sending`, `snapshot_receiving`: for followers that need compacted entries (7).
 - `streaming`: when the file of a streamed snapshot may be deleted.
 - `durability`: what must be on disk before a message is sent; `applying`: delivery to the
   application, and when a configuration takes effect; `restoring`: the state after a restart.
 - `reads` (8; dissertation 6.4), which are confirmed by heartbeat `rounds` or by leases.
-- `forwarding`, and `open_proposals`, which reports to a former leader what became of its proposals.
+- `forwarding`: proposals made at followers; `open_proposals`: the outcomes of a former leader's
+  proposals.
 """

@@ -18,8 +18,9 @@ can win such an election:
   entry overlaps the candidate's quorum, and the common server denies its vote because its log is
   more up to date.
 
-Source: Raft paper 5.3 (commit and last applied); etcd-io/raft for switching at application.
-Deviation: the dissertation (4.1) switches as soon as the entry is in the log.
+Source: Raft paper 5.3 (commit and last applied); etcd-io/raft for activating a configuration when
+it is applied. Deviation: the dissertation (4.1) activates a configuration as soon as the entry is
+in the log.
 """
 
 from __future__ import annotations
@@ -38,8 +39,8 @@ class Applying:
     """Delivers committed entries in order, each exactly once.
 
     Args:
-        core: The state that all parts share.
-        durability: Knows how much of our log is durable.
+        core: The state that all components share.
+        durability: Tracks how much of the local log is durable.
         switched: Called with the previous configuration when a new one takes effect.
         applied: Called when more entries were delivered.
 
@@ -75,11 +76,11 @@ class Applying:
         """Deliver the entries that are committed and durable."""
         core, durability = self._core, self._durability
         upto, applied = core.commit, core.applied
-        if upto > durability.index:  # noqa: PLR1730  # on the hottest path, `min` is a call too many
+        if upto > durability.index:  # noqa: PLR1730  # hot path: avoids a call of `min`
             upto = durability.index
         if upto <= applied or self._busy or durability.snapshot_due is not None:
-            # Busy: the loop below is running, and a new configuration may commit more entries in
-            # it.
+            # If `_busy` is set, the loop below is running and delivers any entries that a new
+            # configuration commits.
             return
         if core.log.last_mark > applied:
             self._busy = True
@@ -101,7 +102,7 @@ class Applying:
         self._hand_out(upto)
 
     def _hand_out(self, upto: int) -> None:
-        """Queue the entries up to `upto`, in one batch with those that were not yet fetched."""
+        """Queue the entries up to `upto`, extending the last batch if it was not yet polled."""
         core = self._core
         if self._open is not None:
             self._open[1] = upto
@@ -123,7 +124,7 @@ class Applying:
         self._switched(previous)
 
     def _render_batch(self, batch: list[int]) -> EntriesCommitted:
-        """Return the entries of a batch, or the first of them if they are too many for one."""
+        """Return the event for a batch, splitting the batch at `committed_entries_max` entries."""
         core = self._core
         first, last = batch
         if self._open is batch:

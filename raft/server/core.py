@@ -2,9 +2,9 @@
 
 This module holds the output queue, the time and the current leader, but no protocol rules.
 
-The queue holds outputs and intents. An intent is a pair of a function and its argument, which
-builds the output when it is polled, from the state of that moment; it returns None if no output is
-needed any more.
+The queue holds outputs and intents. An intent is a function and its argument. `poll` calls the
+function, which builds the output from the current state, or returns None if the output is no longer
+needed.
 """
 
 from __future__ import annotations
@@ -33,10 +33,11 @@ class Core:
         id: This server's ID.
         config: The server's settings.
         rng: This server's private random number generator.
-        now: The latest time of any input, seconds; it never goes back.
+        now: The latest time of any input, in seconds. It never decreases.
         term: The current term (currentTerm). Persistent.
-        voted_for: The server that we voted for in `term`, or None (votedFor). Persistent.
-        regressed: Whether we lost acknowledged entries. Persistent.
+        voted_for: The candidate that this server voted for in `term`, or None (votedFor).
+            Persistent.
+        regressed: Whether this server lost acknowledged entries. Persistent.
         log: The entries. Persistent.
         snapshot: The last snapshot. Persistent.
         commit: Index up to which the log is known to be committed (commitIndex).
@@ -45,13 +46,13 @@ class Core:
         configuration_index: Index of the entry with that configuration.
         cluster_id: The ID of this server's cluster, or "" while it is unknown.
         streaming: Whether snapshots from leaders are written to files.
-        nonce: A random number that is drawn once per start.
+        nonce: A random number that is generated once per start.
         role: Follower, pre-candidate, candidate or leader.
         leader: The leader of `term`, or None if it is not known.
         leader_heard_at: Time of the last message from that leader, in seconds.
-        quiescent: Whether the group sleeps: no heartbeats, no timers.
+        quiescent: Whether the group has stopped its heartbeats and timers.
         down: Members that the driver reported as unreachable and that have sent nothing since.
-        outputs: Not yet fetched outputs and intents, oldest first.
+        outputs: The outputs and intents that were not yet polled, oldest first.
         stats: The server's counters.
     """
 
@@ -60,7 +61,7 @@ class Core:
     ) -> None:
         self.id = own_id
         self.config = config
-        self.rng = Random(0)  # until `begin_stream`
+        self.rng = Random(0)  # Replaced by `begin_stream`.
         self.now = now
         self.term = 0
         self.voted_for: str | None = None
@@ -91,12 +92,12 @@ class Core:
         vote.
         """
         self.rng = Random(f"{rng.getrandbits(64):x} {self.id}")
-        # Responses to requests from before a restart may still arrive: start at a random number,
-        # which makes it unlikely that such a request had the same one.
+        # Responses to requests from before a restart may still arrive. A random start makes it
+        # unlikely that a new request reuses an old request's number.
         self._number = self.nonce = self.rng.getrandbits(48)
 
     def clock(self, now: Time) -> None:
-        """Set the time, which never goes back.
+        """Advance the time to `now`, unless the time is already later.
 
         Raises:
             ValueError, TypeError: `now` is not a time.
@@ -118,7 +119,7 @@ class Core:
         self.outputs.append(MessageRejected(source, type(message).__name__, reason))
 
     def follow(self, leader: str | None) -> None:
-        """Set the leader, and report it if it is new."""
+        """Set the leader, and emit `LeaderChanged` if the leader has changed."""
         if leader != self.leader:
             self.leader = leader
             self.outputs.append(LeaderChanged(leader, self.term))
@@ -141,5 +142,5 @@ class Core:
 
     @property
     def commit_term(self) -> int:
-        """Term of the entry at the commit index; 0 at 0."""
+        """Term of the entry at the commit index; 0 if nothing is committed."""
         return self.log.term_at(self.commit) or 0

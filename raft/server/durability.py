@@ -7,12 +7,13 @@ acknowledged entries, and a candidate's whole log. A message passed to `send_whe
 waits for all writes that are pending at that moment. Other messages, notably a leader's entries,
 are sent immediately, so the leader and the followers write in parallel.
 
-After a truncation, earlier writes no longer count for the entries that it removed: an entry of the
-same index and term may come again, and only its own write counts (no ABA).
+After a truncation, earlier writes no longer make the removed entries durable. An entry with the
+same index and term may be appended again, and is then durable only after its own write. This avoids
+an ABA problem.
 
 Source: Raft paper figure 2 ("updated on stable storage before responding"); dissertation 10.2.1;
 etcd-io/raft's asynchronous storage writes. Deviation: etcd sends vote requests before the log that
-they report is durable; a candidate that then crashes can be elected without entries that its voters
+they report is durable. A candidate that then crashes can be elected without entries that its voters
 have.
 """
 
@@ -38,7 +39,7 @@ class Durability:
         index: The last durable index. Invariant: index <= log.last_index, except while a snapshot
             that replaces the log is being written.
         snapshot_due: A leader's snapshot that is not yet durable; later entries cannot be delivered
-            until it is.
+            until the snapshot is durable.
     """
 
     def __init__(self, core: Core, deliver: Callable[[Message], None]) -> None:
@@ -51,19 +52,20 @@ class Durability:
         self._truncate_from = 0
         self._snapshot: Snapshot | None = None
         self._snapshot_seq = 0
-        # The sequence number of the write with our own last snapshot, and that snapshot's size.
+        # The sequence number of the write with the last local snapshot, and that snapshot's size.
         self._compaction = 0, 0
         self._chunks: list[SnapshotChunk] = []
         self._obsolete_files: list[str] = []
         # Sequence numbers of the last Persist that `poll` returned, and of the last one reported.
         self._seq = 0
         self._confirmed = 0
-        # Bytes of all entries and leaders' snapshots that were ever to be written, and how many of
-        # them are durable. Entries that were replaced before they were written count until then.
+        # Total size of all entries and leaders' snapshots ever queued for writing, and the part
+        # that is durable. An entry that is replaced before it is written counts until the next
+        # write is durable.
         self._taken_size = 0
         self._durable_size = 0
-        # For each Persist between these two: its number, and the last index and the number of bytes
-        # that are durable once it is reported.
+        # For each Persist that was returned but not yet reported: its `seq`, and the last index and
+        # the number of bytes that are durable once it is reported.
         self._outstanding: deque[tuple[int, int, int]] = deque()
         # Whether there is anything to write, and whether `_intent` is in the queue of outputs.
         self._dirty = False
@@ -90,7 +92,7 @@ class Durability:
             or self._taken_size - self._durable_size >= config.uncommitted_size_max
         )
 
-    # --- what changed
+    # --- state changes
 
     def changed(self, size: int = 0) -> None:
         """Queue a write of the hard state and all new entries, which grew by `size` bytes."""
@@ -101,10 +103,10 @@ class Durability:
             self._core.outputs.append(self._intent)
 
     def term_began(self) -> None:
-        """Queue a write of a new term, and drop the messages of earlier terms that wait.
+        """Queue a write of a new term, and drop the waiting messages of earlier terms.
 
-        They are of no use any more, and an acknowledgement could be wrong: the new leader may
-        replace its entries before they are durable.
+        Those messages are obsolete. An acknowledgement could also be wrong, because the new leader
+        may replace the acknowledged entries before they are durable.
         """
         term = self._core.term
         if self._gate:
@@ -124,7 +126,7 @@ class Durability:
 
     @property
     def compaction_size(self) -> int:
-        """The size of our own snapshot while it is being written; otherwise 0."""
+        """The size of a local snapshot while it is being written; otherwise 0."""
         seq, size = self._compaction
         return size if seq > self._confirmed else 0
 
@@ -147,17 +149,18 @@ class Durability:
         self.changed()
 
     def _take_back(self, index: int) -> None:
-        """Let earlier writes count for entries up to `index` only.
+        """Limit the durable index of all earlier writes to `index`.
 
-        Acknowledgements that wait stay: those of earlier terms are gone, and those of this term are
-        about entries of its leader, which never replaces its own.
+        Waiting acknowledgements stay queued. Acknowledgements of earlier terms were already
+        dropped, and the others cover entries of the current leader, which never replaces its own
+        entries.
         """
         self.index = min(self.index, index)
         self._outstanding = deque(
             (seq, min(last, index), size) for seq, last, size in self._outstanding
         )
 
-    # --- out
+    # --- outputs
 
     def _render(self, _: None) -> Persist | None:
         """Return a `Persist` of everything that is not yet written."""
@@ -182,7 +185,7 @@ class Durability:
 
         A message to this server is its own vote in a new term, which counts only once it is
         durable, like any other vote. If too many messages are waiting, the message is dropped,
-        unless it is that vote (of which there is only one).
+        unless it is this server's own vote, of which there is only one.
         """
         core, seq = self._core, self._seq + self._dirty
         if seq <= self._confirmed:
@@ -193,7 +196,7 @@ class Durability:
             core.stats.gated_dropped += 1
 
     def acknowledge(self, leader: str, index: int) -> None:
-        """Acknowledge to the leader that everything up to `index` is durable here, once it is.
+        """Send the leader an acknowledgement of the entries up to `index` once they are durable.
 
         Of the acknowledgements that wait for the same write, only the highest is sent.
         """
@@ -211,7 +214,7 @@ class Durability:
                 return
         self.send_when_durable(AppendEntriesResponse(leader, core.id, core.term, False, index))
 
-    # --- in
+    # --- inputs
 
     def confirm(self, seq: Any, now: Time) -> Snapshot | None:
         """Record that everything up to a `Persist` is durable.

@@ -6,7 +6,8 @@ Datagrams and multi-connection transports reorder messages. Without this buffer,
 would be rejected, and the leader would resend everything in flight. Buffering a message is
 equivalent to receiving it later, so the protocol is unaffected.
 
-A gap that lasts longer than a heartbeat interval counts as a loss, and is reported to the leader.
+A gap that lasts longer than a heartbeat interval is treated as message loss, and is reported to the
+leader.
 """
 
 from __future__ import annotations
@@ -16,12 +17,12 @@ from raft.server.core import Core
 
 
 class EarlyMessages:
-    """The messages of the current leader that wait for entries.
+    """The current leader's messages that wait for earlier entries.
 
     Attributes:
-        messages: The messages with their sizes, by the index that the log has to reach first. At
-            most as many as a leader has in flight: `Config.inflight_messages_max`, with
-            `Config.inflight_size_max` bytes.
+        messages: The messages with their sizes, by the index that the log has to reach first. The
+            buffer holds at most `Config.inflight_messages_max` messages and
+            `Config.inflight_size_max` bytes, the limits of a leader's in-flight window.
     """
 
     def __init__(self, core: Core) -> None:
@@ -33,9 +34,9 @@ class EarlyMessages:
         self._since = 0.0
 
     def keep(self, message: AppendEntries | TimeoutNow, index: int, size: int) -> bool:
-        """Keep a message if the log has yet to reach `index`; return whether it is kept.
+        """Buffer a message if the log has not reached `index`; return whether it was buffered.
 
-        It is not kept if the gap lasts too long, or if too many are kept already.
+        The message is not buffered if the gap has lasted too long or the buffer is full.
         """
         core, config, messages = self._core, self._core.config, self.messages
         if index <= core.log.last_index:
@@ -71,6 +72,6 @@ class EarlyMessages:
         return None
 
     def _forget(self) -> None:
-        """Drop what a former leader sent."""
+        """Drop the messages of a former leader."""
         self.messages.clear()
         self._size = 0

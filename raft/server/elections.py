@@ -1,11 +1,11 @@
 """Elections: timers, campaigns and votes.
 
-The term, the vote and the role change only in this module. It uses the log only to decide which of
-two logs is more up to date.
+The term, the vote and the role change only in this module. The module uses the log only to decide
+which of two logs is more up to date.
 
 Source: Raft paper 5.2 and 5.4.1; dissertation 3.10 (transfer), 4.2.3 and 6.2 (stickiness), 9.6
-(pre-vote); raft-rs for priorities and for the commit index in votes, without which two servers
-can be stuck after one of them was removed (etcd issue 12359).
+(pre-vote); raft-rs for priorities and for the commit index in votes. Without that commit index, a
+cluster of two servers can deadlock after one server is removed (etcd issue 12359).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from raft.server.applying import Applying
 from raft.server.core import Core
 from raft.server.durability import Durability
 
-# Kept as globals: looking up a member of an enumeration costs as much as several calls.
+# Globals are faster: an enumeration member lookup costs as much as several calls.
 FOLLOWER, PRE_CANDIDATE = Role.FOLLOWER, Role.PRE_CANDIDATE
 CANDIDATE, LEADER = Role.CANDIDATE, Role.LEADER
 WON, LOST = VoteResult.WON, VoteResult.LOST
@@ -38,7 +38,7 @@ class Elections:
     """Campaigns after an election timeout, and votes for other candidates.
 
     Args:
-        core: The state that all parts share.
+        core: The state that all components share.
         durability: Withholds votes and requests until the state that they report is durable.
         applying: Notified of the commit indexes that votes carry.
         begin_leading: Called when an election is won.
@@ -67,8 +67,8 @@ class Elections:
         # The first response of each voter: whether it granted the vote, and why not.
         self._votes: dict[str, tuple[bool, Refusal]] = {}
         config = core.config
-        # Before its restart this server may have responded to a leader's heartbeat, and the
-        # leader's lease relies on our not voting for an election timeout after that.
+        # Before its restart, this server may have responded to a leader's heartbeat. The leader's
+        # lease relies on this server not voting for one election timeout after that.
         patience = config.election_timeout if config.lease_reads and restarted else 0.0
         self._patient_until = core.now + patience
         self._draw_timeout()
@@ -76,13 +76,13 @@ class Elections:
     # --- roles: the only place where term, vote and role change
 
     def become_follower(self, term: int, leader: str | None, cause: Cause) -> None:
-        """Follow `leader`, or wait for the leader of `term` if it is None.
+        """Follow `leader`, or wait for the leader of `term` if `leader` is None.
 
-        The timer restarts with a new random time, even if the later term came from a candidate that
-        does not get our vote (as in etcd; the paper lets the timer run on). A new term is a new
-        election: its candidate gets time to win, and candidates that split the last vote choose new
-        timeouts. A candidate cannot delay us for long this way: each delay costs it a term, and a
-        pre-vote.
+        The election timer restarts with a new random timeout, even if the later term came from a
+        candidate that this server does not vote for. This follows etcd; in the paper, the timer
+        keeps running. The restart gives the new term's candidate time to win, and makes candidates
+        that split the last vote choose new timeouts. A candidate cannot delay this server for long
+        in this way, because each delay requires a new term and a successful pre-vote.
         """
         core = self._core
         if core.role is LEADER:
@@ -104,7 +104,7 @@ class Elections:
         core.follow(None)
 
     def _become_candidate(self, cause: Cause) -> None:
-        """Begin a term and vote for ourselves."""
+        """Start a new term and vote for this server."""
         core = self._core
         core.term += 1
         core.voted_for = core.id
@@ -114,7 +114,7 @@ class Elections:
         core.follow(None)
 
     def _become_leader(self) -> None:
-        """Lead the term for which we were elected."""
+        """Become the leader of the current term."""
         core = self._core
         assert core.role is CANDIDATE
         core.stats.elections_won += 1
@@ -135,7 +135,8 @@ class Elections:
     def _draw_timeout(self) -> None:
         """Restart the timer with a new randomized election timeout (paper 5.2).
 
-        We campaign when that timeout has elapsed, counted from now or from a leader's last message.
+        The server campaigns when that timeout has elapsed since this call or since a leader's last
+        message, whichever is later.
         """
         core = self._core
         low, high = core.config.election_timeout, core.config.election_timeout_limit
@@ -143,7 +144,7 @@ class Elections:
         self._waiting_since = core.now
 
     def on_reload(self, before: Config) -> None:
-        """Choose a new election timeout if its range changed, keeping its start time."""
+        """Choose a new election timeout if the range changed, without restarting the timer."""
         config, since = self._core.config, self._waiting_since
         timeouts = (before.election_timeout, before.election_timeout_limit)
         if timeouts != (config.election_timeout, config.election_timeout_limit):
@@ -151,7 +152,7 @@ class Elections:
             self._waiting_since = since
 
     def _follow(self, leader: str | None) -> None:
-        """Set the leader and, unless it is None, record contact with it now."""
+        """Set the leader. Unless `leader` is None, record the current time as the last contact."""
         core = self._core
         if leader is not None:
             core.leader_heard_at = core.now
@@ -171,7 +172,7 @@ class Elections:
 
     @property
     def is_promotable(self) -> bool:
-        """Whether we may campaign: we are an electable voter, and our log has not regressed."""
+        """Whether this server may campaign: it is electable, and its log has not regressed."""
         core = self._core
         return (
             core.configuration.is_electable(core.id)
@@ -181,12 +182,12 @@ class Elections:
         )
 
     def next_timeout(self) -> float | None:
-        """Return when to campaign, or None if we never will."""
+        """Return the time of the next campaign, or None if no campaign is scheduled."""
         core = self._core
         if core.quiescent or not self.is_promotable:
             return None
-        # `leader_heard_at` counts even if the leader was forgotten since: an older deadline must
-        # not come back.
+        # Use `leader_heard_at` even if the leader is now unknown, so that the deadline never moves
+        # backwards.
         return max(self._waiting_since, core.leader_heard_at) + self._timeout
 
     def handle_timeout(self) -> None:
@@ -204,16 +205,16 @@ class Elections:
     # --- candidates
 
     def _has_unapplied_configuration(self) -> bool:
-        """Return whether a committed configuration is not yet in force here.
+        """Return whether a committed configuration has not yet taken effect on this server.
 
-        Under the previous configuration, we might be elected while a majority of the new one elects
-        another server (etcd issue 12133).
+        Under the previous configuration, this server might be elected while a majority of the new
+        configuration elects another server (etcd issue 12133).
         """
         core = self._core
         return core.log.has_configuration(core.applied + 1, core.commit)
 
     def may_campaign(self, now: float) -> str:
-        """Return why we may not start an election at `now`, or "" if we may."""
+        """Return why this server may not start an election at `now`, or "" if it may."""
         core = self._core
         if core.role is LEADER:
             return "this server is already the leader"
@@ -224,7 +225,7 @@ class Elections:
         return ""
 
     def may_take_over(self) -> bool:
-        """Return whether we may campaign at the leader's request."""
+        """Return whether this server may campaign at the leader's request."""
         return self.is_promotable and not self._has_unapplied_configuration()
 
     def campaign(self, cause: Cause) -> None:
@@ -259,13 +260,13 @@ class Elections:
         self._durability.send_when_durable(own)
 
     def _claims(self) -> tuple[int, int, int, int, int]:
-        """Return the fields about the candidate that both kinds of request have."""
+        """Return the candidate's fields that vote and pre-vote requests share."""
         core = self._core
         log = core.log
         return log.last_index, log.last_term, core.commit, core.commit_term, core.config.priority
 
     def on_pre_vote_response(self, message: RequestPreVoteResponse) -> None:
-        """Begin the election if a quorum would vote for us."""
+        """Begin the election if a quorum would vote for this server."""
         self._learn_commit(message.commit, message.commit_term)
         core = self._core
         if core.role is not PRE_CANDIDATE or message.term != core.term + message.granted:
@@ -274,15 +275,15 @@ class Elections:
             self._ask(Cause.PRE_VOTE_WON)
 
     def on_vote_response(self, message: RequestVoteResponse) -> None:
-        """Become the leader if a quorum voted for us."""
+        """Become the leader if a quorum voted for this server."""
         self._learn_commit(message.commit, message.commit_term)
         if self._core.role is CANDIDATE and self._wins_by(message):
             self._become_leader()
 
     def _wins_by(self, message: RequestVoteResponse | RequestPreVoteResponse) -> bool:
-        """Count each voter's first response, and return whether this one wins the election.
+        """Count a voter's first response; return whether this server has now won the election.
 
-        If we have lost, we wait for a leader, or for the next timeout.
+        After a lost election, the server waits for a leader or for the next timeout.
         """
         core, configuration = self._core, self._core.configuration
         if message.source not in configuration.all_voters:
@@ -309,7 +310,7 @@ class Elections:
     # --- voters
 
     def _hears_leader(self, now: float) -> bool:
-        """Return whether a leader contacted us within the last election timeout."""
+        """Return whether a leader contacted this server within the last election timeout."""
         core = self._core
         if core.role is LEADER:
             return True
@@ -317,7 +318,7 @@ class Elections:
         return core.leader is not None and silence < core.config.election_timeout
 
     def sticky_refusal(self, message: RequestVote | RequestPreVote) -> Refusal:
-        """Return why a candidate of a later term is not even considered (dissertation 4.2.3).
+        """Return why a later term's candidate is denied outright (dissertation 4.2.3).
 
         A request from the leader itself, or one caused by a leadership transfer, is considered.
         Without check-quorum, every request is considered, including pre-votes (as in etcd;
@@ -337,11 +338,12 @@ class Elections:
         return Refusal.LEADER_ALIVE if known else NOT_A_MEMBER
 
     def on_request(self, message: RequestVote | RequestPreVote) -> None:
-        """Vote, once in a term, for a candidate whose log is at least as up to date (5.4.1).
+        """Vote, at most once per term, for a candidate with an up-to-date log (paper 5.4.1).
 
-        The term of a `RequestVote` is ours by now. A pre-vote changes nothing here: it only asks
-        whether we would vote. We vote even if our configuration doesn't list us as a voter: the
-        candidate's may be newer.
+        At this point, the term of a `RequestVote` is the current term. A pre-vote request changes
+        no state; it only queries whether this server would vote. The server votes even if its own
+        configuration does not list it as a voter, because the candidate's configuration may be
+        newer.
         """
         core = self._core
         refusal = self._refusal(message)
@@ -355,7 +357,7 @@ class Elections:
         self.answer(message, refusal)
 
     def _refusal(self, message: RequestVote | RequestPreVote) -> Refusal:
-        """Return why a candidate does not get our vote."""
+        """Return why this server denies its vote to a candidate, or `Refusal.NONE`."""
         core = self._core
         if core.regressed:
             return Refusal.REGRESSED
@@ -374,11 +376,12 @@ class Elections:
         return NO_REFUSAL
 
     def answer(self, message: RequestVote | RequestPreVote, refusal: Refusal) -> None:
-        """Respond to a candidate once our term and vote are durable.
+        """Respond to a candidate once this server's term and vote are durable.
 
-        A granted pre-vote carries the request's term, because the candidate would discard our term
-        as stale. A denial carries our term, so that a candidate in an earlier term learns it. A
-        denied vote carries the term of its election, unless we are in a later term.
+        A granted pre-vote carries the request's term, because the candidate would discard a
+        response with the voter's term as stale. A denied pre-vote carries the voter's term, so that
+        a candidate in an earlier term learns that term. A denied vote carries the term of the
+        election, unless the voter is in a later term.
         """
         core = self._core
         granted = refusal is NO_REFUSAL
@@ -392,7 +395,7 @@ class Elections:
         )
 
     def _learn_commit(self, commit: int, commit_term: int) -> None:
-        """Commit up to `commit`, as another server has, if our entry there is the same."""
+        """Adopt another server's commit index if the local entry there has the same term."""
         core = self._core
         if commit > core.commit and core.log.term_at(commit) == commit_term:
             self._applying.commit(commit)

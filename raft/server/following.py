@@ -20,7 +20,7 @@ class Following:
     """Keeps the log in sync with the leader's. All messages are from the current term's leader.
 
     Attributes:
-        early: Messages that overtook entries which they need.
+        early: Messages that arrived before the entries that they depend on.
     """
 
     def __init__(
@@ -31,12 +31,12 @@ class Following:
         self._applying = applying
         self._elections = elections
         self.early = EarlyMessages(core)
-        # The last term in which a message of the leader matched our log.
+        # The last term in which a message of the leader matched the local log.
         self._agreed_term = 0
 
     # --- entries
 
-    def on_append(self, message: AppendEntries) -> None:  # noqa: C901  # hot: no further calls
+    def on_append(self, message: AppendEntries) -> None:  # noqa: C901  # hot path: not split up
         """Append new entries, replace conflicting entries, and acknowledge them."""
         core, entries = self._core, message.entries
         count = len(entries.payloads)
@@ -52,7 +52,8 @@ class Following:
             return
         prev, log = message.prev_index, core.log
         if prev < core.commit:
-            # Committed entries are the same everywhere, and may be compacted: do not compare them.
+            # Committed entries are identical on all servers and may be compacted, so skip the
+            # comparison.
             self._durability.acknowledge(message.source, core.commit)
             return
         if (log.last_term if prev == log.last_index else log.term_at(prev)) != message.prev_term:
@@ -68,25 +69,25 @@ class Following:
             else:
                 self._merge(message)
         if message.commit > core.commit:
-            # Commit no further than the new entries: our later entries may not be in the leader's
-            # log.
+            # Commit only up to the new entries, because later local entries may not be in the
+            # leader's log.
             commit = min(message.commit, last_new)
             if commit > core.commit:
                 self._applying.commit(commit)
         self._durability.acknowledge(message.source, last_new)
 
     def _on_first_match(self, message: AppendEntries) -> None:
-        """Record that the logs agree in this term, and report a priority to the new leader."""
+        """Record that the logs agree in this term, and report any priority to the new leader."""
         self._agreed_term = message.term
         if self._core.config.priority:
-            # The group may go to sleep before the first heartbeat asks for a response.
+            # The group may quiesce before the first heartbeat requests a response.
             self.respond(message.source, 0)
 
     def _comes_early(self, message: AppendEntries) -> bool:
         """Return whether the entries arrived out of order, and were buffered.
 
-        The leader sends several messages at a time only once it knows where the logs agree. Until
-        then it waits for a response, so a mismatch cannot be due to reordering.
+        The leader sends several messages at a time only after it has found where the logs agree.
+        Until then, the leader waits for a response, so a mismatch cannot be due to reordering.
         """
         return (
             self._agreed_term == message.term
@@ -106,9 +107,10 @@ class Following:
         )
 
     def _merge(self, message: AppendEntries) -> None:
-        """Append what is missing; only a real conflict removes what is here (figure 2, rule 3).
+        """Append the missing entries; truncate the log only at a conflict (figure 2, rule 3).
 
-        A late message without the newest entries must not remove those acknowledged since.
+        A delayed message that lacks the newest entries must not remove entries that were
+        acknowledged after it was sent.
         """
         core, log, entries = self._core, self._core.log, message.entries
         missing = log.first_missing(entries)
@@ -124,7 +126,7 @@ class Following:
         self._durability.changed(new.size)
 
     def _on_mismatch(self, message: AppendEntries) -> None:
-        """Reject entries, with the last index at which logs may agree, unless they are early."""
+        """Reject mismatched entries with a hint index, unless they merely arrived early."""
         core = self._core
         if self._comes_early(message):
             return
@@ -139,7 +141,7 @@ class Following:
     # --- heartbeats
 
     def on_heartbeat(self, message: Heartbeat) -> None:
-        """Follow the leader, and commit the entries that it knows we have."""
+        """Follow the leader, and advance the commit index to the heartbeat's commit index."""
         core = self._core
         if message.commit > message.match:
             core.reject(message, "unsound heartbeat")
@@ -171,10 +173,10 @@ class Following:
         )
 
     def _regress(self, message: Heartbeat) -> None:
-        """Report that we lost what we had acknowledged, and no longer vote (see `LogRegression`).
+        """Report the loss of acknowledged entries, and stop voting (see `LogRegression`).
 
-        Our vote may be lost as well, and a vote for a candidate without the entries that we lost
-        could undo what was committed.
+        The stored vote may be lost as well. A vote for a candidate that lacks the lost entries
+        could also cause committed entries to be overwritten.
         """
         core = self._core
         if not core.regressed:

@@ -1,9 +1,9 @@
-"""Proposals that a follower forwards to its leader, until their outcome is known.
+"""Tracks proposals that a follower forwards to its leader, until their outcome is known.
 
-This module tracks the pending requests. The network may lose a request or its response. If it
-duplicates a request, the proposals are applied twice; only sessions prevent that.
+The network may lose a request or its response. If the network duplicates a request, the proposals
+are applied twice; only sessions prevent that.
 
-Source: Raft dissertation 6.2; etcd-io/raft (MsgProp). Deviation: every batch ends in an outcome.
+Source: Raft dissertation 6.2; etcd-io/raft (MsgProp). Deviation: every outcome is reported.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class Forwarding:
     """The forwarded batches of one server.
 
     Attributes:
-        leader: This server's leadership, or None; set by the server.
+        leader: The leader state if this server is the leader, otherwise None. `Server` sets it.
         batches: The pending batches by request number. All have the same timeout, so they are in
             order of deadline.
     """
@@ -44,7 +44,7 @@ class Forwarding:
         self.batches: dict[int, _Batch] = {}
 
     def forward(self, payloads: tuple[bytes, ...], size: int, now: Time) -> int:
-        """Propose locally if we are the leader, else forward; return the request number.
+        """Propose locally as the leader, or else forward; return the request number.
 
         Raises:
             ProposalDropped: Forwarding is off, too many batches are pending, or no leader is known.
@@ -79,7 +79,7 @@ class Forwarding:
         core.send(answer)
 
     def _propose(self, payloads: tuple[bytes, ...]) -> LogIds:
-        """Propose for another server."""
+        """Propose a batch on behalf of another server."""
         config = self._core.config
         if self.leader is None:
             raise NotLeader
@@ -134,7 +134,7 @@ class Forwarding:
     def _finish(
         self, number: int, outcome: Outcome, ids: LogIds | None = None, reason: Drop | None = None
     ) -> None:
-        """Report the outcome of a batch, and forget it."""
+        """Report the outcome of a batch, and stop tracking the batch."""
         del self.batches[number]
         self._core.emit(ForwardFinished(number, outcome, ids, reason, self._core.leader))
 

@@ -32,11 +32,11 @@ from raft.server.transfer import Transfer
 
 
 class Leader:
-    """One leadership, from the election that was won to its end.
+    """The state of one leadership, from the election until the server steps down.
 
     Args:
-        core: The state that all parts share.
-        durability: Knows how much of our own log is durable.
+        core: The state that all components share.
+        durability: Tracks how much of the local log is durable.
         applying: Notified of the commit index.
         transfer: The transfer of leadership, if one was requested.
         step_down: Ends this leadership.
@@ -44,7 +44,7 @@ class Leader:
 
     Attributes:
         first_index: Index of the empty entry that begins the term.
-        replication: The followers.
+        replication: Replicates the log to the followers.
         rounds: The rounds of heartbeats, and the lease.
     """
 
@@ -69,13 +69,13 @@ class Leader:
         self._disk = DiskWatch(core, durability)
         self._preference = Preference(core)
         # Last index and size of each batch of proposals that is not applied yet, because it waits
-        # for a quorum or for our own disk.
+        # for a quorum or for the local disk.
         self._backlog: deque[tuple[int, int]] = deque()
         self._backlog_size = 0
         self._dropping = False
-        # The log at the beginning of the term may contain a change that is not in force yet.
+        # The log at the beginning of the term may contain a change that has not taken effect yet.
         self._pending_change_index = core.log.last_index
-        # A new leader commits entries of earlier terms by an entry of its own term (paper 8).
+        # A new leader commits entries of earlier terms by committing one of its own term (paper 8).
         self.first_index = core.log.append_mark(core.term)
         durability.changed()
         self.replication.nudge_all()
@@ -114,7 +114,7 @@ class Leader:
             raise ProposalDropped(Drop.DISK_BEHIND if disk_behind else Drop.BACKLOG_FULL, core.id)
 
     def _report_room(self) -> None:
-        """Report `BacklogDrained` once there is room after a refusal."""
+        """Emit `BacklogDrained` once the backlog has room again after a dropped proposal."""
         core, config = self._core, self._core.config
         waiting = core.log.last_index - core.applied
         if waiting < config.uncommitted_entries_max and (
@@ -138,10 +138,10 @@ class Leader:
     # --- changes of the configuration
 
     def change(self, change: Change, expected_index: int | None, now: Time) -> LogId:
-        """Append the configuration that a change leads to.
+        """Append the configuration that results from a change.
 
         Raises:
-            ProposalDropped: As for proposals.
+            ProposalDropped: Leadership is being transferred.
             ChangePending: An earlier change may not have taken effect yet.
             ConfigurationMismatch: The current configuration's index is not `expected_index`.
             ChangeRefused: The current configuration doesn't allow the change.
@@ -161,7 +161,7 @@ class Leader:
         return LogId(core.term, index)
 
     def on_applied(self) -> None:
-        """Shrink the backlog by the applied entries, and leave a joint configuration if applied."""
+        """Remove applied entries from the backlog; leave an applied joint configuration if due."""
         backlog, core = self._backlog, self._core
         while backlog and backlog[0][0] <= core.applied:
             self._backlog_size -= backlog.popleft()[1]
@@ -171,12 +171,12 @@ class Leader:
             self._leave_joint()
 
     def _leave_joint(self) -> None:
-        """Propose to leave the joint configuration; after a transfer, if one is pending."""
+        """Propose to leave the joint configuration, unless a leadership transfer is pending."""
         if self._transfer.to is None:
             self.change(Change.leave_joint(), None, self._core.now)
 
     def on_configuration(self) -> None:
-        """Apply a new configuration, or step down if we are not electable under it."""
+        """Apply a new configuration, or step down if this server is no longer electable."""
         core, replication = self._core, self.replication
         replication.update_members(core.log.last_index + 1)
         if not core.configuration.is_electable(core.id):
@@ -190,10 +190,10 @@ class Leader:
         self.rounds.confirm()
 
     def _leave(self) -> None:
-        """Send the followers the commit index and step down, because we are no longer electable.
+        """Send the followers the commit index and step down; this server is no longer electable.
 
-        The follower with the longest log takes over immediately, so the others need not time out
-        first.
+        The follower with the longest log takes over immediately, so the cluster need not wait for
+        an election timeout.
         """
         core, peers = self._core, self.replication.peers.values()
         for peer in peers:
@@ -204,9 +204,10 @@ class Leader:
         self._step_down(Cause.REMOVED)
 
     def _ask_to_take_over(self, heirs: list[Progress]) -> None:
-        """Ask the heir that was sent the most entries to campaign immediately.
+        """Ask the follower in `heirs` that was sent the most entries to campaign immediately.
 
-        It is sent the rest first, as others vote only for a log that is as long as theirs.
+        The follower is first sent the remaining entries, because the other servers vote only for a
+        candidate whose log is at least as up to date as theirs.
         """
         heir = max(heirs, key=lambda peer: peer.next)
         self.replication.flush(heir)
@@ -217,11 +218,11 @@ class Leader:
         is_electable = self._core.configuration.is_electable
         return [peer for peer in self.replication.peers.values() if is_electable(peer.id)]
 
-    # --- answers
+    # --- responses
 
     @property
     def has_committed(self) -> bool:
-        """Whether an entry of this term is committed: only then is the commit index up to date."""
+        """Whether an entry of this term is committed, so that the commit index is up to date."""
         return self._core.commit >= self.first_index
 
     def on_heartbeat_response(self, message: HeartbeatResponse) -> None:
@@ -241,7 +242,7 @@ class Leader:
     # --- time
 
     def next_timeout(self) -> float | None:
-        """Return when something is due, or None while the group sleeps."""
+        """Return the time of the next timer, or None while the group is quiescent."""
         if self._core.quiescent:
             return None
         due = self._heartbeat_due
@@ -276,10 +277,10 @@ class Leader:
         self._quorum_due = self.replication.quorum_heard_at() + core.config.election_timeout
         self.replication.on_reload(before)
 
-    # --- handing over
+    # --- leadership transfer
 
     def transfer(self, to: str, now: Time) -> None:
-        """Transfer leadership to `to`, as soon as it has all entries (dissertation 3.10).
+        """Transfer leadership to `to`, as soon as `to` has all entries (dissertation 3.10).
 
         Raises:
             TransferRefused: `to` cannot be the leader.
@@ -313,7 +314,7 @@ class Leader:
         self._step_down(cause)
 
     def _on_caught_up(self, peer: Progress) -> None:
-        """Ask the transferee to campaign once it has everything."""
+        """Ask the transferee to campaign once it has all entries."""
         if peer.id == self._transfer.to:
             self._core.send(TimeoutNow(peer.id, self._core.id, self._core.term, peer.match))
 
@@ -331,7 +332,7 @@ class Leader:
         )
 
     def quiesce(self) -> bool:
-        """Put the group to sleep if all reachable members are up to date; return whether it did."""
+        """Quiesce the group if all reachable members are up to date; return whether it did."""
         core = self._core
         peers = [peer for peer in self.replication.peers.values() if peer.id not in core.down]
         last = core.log.last_index
@@ -356,7 +357,7 @@ class Leader:
         return idle
 
     def wake(self) -> None:
-        """Resume heartbeats. Reachable followers count as active: no responses were expected."""
+        """Resume heartbeats. Treat reachable followers as active, since no responses were due."""
         core = self._core
         for peer in self.replication.peers.values():
             if peer.id not in core.down:

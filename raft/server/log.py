@@ -1,4 +1,4 @@
-"""The log in memory: terms, slices, conflicts.
+"""The in-memory log, with term lookup, slicing and conflict detection.
 
 The log holds the entries after a base, which is the last compacted entry. Payloads are in one list
 and terms are stored as runs, so appending, slicing or comparing thousands of entries takes a few
@@ -29,13 +29,13 @@ ENTRY_OVERHEAD = 48
 
 
 class Log:
-    """Consecutive entries after a base whose term is known.
+    """Consecutive entries that follow a base entry, of which only the index and term are stored.
 
     Attributes:
-        base_index: Index before the first entry here; 0 if nothing was compacted.
-        base_term: Term of the entry at `base_index`; 0 at 0.
+        base_index: Index before the first entry in memory; 0 if nothing was compacted.
+        base_term: Term of the entry at `base_index`; 0 if nothing was compacted.
         last_index: Index of the last entry; `base_index` if there is none.
-        last_term: Its term.
+        last_term: Term of the entry at `last_index`.
         last_mark: Index of the last internal entry; 0 if there is none in memory.
     """
 
@@ -43,7 +43,8 @@ class Log:
         self._payloads: list[bytes] = []
         self._runs: list[TermRun] = []
         self._marks: list[Mark] = []
-        # The last slice that was made: leader, disk and followers mostly want the same one.
+        # The most recent slice, cached because the disk and the followers usually need the same
+        # one.
         self._memo = NO_ENTRIES
         self.base_index = base_index
         self.base_term = base_term
@@ -57,7 +58,7 @@ class Log:
         return self.base_index + 1
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of an entry or of the base; None if it is compacted or not there yet."""
+        """Return the term of an entry or of the base; None if the index is out of range."""
         if index > self.last_index:
             return None
         runs = self._runs
@@ -101,7 +102,7 @@ class Log:
     def base_within(self, first: int, last: int, size_max: int) -> int:
         """Return the smallest index >= `first` with at most `size_max` bytes from there to `last`.
 
-        Each entry counts for its payload and `ENTRY_OVERHEAD`.
+        An entry's size is its payload size plus `ENTRY_OVERHEAD`.
         """
         begin = first - self.base_index
         payloads = self._payloads[begin : last - self.base_index]
@@ -117,17 +118,17 @@ class Log:
         return any(configuration is not None for _, configuration in self.marks(first, last))
 
     def configuration_at(self, index: int) -> tuple[int, Configuration] | None:
-        """Return the last configuration at or before `index` and its index, if it is here."""
+        """Return the last configuration at or before `index` and its index, if it is in memory."""
         for at, configuration in reversed(self.marks(self.base_index + 1, index)):
             if configuration is not None:
                 return at, configuration
         return None
 
     def context_at(self, index: int) -> bytes:
-        """Return the payload of an entry that is here."""
+        """Return the payload of an entry that is in memory."""
         return self._payloads[index - self.base_index - 1]
 
-    # --- growing, by a leader
+    # --- appending as a leader
 
     def append(self, term: int, payloads: tuple[bytes, ...], size: int = -1) -> Entries:
         """Append the application's entries of one term; return them."""
@@ -155,13 +156,13 @@ class Log:
         self.last_index += len(payloads)
         return first
 
-    # --- growing, by a follower
+    # --- appending as a follower
 
     def first_missing(self, entries: Entries) -> int:
-        """Return the index of the first of `entries` that is not here, or 0 if all are.
+        """Return the index of the first of `entries` that the log lacks, or 0 if it has all.
 
         Terms never decrease along a log, so a run matches if both of its ends match. `entries` must
-        not be empty, and the entry before its first must be here.
+        not be empty, and the log must contain the entry that precedes `entries`.
         """
         ends = [*(first - 1 for first, _ in entries.runs[1:]), entries.last_index]
         for (first, term), last in zip(entries.runs, ends, strict=True):
@@ -214,7 +215,7 @@ class Log:
         index = self._runs[at][0] - 1
         return index, self._runs[at - 1][1]
 
-    # --- shrinking
+    # --- compaction
 
     def compact(self, index: int) -> None:
         """Discard the entries up to `index`, which must be in memory."""

@@ -1,6 +1,7 @@
-"""How much fits into one message, so that its encoding stays within `Config.append_size_max`.
+"""Limits the content of a message, so that its encoding stays within `Config.append_size_max`.
 
-Computes upper bounds on the sizes that `raft.codec` produces, without encoding any payload.
+This module computes upper bounds on the sizes that `raft.codec` produces, without encoding any
+payload.
 """
 
 from __future__ import annotations
@@ -12,9 +13,9 @@ from raft.config import Config
 from raft.entries import Entries
 from raft.membership.configuration import Configuration
 
-#: A smaller limit leaves too little room for a header, and counts payloads only.
+#: A limit below this value leaves too little room for a header, and applies to payloads only.
 ENCODED_LIMIT_MIN = 512
-# All fields of a message except the two server IDs, the entries, the chunk and configurations.
+# Maximum size of all fields except the server IDs, the entries, the chunk and configurations.
 _HEADER_SIZE = 208
 _LENGTH_SIZE = 4
 _MARK_SIZE = 8

@@ -16,10 +16,10 @@ from raft.server.core import Core
 
 
 class OpenProposals:
-    """Entries of our former leaderships whose outcome is not known yet.
+    """Entries that this server proposed as a former leader, and whose outcome is still unknown.
 
     Attributes:
-        ranges: Their positions, as one range per term.
+        ranges: The entries' positions, as one range per term.
     """
 
     def __init__(self, core: Core) -> None:
@@ -59,7 +59,7 @@ class OpenProposals:
             self.ranges.append(LogIds(ids.term, applied + 1, ids.last))
 
     def expire(self) -> None:
-        """Report that the outcome of all open entries stays unknown here.
+        """Report all undecided entries as expired.
 
         A server that was removed is sent no more entries, so it would never learn the outcome.
         """
@@ -70,7 +70,7 @@ class OpenProposals:
     def abandon(self, term: int, first: int) -> None:
         """Report all unapplied entries of a leadership that ended because the disk stalled.
 
-        Even the committed ones cannot be applied here until the disk recovers, so their clients
+        Even the committed entries cannot be applied here until the disk recovers, so their clients
         must retry at the next leader.
         """
         core = self._core
@@ -84,8 +84,9 @@ class OpenProposals:
 
         Args:
             index: Last index of the snapshot. The outcome of entries before it stays unknown.
-            term: Term of the entry at `index`. If it differs from the term of our entry there, or
-                is later than the term of our entries, our entries from `index` on are lost.
+            term: Term of the entry at `index`. This server's entries from `index` on are lost if
+                `term` differs from the term of its entry at `index`, or is later than the term of
+                those entries.
         """
         ranges, self.ranges = self.ranges, []
         for ids in ranges:

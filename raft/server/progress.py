@@ -20,14 +20,14 @@ class ProgressState(Enum):
     REPLICATE = "replicate"
     """Messages are pipelined: several are in flight, each continuing the previous one."""
     SNAPSHOT = "snapshot"
-    """What it lacks is compacted: it gets a snapshot."""
+    """The follower needs compacted entries, so the leader sends a snapshot."""
 
 
 PROBE, REPLICATE, SNAPSHOT = ProgressState.PROBE, ProgressState.REPLICATE, ProgressState.SNAPSHOT
 
 
 class Progress:
-    """What a leader knows of one follower.
+    """The leader's record of one follower's replication progress.
 
     Attributes:
         id: The follower.
@@ -46,11 +46,11 @@ class Progress:
         ends: The last index of each unacknowledged message with entries, in order.
         inflight_size: Size of the entries in those messages.
         queued: Whether the output queue holds an intent to send to this follower.
-        gone: Whether leadership ended or the follower is not a member: nothing is sent any more.
+        gone: Whether leadership has ended or the follower was removed. If so, nothing more is sent.
         intent: The reusable intent that sends to this follower.
         sending: The snapshot that is being sent, in SNAPSHOT.
-        snapshot_index: Index of the last snapshot that it was sent, if it has not caught up since;
-            else 0.
+        snapshot_index: Index of the last snapshot sent to the follower; 0 once the follower has
+            caught up.
         rejected_size: Size of the snapshot that the follower rejected last, if the follower has not
             caught up since; else None.
         is_regressed: Whether the follower reported that it lost entries and does not vote.
@@ -144,11 +144,11 @@ class Progress:
         """Record a log mismatch at `index`; return False if the rejection is stale.
 
         Args:
-            index: Index of the entry before those that were sent.
+            index: The `prev_index` of the rejected message.
             hint: The highest index at which the logs may agree.
         """
         if self.state is REPLICATE:
-            # The follower has acknowledged this index since: the rejection is an old one.
+            # The rejection is stale, because the follower has since acknowledged this index.
             if index <= self.match:
                 return False
             self.probe()

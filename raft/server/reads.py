@@ -1,4 +1,4 @@
-"""Linearizable reads without an entry in the log: ReadIndex, and leases.
+"""Linearizable reads that need no log entry, using ReadIndex or leases.
 
 This module holds the pending reads of the local application and, on a leader, of followers.
 
@@ -32,8 +32,8 @@ class Reads:
     """The reads of one server.
 
     Attributes:
-        leader: This server's leadership, or None; set by the server.
-        pending: Reads of our application without an outcome.
+        leader: The leader state if this server is the leader, otherwise None. `Server` sets it.
+        pending: The local application's reads that have no outcome yet.
         postponed: On a leader, reads that wait for an entry of this term to commit, as (requesting
             server, request number).
         unconfirmed: On a leader, reads that wait for a quorum, as (heartbeat round, read index,
@@ -46,7 +46,7 @@ class Reads:
         self.pending: set[int] = set()
         self.postponed: list[tuple[str, int]] = []
         self.unconfirmed: deque[tuple[int, int, str, int]] = deque()
-        # When each read of our application expires, the earliest first.
+        # The deadline of each local read, earliest first.
         self._deadlines: deque[tuple[float, int]] = deque()
         # Reads for which no request was queued yet, and reads that are ready once an index is
         # applied.
@@ -58,7 +58,7 @@ class Reads:
         self._joinable: int | None = None
         self._intent: Intent = (self._render, None)
 
-    # --- our application's reads
+    # --- local reads
 
     def read(self, now: Time, *, lease: bool) -> int:
         """Begin a read; return its number.
@@ -102,7 +102,7 @@ class Reads:
             core.outputs.append(self._intent)
 
     def _render(self, _: None) -> SendMessage | None:
-        """Return the request to the leader, which from now on no read can join."""
+        """Return the request to the leader. No further read can join this request."""
         core, number = self._core, self._joinable
         self._joinable = None
         if number is None:
@@ -111,7 +111,7 @@ class Reads:
         return SendMessage(ReadIndex(core.leader, core.id, 0, number))
 
     def _finish(self, number: int) -> bool:
-        """Forget a read that has its outcome; return whether it was waiting for one."""
+        """Remove a finished read; return whether the read was pending."""
         if number not in self.pending:
             return False
         self.pending.remove(number)
@@ -120,7 +120,7 @@ class Reads:
         return True
 
     def _fail(self, number: int, reason: ReadFailure) -> None:
-        """Report that a read failed, and forget it."""
+        """Report that a read failed, and remove the read."""
         self._finish(number)
         self._core.stats.reads_failed += 1
         self._core.emit(ReadFailed(number, reason, self._core.leader))
@@ -148,7 +148,7 @@ class Reads:
         self._ask()
 
     def on_leader_changed(self) -> None:
-        """Request all open reads again, from the next leader."""
+        """Resend all pending reads to the next leader."""
         if self.is_idle:
             return
         own = self._core.id
@@ -165,7 +165,7 @@ class Reads:
             self._ask()
 
     def on_heartbeat(self) -> None:
-        """Repeat the requests that the leader rejected, or has not responded to for a while.
+        """Resend the requests that the leader rejected or ignored for half an election timeout.
 
         Requests without a response keep their numbers, so a late response is still valid.
         """
@@ -184,7 +184,7 @@ class Reads:
     # --- the leader's part
 
     def _serve(self, source: str, number: int) -> None:
-        """Serve a read at the current commit index, once a quorum confirms our leadership."""
+        """Serve a read at the current commit index, once a quorum confirms the leadership."""
         leader = self.leader
         assert leader is not None
         if leader.has_committed:
@@ -212,7 +212,7 @@ class Reads:
             core.emit(ReadReady(number, index))
 
     def on_read_index(self, message: ReadIndex) -> None:
-        """Serve a follower's request, unless we are not the leader or too many are pending."""
+        """Serve a follower's request. A non-leader or an overloaded leader rejects it."""
         core = self._core
         waiting = len(self.unconfirmed) + len(self.postponed)
         if self.leader is None or waiting >= core.config.reads_max:
@@ -232,7 +232,7 @@ class Reads:
             return
         _, numbers = self._asked.pop(message.request)
         if message.refused:
-            self._unasked += numbers  # They are requested again with the next heartbeat.
+            self._unasked += numbers  # Retry at the next heartbeat.
             return
         for number in numbers:
             self._answer(self._core.id, number, message.index)
@@ -254,7 +254,7 @@ class Reads:
         self._forget_finished()
 
     def _forget_finished(self) -> None:
-        """Forget our own reads that are not pending any more."""
+        """Remove the local reads that are no longer pending from all queues."""
         pending, own = self.pending, self._core.id
         self._unasked = [number for number in self._unasked if number in pending]
         self._answered = [item for item in self._answered if item[0] in pending]

@@ -45,13 +45,13 @@ class Replication:
     """Replicates the leader's log to the followers; one object per leadership.
 
     Args:
-        core: The state that all parts share.
-        durability: Knows how much of our own log is durable.
+        core: The state that all components share.
+        durability: Tracks how much of the local log is durable.
         applying: Notified of the commit index.
-        caught_up: Called when a follower acknowledged our last entry.
+        caught_up: Called when a follower acknowledged the leader's last entry.
 
     Attributes:
-        peers: The progress of every other member, in order of ids.
+        peers: The progress of every other member, sorted by ID.
     """
 
     def __init__(
@@ -67,12 +67,12 @@ class Replication:
         self._caught_up = caught_up
         self._render = self._render_next
         self.peers: dict[str, Progress] = {}
-        # Members that the configuration in force removed, and that may not know it yet.
+        # Members that the current configuration removed, and that were not yet notified.
         self._departed: dict[str, Progress] = {}
-        # This server as one of the voters: it counts as always active.
+        # The leader's own progress as a voter. The leader is always considered active.
         self._own = Progress(core.id, 0, math.inf)
         self._own.round = INFINITY
-        # The voters, and those of the old configuration if the current one is joint.
+        # The progress of the voters, and of the outgoing voters in a joint configuration.
         self._voters: list[Progress] = []
         self._outgoing: list[Progress] = []
         self.update_members(core.log.last_index + 1)
@@ -102,11 +102,11 @@ class Replication:
             self._say_goodbye(peer, peer.match)
 
     def stop(self) -> None:
-        """Send nothing more: leadership has ended."""
+        """Stop sending, because the leadership has ended."""
         for peer in self.peers.values():
             peer.gone = True
 
-    # --- what a quorum has
+    # --- quorums
 
     def committed_index(self) -> int:
         """Return the highest index that is durable on a quorum, this server included."""
@@ -201,12 +201,12 @@ class Replication:
             self._core.send(message)
 
     def heartbeat(self, peer: Progress, round_due: int) -> Heartbeat:
-        """Return a heartbeat; its commit index is at most what the follower is known to have."""
+        """Return a heartbeat whose commit index is at most the follower's match index."""
         core = self._core
         commit = core.commit
-        if commit > peer.match:  # noqa: PLR1730  # hot
+        if commit > peer.match:  # noqa: PLR1730  # hot path
             commit = peer.match
-        if commit > peer.sent_commit:  # noqa: PLR1730  # hot
+        if commit > peer.sent_commit:  # noqa: PLR1730  # hot path
             peer.sent_commit = commit
         return Heartbeat(peer.id, core.id, core.term, commit, peer.match, round_due)
 
@@ -227,7 +227,7 @@ class Replication:
             return message
         if not peer.probe_due:
             return None
-        # The window is full, and its messages may be lost: an empty message finds that out.
+        # The window is full and its messages may be lost. An empty message detects such a loss.
         return self._begin_snapshot(peer) if first <= log.base_index else self._append_message(peer)
 
     def _next_probe(self, peer: Progress) -> AppendEntries | InstallSnapshot | None:
@@ -261,9 +261,9 @@ class Replication:
         assert prev_term is not None
         peer.probe_due = False
         known = prev + len(entries.payloads)
-        if known > commit:  # noqa: PLR1730  # hot
+        if known > commit:  # noqa: PLR1730  # hot path
             known = commit
-        if known > peer.sent_commit:  # noqa: PLR1730  # hot
+        if known > peer.sent_commit:  # noqa: PLR1730  # hot path
             peer.sent_commit = known
         if peer.is_witness:
             entries = entries.without_payloads()
@@ -274,9 +274,9 @@ class Replication:
     def keep_for_followers(self, base: int) -> int:
         """Return the index up to which the log may be compacted, at most `base`.
 
-        A follower that received a snapshot needs the entries after it until it has caught up. They
-        are kept while the follower is responsive, up to `Config.trailing_size_max`. Otherwise each
-        snapshot would be out of date by the time it is installed.
+        A follower that received a snapshot needs the entries after it until it has caught up. Those
+        entries are kept while the follower is responsive, up to `Config.trailing_size_max`.
+        Otherwise each snapshot would be out of date by the time it is installed.
         """
         core, needed = self._core, base
         assert core.snapshot is not None
@@ -335,7 +335,7 @@ class Replication:
             peer.probe()
             peer.paused = True
 
-    # --- answers
+    # --- responses
 
     def on_append_response(self, message: AppendEntriesResponse) -> None:
         """Record a follower's progress or, after a rejection, probe at an earlier index."""
@@ -355,7 +355,7 @@ class Replication:
         if peer.state is not REPLICATE:
             self._leave_state(peer, index)
         if peer.gone:
-            return  # `try_commit` committed a configuration that ended our leadership.
+            return  # `try_commit` committed a configuration that ended this leadership.
         last = core.log.last_index
         if not peer.queued and (
             peer.next <= last or (peer.sent_commit < core.commit and peer.sent_commit < peer.match)
@@ -367,8 +367,8 @@ class Replication:
     def _leave_state(self, peer: Progress, index: int) -> None:
         """Replicate to a follower that matched the probe, or needs no more of the snapshot.
 
-        The follower needs no more chunks if our log has the entries after `peer.match`, or if it
-        has the whole snapshot. Entries or a newer snapshot follow.
+        The follower needs no more chunks if the leader's log has the entries after `peer.match`, or
+        if the follower has the whole snapshot. Entries or a newer snapshot follow.
         """
         base = self._core.log.base_index
         if peer.state is PROBE:
@@ -392,7 +392,7 @@ class Replication:
         return peer
 
     def _say_goodbye(self, peer: Progress, match: int) -> None:
-        """Notify a removed member that has the entry which removed it: it won't campaign then."""
+        """Notify a removed member that has its removal entry, so that it does not campaign."""
         peer.match = max(peer.match, match)
         if peer.match >= self._core.configuration_index:
             self._departed.pop(peer.id, None)

@@ -19,7 +19,7 @@ def restore(core: Core, stored: Stored) -> LogRegression | None:
     """Initialize a server from its durable state.
 
     Returns:
-        The event to report if the log ends before entries that must have been durable; else None.
+        `LogRegression` if the log lacks entries that must have been durable; otherwise None.
 
     Raises:
         StoredInvalid: `stored` is inconsistent.
@@ -100,7 +100,7 @@ def _restore_log(core: Core, entries: Entries, snapshot: Snapshot | None) -> Non
     if entries and first > covered + 1:
         raise StoredInvalid(f"the first entry has index {first}, but {covered + 1} is missing")
     if first <= covered <= last and entries.term_at(covered) == term:
-        # The term before the first entry is not known, so that the first entry serves as the base.
+        # The term before the first entry is unknown, so the first entry serves as the base.
         covered, term = first, entries.term_at(first)
     core.log = Log(covered, term)
     if not entries or last <= covered:

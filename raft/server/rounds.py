@@ -2,12 +2,12 @@
 
 This module numbers the rounds of a term, records when each was sent, and holds the lease.
 
-Each heartbeat carries its round number, and each response repeats it. A response therefore proves
-that its sender followed this leader at some time after the round began. A quorum of responses
-confirms the reads that began before the round, and grants a lease from the round's start.
+Each heartbeat carries its round number, and each response echoes that number. A response therefore
+proves that its sender followed this leader at some time after the round began. A quorum of
+responses confirms the reads that began before the round, and grants a lease from the round's start.
 
-Source: Raft dissertation 6.4 and 6.4.1. Deviation: a lease is counted from when the round was sent,
-as in the dissertation, and not from when it was acknowledged, as in etcd-io/raft.
+Source: Raft dissertation 6.4 and 6.4.1. Deviation: as in the dissertation, a lease starts when the
+round is sent. etcd-io/raft counts from the acknowledgement.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from collections.abc import Callable
 from raft.server.core import Core
 from raft.server.replication import Replication
 
-#: Number of rounds whose time is kept; responses to older rounds do not extend a lease.
+#: Number of rounds whose start time is stored; responses to older rounds do not extend a lease.
 _ROUNDS_MAX = 256
 
 
@@ -26,8 +26,8 @@ class Rounds:
     """The rounds of one leadership.
 
     Args:
-        core: The state that all parts share.
-        replication: The followers, which receive the heartbeats.
+        core: The state that all components share.
+        replication: Sends the heartbeats to the followers.
         confirmed: Called with the latest round that a quorum acknowledged.
 
     Attributes:
@@ -49,7 +49,8 @@ class Rounds:
     def begin(self) -> int:
         """Queue a heartbeat for every follower; return the round number.
 
-        A round that has not been polled yet is reused, because it is also sent after this call.
+        A round that has not been polled yet is reused, because its heartbeats are also sent after
+        this call.
         """
         if not self._is_open():
             self.latest += 1
@@ -62,9 +63,9 @@ class Rounds:
         return self.latest
 
     def _is_open(self) -> bool:
-        """Return whether no heartbeat of the latest round was fetched yet."""
+        """Return whether no heartbeat of the latest round was polled yet."""
         peers, latest = self._replication.peers, self.latest
-        for peer in peers.values():  # hot: `all` would take a generator
+        for peer in peers.values():  # Hot path: `all` would create a generator.
             if peer.round_due != latest:
                 return False
         return latest > 0 and bool(peers)
@@ -86,8 +87,8 @@ class Rounds:
     def has_lease(self) -> bool:
         """Whether the lease is valid, so that no other leader can exist (dissertation 6.4.1).
 
-        A quorum received our heartbeat after the lease began, and denies votes for an election
-        timeout after that.
+        A quorum received this leader's heartbeat after the lease began, and denies votes for an
+        election timeout after that.
         """
         core = self._core
         return not self._lease_void and (core.now < self._lease_begin + core.config.lease_duration)

@@ -1,7 +1,7 @@
 """The components of one server and their interaction: the paper's rules for servers.
 
-This module connects the components, compares terms, dispatches messages and wakes a sleeping group.
-The other modules of `raft.server` implement the rules; `raft.raft` has the public API.
+This module connects the components, compares terms, dispatches messages and wakes a quiescent
+group. The other modules of `raft.server` implement the rules; `raft.raft` has the public API.
 
 Source: Raft paper figure 2 ("rules for servers") and 5.1; etcd-io/raft raft.go Step.
 """
@@ -57,7 +57,7 @@ from raft.stored import SnapshotFile, Stored
 
 FOLLOWER = Role.FOLLOWER
 
-#: Requests of clients that a follower passes on: no term makes them stale.
+#: Client requests that a follower forwards. They have no term and are never stale.
 _TERMLESS = frozenset((Propose, ReadIndex, TransferLeadership))
 #: Messages that only the leader of their term sends.
 _FROM_LEADERS = frozenset((AppendEntries, Heartbeat, InstallSnapshot))
@@ -67,11 +67,11 @@ class Server:
     """The components of one server.
 
     Attributes:
-        core: The state that they share.
+        core: The state that all components share.
         durability: The writes, and the messages that wait for them.
         applying: Delivers committed entries to the application.
         elections: Timers, campaigns and votes.
-        leader: Our leadership, or None.
+        leader: The leader state if this server is the leader, otherwise None.
         reads: The pending reads.
         forwarding: The pending forwarded proposals.
         transfer: The transfer of leadership, if one was requested.
@@ -117,11 +117,11 @@ class Server:
     # --- time and disk -----------------------------------------------------------------------
 
     def next_timeout(self) -> float | None:
-        """Return when something is due, or None."""
+        """Return the time of the next timer, or None."""
         leader = self.leader
         due = self.elections.next_timeout() if leader is None else leader.next_timeout()
         reads, transfer, forwarding = self.reads, self.transfer, self.forwarding
-        if reads.pending or transfer.to is not None or forwarding.batches:  # hot: seldom
+        if reads.pending or transfer.to is not None or forwarding.batches:  # Usually false.
             for part in (reads, transfer, forwarding):
                 time = part.next_timeout()
                 if time is not None and (due is None or time < due):
@@ -222,7 +222,7 @@ class Server:
         return server in self.core.configuration.removed and not self.core.config.reuse_ids
 
     def _turn_away(self, message: Message) -> None:
-        """Keep a removed server from raising the term; a candidate learns that it was removed."""
+        """Prevent a removed server from raising the term, and notify it if it is a candidate."""
         if isinstance(message, (RequestVote, RequestPreVote)):
             self.elections.answer(message, Refusal.NOT_A_MEMBER)
         else:
@@ -231,10 +231,11 @@ class Server:
     # --- terms -------------------------------------------------------------------------------
 
     def step(self, message: Message) -> None:
-        """Handle a message from ourselves, if its term is still ours.
+        """Handle a message that this server sent to itself, if the message's term is current.
 
-        It always is, as a new term drops the messages that wait for the disk. But the check is one
-        comparison, and a vote that counted in another term could elect two leaders.
+        The term is always current, because a new term drops the messages that wait for the disk.
+        The check remains because it is cheap, and because a vote counted in another term could
+        elect two leaders.
         """
         if self.admit(message):  # pragma: no branch  # see above
             HANDLERS[type(message)](self, message)
@@ -266,9 +267,10 @@ class Server:
         return True
 
     def _answer_from_the_past(self, message: Message) -> None:
-        """Send our term to a leader or candidate of an earlier term; ignore all other messages.
+        """Send the current term to a stale leader or candidate; ignore other stale messages.
 
-        Else a leader that does not know of our term could never reach us (etcd issue 8501).
+        Otherwise, a leader with an earlier term could never replicate to this server (etcd issue
+        8501).
         """
         core = self.core
         if isinstance(message, (RequestVote, RequestPreVote)):
@@ -278,10 +280,10 @@ class Server:
                 AppendEntriesResponse(message.source, core.id, core.term, True, 0)
             )
 
-    # --- messages of our term ----------------------------------------------------------------
+    # --- current-term messages ---------------------------------------------------------------
 
     def _from_leader(self, message: Message) -> bool:
-        """Return whether the sender can be this term's leader; reject the message if we are."""
+        """Return whether the sender can be this term's leader. A leader rejects the message."""
         if self.leader is not None:
             self.core.reject(message, "another leader in our term")
             return False
@@ -335,7 +337,7 @@ class Server:
         if self.core.leader not in (None, message.source):
             self.core.reject(message, "not from the leader")
         elif self._following.early.keep(message, message.index, 0):
-            return  # It overtook entries, and is handled again once these are here.
+            return  # The message is buffered until the missing entries arrive.
         elif self.elections.may_take_over():
             self.elections.campaign(Cause.TRANSFER)
 
@@ -347,10 +349,10 @@ class Server:
         except TransferRefused:
             self.core.reject(message, "transfer refused")
 
-    # --- calls from the parts ----------------------------------------------------------------
+    # --- component callbacks -----------------------------------------------------------------
 
     def _begin_leading(self) -> None:
-        """Lead the term for which we were elected."""
+        """Create the leader state for the current term."""
         self.leader = Leader(
             self.core,
             self.durability,
@@ -363,7 +365,7 @@ class Server:
         self.reads.begin_leading(self.leader)
 
     def _end_leading(self) -> None:
-        """End our leadership, and remember its proposals that are still open."""
+        """End the leadership, and record its proposals that have no outcome yet."""
         leader = self.leader
         assert leader is not None
         assert not self.core.quiescent, "whatever ends a leadership has woken the group before"
@@ -380,18 +382,18 @@ class Server:
             self._proposals.abandon(core.term, leader.first_index + 1)
 
     def _on_leader_changed(self, leader: str | None) -> None:
-        """Notify the parts that wait for a leader."""
+        """Notify the components that wait for a leader."""
         self.transfer.leader_changed(leader)
         self.reads.on_leader_changed()
 
     def _on_switched(self, previous: Configuration) -> None:
-        """React to a configuration that came into force."""
+        """Handle a configuration that has taken effect."""
         core, elections = self.core, self.elections
         core.down.intersection_update(core.configuration.members)
         if core.regressed and core.id not in core.configuration.all_voters:
             # A learner gets the whole log again, and votes once a configuration makes it a voter
-            # again. It may have lost the record of its vote in this term, so it does not vote again
-            # in this term.
+            # again. The server may have lost the record of its vote in this term, so it does not
+            # vote again in this term.
             core.voted_for = core.voted_for or core.leader or core.id
             core.regressed = False
             self.durability.changed()
@@ -406,7 +408,7 @@ class Server:
             self._proposals.expire()
 
     def _on_applied(self) -> None:
-        """Continue with what waited for entries to be applied."""
+        """Resume the work that was waiting for entries to be applied."""
         if self.leader is not None:
             self.leader.on_applied()
         if self.reads.pending or self.reads.postponed:
@@ -419,7 +421,7 @@ class Server:
             self._receiving.on_applied()
 
     def unreachable(self, peer: str) -> None:
-        """Record that a member is down; wake if the group cannot keep its leader without it."""
+        """Record that a member is down; wake if the leader or the quorum is lost."""
         core, leader = self.core, self.leader
         if peer != core.id and peer in core.configuration.members:
             core.down.add(peer)
@@ -431,7 +433,7 @@ class Server:
             self.wake()
 
     def reachable(self, peer: str) -> None:
-        """Record that a member is back; a sleeping leader wakes to bring the member up to date."""
+        """Record that a member is reachable; a quiescent leader wakes to update the member."""
         core = self.core
         if peer in core.down:
             core.down.remove(peer)
@@ -439,14 +441,15 @@ class Server:
                 self.wake_if_quiescent()
 
     def wake_if_quiescent(self) -> None:
-        """Wake the group if it sleeps."""
+        """Wake the group if it is quiescent."""
         if self.core.quiescent:
             self.wake()
 
     def is_reason_to_wake(self, message: Message) -> bool:
-        """Return whether a message to a sleeping server has to wake it.
+        """Return whether a message must wake a quiescent server.
 
-        A message from a later term does: the leader that put us to sleep will not wake us any more.
+        A message from a later term always wakes the server, because the leader that quiesced the
+        group has been replaced.
         """
         if message.term > self.core.term:
             return True
@@ -457,7 +460,7 @@ class Server:
         return type(message) is not AppendEntriesResponse or message.rejected
 
     def wake(self) -> None:
-        """Resume heartbeats and timers; a follower asks its leader to do so too."""
+        """Resume heartbeats and timers; a follower also wakes its leader."""
         core = self.core
         core.quiescent = False
         core.emit(QuiescenceChanged(quiescent=False))
@@ -469,7 +472,7 @@ class Server:
         self._following.respond(core.leader, 0)
 
 
-#: The method for each kind of message; outside of the class, as mypyc can't compile it inside.
+#: The handler of each message type. It is defined outside the class because of a mypyc limitation.
 HANDLERS: dict[type, Callable[[Any, Any], None]] = {
     AppendEntries: Server._on_append,
     AppendEntriesResponse: Server._on_append_response,

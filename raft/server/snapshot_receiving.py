@@ -1,12 +1,12 @@
 """Receiving a snapshot: collect its chunks, verify it, and replace the log with it.
 
 This module holds the chunks received so far; a crash or a different snapshot discards them. A
-streaming server keeps no chunks in memory. It writes each chunk to a file and responds once the
-chunk is durable, which limits the leader to the speed of the disk.
+streaming server keeps no chunks in memory. Such a server writes each chunk to a file and responds
+once the chunk is durable, which limits the leader to the speed of the disk.
 
 Source: Raft paper section 7 and figure 13 (InstallSnapshot); etcd-io/raft raft.go restore.
-Deviation: a server accepts a snapshot whose configuration lacks this server: it may be about to be
-added.
+Deviation: a server accepts a snapshot whose configuration lacks this server, because the server may
+be about to be added.
 """
 
 from __future__ import annotations
@@ -49,18 +49,18 @@ class SnapshotReceiving:
         self._forget()
 
     def _forget(self) -> None:
-        """Drop what has come so far."""
+        """Discard the chunks received so far."""
         if self._file:
             self._durability.discard_file(self._file)
             self._file = ""
         self._checksum = 0
         # The checksum is part of the snapshot's identity, because two snapshots of one index can
-        # differ as bytes.
+        # have different bytes.
         self._identity = (0, 0, 0, 0)
         # One buffer, so that many small chunks take no more memory than their bytes.
         self._data = bytearray()
-        # Chunks that arrived before others, by their offsets. Every later chunk gets a response, so
-        # that the leader learns of a loss.
+        # Chunks that arrived out of order, by offset. Each such chunk gets a response, so that the
+        # leader can detect a loss.
         self._early: dict[int, bytes] = {}
         self.offset = 0
 
@@ -72,7 +72,7 @@ class SnapshotReceiving:
             self._durability.acknowledge(message.source, core.commit)
             return
         if core.log.term_at(message.index) == message.index_term:
-            # Our log has all entries of the snapshot: only the commit index is new.
+            # The local log has all entries of the snapshot, so only the commit index is new.
             self._applying.commit(message.index)
             self._durability.acknowledge(message.source, message.index)
             return
@@ -111,8 +111,8 @@ class SnapshotReceiving:
                 break
             chunk = early.pop(self.offset)
         if early:
-            # Drop chunks with other boundaries, of another leader or from before a reload: the
-            # leader sends these bytes again.
+            # Drop chunks with different boundaries, which come from another leader or from before a
+            # reload. The leader sends these bytes again.
             self._early = {at: later for at, later in early.items() if at > self.offset}
 
     def _store(self, chunk: bytes) -> None:
@@ -139,7 +139,7 @@ class SnapshotReceiving:
             self._forget()
 
     def _is_sound(self, message: InstallSnapshot) -> bool:
-        """Return whether the chunk can be a part of a snapshot that we accept."""
+        """Return whether the chunk can be part of a valid snapshot."""
         return (
             0 <= message.offset <= message.size
             and len(message.chunk) <= message.size - message.offset
@@ -152,7 +152,8 @@ class SnapshotReceiving:
     def _complete(self, message: InstallSnapshot) -> None:
         """Verify the complete snapshot and replace the log with it."""
         data = bytes(self._data)
-        # An application's state never looks like a reference to a file: `compact` rejects that.
+        # Valid application state never looks like a file reference, because `compact` rejects such
+        # data.
         is_intact = self._checksum == message.checksum and SnapshotFile.referred_to(data) is None
         if is_intact and self._file:
             data = SnapshotFile(self._file, message.size, self._checksum).reference()

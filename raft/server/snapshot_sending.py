@@ -20,7 +20,7 @@ class SnapshotSending:
     """The transfer of one snapshot to one follower.
 
     Attributes:
-        file: The file with its data; None if the data is in memory.
+        file: The file with the snapshot's data; None if the data is in memory.
         index: Last index that the snapshot covers.
         size: The snapshot's size in bytes.
         acked: Number of bytes that the follower has acknowledged.
@@ -38,7 +38,8 @@ class SnapshotSending:
         self._begun = False
         self._active_at = now
         self._rewound_at = -inf
-        # What the receiver has, if it lacks the next chunk and that was not yet sent again.
+        # The receiver's offset, if the receiver lacks the next chunk and the chunk was not yet
+        # resent.
         self._stuck_at: int | None = None
         self.index = snapshot.index
         self.size = len(self._data) if file is None else file.size
@@ -48,9 +49,9 @@ class SnapshotSending:
     def next_chunk(self, to: str, source: str, term: int) -> InstallSnapshot | None:
         """Return the next chunk, or None while the window is full.
 
-        The first chunk is sent alone, because the receiver may already have a prefix from us or
-        another leader. For a snapshot in a file, the message is only a header: its chunk is still
-        to be read.
+        The first chunk is sent alone, because the receiver may already have a prefix from this
+        leader or another one. For a snapshot in a file, the message is only a header: its chunk is
+        still to be read.
         """
         config, snapshot = self._config, self._snapshot
         chunks = config.snapshot_chunks_max if self.acked else 1
@@ -114,7 +115,7 @@ class SnapshotSending:
         return True
 
     def _rewind(self, offset: int) -> None:
-        """Begin again at an offset."""
+        """Restart the transfer at an offset."""
         self.acked = self.sent = offset
         self._begun = False
         self._stuck_at = None

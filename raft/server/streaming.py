@@ -3,8 +3,8 @@
 This module decides when a file may be deleted.
 
 A file is needed while it is the current snapshot, while it is being sent to a follower, and while
-the application may be restoring it. The deletion travels in a `Persist` no earlier than the one
-with the next snapshot, so the stored snapshot never refers to a deleted file.
+the application may be restoring it. The deletion is requested in the `Persist` with the next
+snapshot or in a later one, so the stored snapshot never refers to a deleted file.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from raft.server.durability import Durability
 
 
 class SnapshotRetention:
-    """The snapshot files that this server has made or received, and has not deleted yet.
+    """The snapshot files that this server has created or received, and has not deleted yet.
 
     Attributes:
         files: The names of these files, oldest first.

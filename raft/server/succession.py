@@ -13,7 +13,7 @@ from raft.server.core import Core
 from raft.server.durability import Durability
 from raft.server.progress import Progress
 
-#: Election timeouts for which a follower must keep up before leadership returns to it.
+#: Number of election timeouts for which a follower must keep up before it is made the leader.
 STABLE_TIMEOUTS = 3
 #: The wait doubles after each attempt, up to this many election timeouts.
 _WAIT_TIMEOUTS_MAX = 96
@@ -24,15 +24,15 @@ SNAPSHOT_RATE_MIN = 10_000_000
 class DiskWatch:
     """Detects that the leader's disk has stopped while the followers' disks continue.
 
-    The disk counts as stalled only while the followers have committed entries without it. They can
-    then elect a leader without this server, and a cluster whose disks are all slow keeps its
-    leader.
+    The disk is considered stalled only while the followers have committed entries that the disk
+    lacks. The followers can then elect a leader without this server. A cluster whose disks are all
+    slow keeps its leader.
     """
 
     def __init__(self, core: Core, durability: Durability) -> None:
         self._core = core
         self._durability = durability
-        # The last write that was durable when the disk was first seen behind, and that time.
+        # The last durable `seq` when the disk was first seen to lag, and the time of that check.
         self._confirmed = -1
         self._since = 0.0
 
@@ -48,14 +48,14 @@ class DiskWatch:
 
 
 class Preference:
-    """Chooses the follower to which leadership returns because of its higher priority."""
+    """Chooses a follower with a higher priority to transfer leadership to."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        # The best follower at the last heartbeat, and since when it has been the best.
+        # The best follower at the last heartbeat, and the time at which it became the best.
         self._candidate: Progress | None = None
         self._since = 0.0
-        # The commit index at the last heartbeat: a follower that keeps up has it by now.
+        # The commit index at the last heartbeat. A follower that keeps up has reached it by now.
         self._commit = 0
         self._wait_timeouts = STABLE_TIMEOUTS
 
@@ -88,7 +88,7 @@ class Preference:
             self._candidate, self._since = best, core.now
         if best is None or core.now - self._since < self._wait_timeouts * timeout:
             return None
-        # A transfer blocks proposals, so one that fails must not be repeated at the same rate.
+        # A transfer blocks proposals, so back off in case this transfer fails.
         self._since = core.now
         self._wait_timeouts = min(2 * self._wait_timeouts, _WAIT_TIMEOUTS_MAX)
         return best.id

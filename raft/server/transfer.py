@@ -12,7 +12,7 @@ from raft.server.core import Core
 
 
 class Transfer:
-    """At most one transfer at a time.
+    """The pending leadership transfer. There is at most one at a time.
 
     Attributes:
         to: The transferee, or None.
@@ -24,13 +24,13 @@ class Transfer:
         self.to: str | None = None
 
     def begin(self, to: str) -> None:
-        """Begin a transfer to `to`; it replaces an earlier one."""
+        """Begin a transfer to `to`, replacing any pending transfer."""
         self.end(TransferOutcome.REPLACED)
         self.to = to
         self._due = self._core.now + self._core.config.transfer_limit
 
     def end(self, outcome: TransferOutcome) -> None:
-        """Report how the transfer ended, if there is one."""
+        """End the pending transfer, if there is one, and report its outcome."""
         if self.to is not None:
             self._core.emit(TransferFinished(self.to, outcome))
             self.to = None

@@ -1,18 +1,19 @@
 """Client sessions, which ensure that a retried command is executed only once.
 
 A client that does not learn the outcome of a proposal must retry it, so the command may appear in
-the log twice. Each command therefore carries a session ID and a serial number. Its response is kept
-until the client acknowledges it, and a duplicate gets that response without being executed. The
-session table is replicated state: only log entries change it, and snapshots include it.
+the log twice. Each command therefore carries a session ID and a serial number. The command's
+response is stored until the client acknowledges the response, and a duplicate gets that response
+without being executed. The session table is replicated state: only log entries change it, and
+snapshots include it.
 
 `Session` is the client side, and `Sessions` is a replica's table. Both are independent of
 consensus: requests are entry payloads.
 
-Everything is bounded: when a limit is reached, the least recently used session (in log order)
+The table's size is bounded. When a limit is reached, the least recently used session (in log order)
 expires. All replicas must have the same limits.
 
-Source: Raft dissertation 6.3, with its expiry of the least recently used session and its error for
-expired ones; dragonboat's client sessions. Unlike in both, several commands of one session may be
+Source: Raft dissertation 6.3, including least-recently-used expiry and the error for expired
+sessions; dragonboat's client sessions. Deviation from both: several commands of one session may be
 in flight, and may be committed in any order.
 
 >>> from raft.sessions import Sessions
@@ -85,10 +86,10 @@ __all__ = [
 
 
 def _load(name: str) -> object:
-    """Load the servers' side when it is first used: clients don't need it."""
+    """Import the server-side modules on first use, because clients do not need them."""
     if name not in __all__ and name not in {"outcomes", "table"}:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    # `from` would come here again.
+    # A `from` import would call this function recursively.
     import raft.sessions.outcomes as outcomes  # noqa: PLC0415, PLR0402
     import raft.sessions.table as table  # noqa: PLC0415, PLR0402
 
@@ -96,5 +97,5 @@ def _load(name: str) -> object:
     return modules.get(name) or getattr(outcomes, name, None) or getattr(table, name)
 
 
-if not TYPE_CHECKING:  # a type checker would accept any name then
+if not TYPE_CHECKING:  # A type checker that saw `__getattr__` would accept any name.
     __getattr__ = _load

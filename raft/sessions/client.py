@@ -1,4 +1,4 @@
-"""The client side of a session: it numbers commands and keeps them for retries.
+"""The client side of a session, which numbers commands and stores them for retries.
 
 The caller proposes the requests, and `raft.sessions.table` applies them.
 
@@ -24,10 +24,10 @@ class SessionFull(RaftError):
 
 
 class Session:
-    """The client side of a session: numbers commands, and keeps them until they have a response.
+    """A client's session, which numbers commands and stores them until they have a response.
 
     Args:
-        id: The id in `SessionRegistered`.
+        id: The session ID from `SessionRegistered`.
         outstanding_max: Maximum number of commands in flight; at most the table's
             `outstanding_max`.
 
@@ -45,7 +45,7 @@ class Session:
 
     def __init__(
         self,
-        id: int,  # noqa: A002  # the word for it
+        id: int,  # noqa: A002  # the standard name
         *,
         outstanding_max: int = OUTSTANDING_MAX,
     ) -> None:
@@ -102,5 +102,5 @@ class Session:
 
     @property
     def _acknowledged(self) -> int:
-        """Every lower serial has a response."""
+        """The lowest serial that has no response yet."""
         return next(iter(self._outstanding), self._next)

@@ -52,7 +52,7 @@ class Execute(_OfCommand):
     """A new command: the application executes it now and calls `Sessions.executed`.
 
     Attributes:
-        payload: What to execute.
+        payload: The command to execute.
     """
 
     payload: bytes
@@ -71,10 +71,10 @@ class Duplicate(_OfCommand):
 
 @attrs.frozen
 class SessionExpired(_OfCommand):
-    """The session has expired or never existed; an earlier copy may have been executed.
+    """The session has expired or never existed, so the command is not executed.
 
-    The command is not executed now. The client must determine the outcome itself and register a new
-    session. The serial is 0 for `Close`.
+    An earlier copy of the command may have been executed. The client must determine the outcome
+    itself and register a new session. The serial is 0 for `Close`.
     """
 
 
@@ -90,10 +90,10 @@ class SerialAhead(_OfCommand):
 
 @attrs.frozen
 class RequestMalformed:
-    """Not a request of this version; it changed nothing.
+    """The entry is not a valid request of this version, and had no effect.
 
     Attributes:
-        reason: The same text on every replica, whatever the bytes were.
+        reason: A description of the error, which is the same on every replica.
     """
 
     reason: str

@@ -27,7 +27,7 @@ _MALFORMED = f"not a request of version {_VERSION}"
 class _Request:
     """Base class of requests, which are immutable and compared by their fields.
 
-    They do not use attrs, whose import would dominate the run time of a short-lived client.
+    Requests do not use attrs, whose import would dominate the run time of a short-lived client.
 
     >>> Close(7), Close(7) == Close(7), Close(1) == Register()
     (Close(session=7), True, False)
@@ -64,13 +64,13 @@ _set = object.__setattr__
 
 
 class Register(_Request):
-    """Open a session; the index at which this is committed becomes its id."""
+    """Open a session. The index of this request's log entry becomes the session ID."""
 
     __slots__ = ()
 
 
 class Close(_Request):
-    """End a session that is not needed any more; it may also just expire.
+    """Close a session. This is optional, because unused sessions eventually expire.
 
     Attributes:
         session: The id of the session.
@@ -85,13 +85,14 @@ class Close(_Request):
 
 
 class Command(_Request):
-    """Execute a payload, once.
+    """Execute a payload at most once.
 
     Attributes:
         session: The id of the session.
         serial: Number of the command within the session, from 1.
-        acknowledged: The client has the responses of all lower serials; from 1 to `serial`.
-        payload: What the application is to execute.
+        acknowledged: The client has received the responses of all serials below this number, which
+            is between 1 and `serial`.
+        payload: The command for the application.
     """
 
     __slots__ = __match_args__ = ("session", "serial", "acknowledged", "payload")
@@ -132,7 +133,7 @@ def encode_request(request: Request) -> bytes:
 
 
 def decode_request(data: bytes) -> Request:
-    """Return the request that was encoded.
+    """Decode the result of `encode_request`.
 
     Raises:
         ValueError: `data` is not a request of this version, or has extra elements (a request must
@@ -146,7 +147,7 @@ def decode_request(data: bytes) -> Request:
     request: Request
     match elements:
         case (1, 2, session, serial, acknowledged, payload):
-            if not (  # class patterns would take twice as long
+            if not (  # Class patterns would take twice as long.
                 isinstance(session, int)
                 and isinstance(serial, int)
                 and isinstance(acknowledged, int)

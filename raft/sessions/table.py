@@ -3,7 +3,7 @@
 The table is replicated state: only log entries change it, and snapshots include it.
 
 A table is stored as a msgpack array: the version, the three limits, and columns of `raft.packing`.
-A later release may append elements that earlier ones can ignore. Any other change needs a new
+A later release may append elements that earlier releases can ignore. Any other change needs a new
 version, which earlier releases reject with an error that names the version.
 """
 
@@ -30,7 +30,7 @@ from raft.sessions.outcomes import (
 from raft.sessions.requests import OUTSTANDING_MAX, Close, Command, Register, decode_request
 
 SESSIONS_MAX = 4096
-"""Default of how many sessions a table holds, as in dragonboat."""
+"""The default maximum number of sessions in a table, as in dragonboat."""
 
 RETAINED_BYTES_MAX = 64 * 2**20
 """The default limit on the bytes of responses that a table keeps."""
@@ -45,8 +45,8 @@ class _Record:
     __slots__ = ("acknowledged", "responses")
 
     def __init__(self, acknowledged: int, responses: dict[int, bytes]) -> None:
-        # Invariant: every serial in `responses` is within acknowledged and
-        # acknowledged + outstanding_max - 1.
+        # Invariant: every serial in `responses` is in range(acknowledged, acknowledged +
+        # outstanding_max).
         self.acknowledged = acknowledged
         self.responses = responses
 
@@ -54,7 +54,8 @@ class _Record:
 class Sessions:
     """The table of sessions of one replica.
 
-    Pass every entry with a request to `apply`, in log order, and execute each `Execute` it returns.
+    Pass every entry with a request to `apply`, in log order, and execute each `Execute` that
+    `apply` returns.
 
     Args:
         sessions_max: Maximum number of sessions; beyond it, the least recently used session
@@ -90,7 +91,7 @@ class Sessions:
         self._retained_bytes_max = retained_bytes_max
         # The least recently used session comes first.
         self._records: OrderedDict[int, _Record] = OrderedDict()
-        # Invariant: the length of all responses of all records.
+        # Invariant: equals the total size of all responses in all records.
         self._retained_bytes = 0
         # The command that the application has to execute, until it calls `executed`.
         self._executing: Execute | None = None
@@ -164,7 +165,8 @@ class Sessions:
                 every replica.
 
         Returns:
-            Sessions that expired to make room for the response, possibly including its own.
+            The sessions that expired to make room for the response. They may include the command's
+            own session.
 
         Raises:
             ValueError: There is no command to execute, or the response is larger than
@@ -183,7 +185,7 @@ class Sessions:
     # --- snapshots
 
     def export(self) -> bytes:
-        """Return the table for a snapshot; equal tables are equal bytes.
+        """Serialize the table for a snapshot. Equal tables produce equal bytes.
 
         Raises:
             ValueError: `executed` was not called for the last command.
@@ -228,7 +230,7 @@ class Sessions:
 
     @classmethod
     def _parsed(cls, elements: Any) -> Sessions:
-        """Return the table that consists of unpacked elements."""
+        """Build a table from unpacked msgpack elements."""
         version, sessions_max, outstanding_max, retained_bytes_max, *columns = elements
         if version != _VERSION:
             raise ValueError(f"of version {describe_number(version)}, not {_VERSION}")
@@ -291,7 +293,8 @@ class Sessions:
     def _acknowledge(self, record: _Record, acknowledged: int) -> None:
         """Drop the responses that the client has acknowledged."""
         responses = record.responses
-        # Visit the shorter of the two, so that acknowledging one command never scans the window.
+        # Iterate over the shorter of the serial range and the responses, so that acknowledging one
+        # command never scans the whole window.
         is_short = acknowledged - record.acknowledged <= len(responses)
         for serial in range(record.acknowledged, acknowledged) if is_short else list(responses):
             if serial < acknowledged:
@@ -311,6 +314,6 @@ class Sessions:
         return tuple(expired)
 
     def _drop(self, session: int) -> None:
-        """Forget a session."""
+        """Remove a session."""
         record = self._records.pop(session)
         self._retained_bytes -= sum(map(len, record.responses.values()))

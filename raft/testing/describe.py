@@ -97,7 +97,7 @@ def _words(value: Any) -> str:
     return " ".join((type(value).__name__, *words))
 
 
-def _value(value: Any) -> str:  # noqa: C901, PLR0911 - one line a type
+def _value(value: Any) -> str:  # noqa: C901, PLR0911 - one case per type
     """Return one value in a short form, which is the same in every run."""
     match value:
         case Entries():

@@ -21,8 +21,8 @@ class WalDamaged(RaftError):
     Attributes:
         file: Name of the damaged or missing file.
         problem: The message without the remedy.
-        voters: Number of voters in the last configuration that was written to the log, or 0 if
-            that is unknown. With three or more, the other voters can replace this server.
+        voters: Number of voters in the last configuration that was written to the log, or 0 if that
+            is unknown. With three or more voters, the other voters can replace this server.
     """
 
     def __init__(self, file: str, problem: str) -> None:
@@ -38,7 +38,7 @@ class WalCorrupted(WalDamaged):
     Attributes:
         segment: Number of the segment.
         position: Offset in the segment at which the damage begins.
-        reason: What is wrong at that offset.
+        reason: A description of the damage.
     """
 
     def __init__(self, segment: int, position: int, reason: str) -> None:
@@ -69,7 +69,7 @@ class WalForeign(RaftError):
     Attributes:
         segment: Number of the segment, according to its file name.
         file: That file name.
-        reason: What is different.
+        reason: A description of the mismatch.
     """
 
     def __init__(self, segment: int, reason: str) -> None:

@@ -15,8 +15,8 @@ from raft.stored import SnapshotData
 class Files(Protocol):
     """The files of one directory, to which no other process writes.
 
-    Every operation is complete when it returns, and raises an exception if it fails. The log must
-    then be reopened.
+    Every operation is complete when it returns, and raises an exception if it fails. After a
+    failure, the log must be reopened.
     """
 
     def names(self) -> Sequence[str]:
@@ -35,4 +35,4 @@ class Files(Protocol):
         """Make the creation and deletion of files durable."""
 
     def delete(self, name: str, /) -> None:
-        """Delete a file; until the directory is synced, a crash may bring it back."""
+        """Delete a file; until the directory is synced, a crash may undo the deletion."""

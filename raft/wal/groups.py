@@ -1,10 +1,10 @@
 """The state of many Raft groups in one log, so that one sync makes all their writes durable.
 
-The shared log is an ordinary storage, whose entries are the records of this module. A record
-holds either a group's whole state (its base), one `Persist` of the group, or its deletion. The
-shared log is needed only from the oldest base on. When it has grown to twice the live data, the
-groups with the oldest bases are written again, a few with each write, and an empty snapshot then
-lets the shared log delete its beginning. An idle group therefore never pins old segments.
+The shared log is an ordinary storage, whose entries are the records of this module. A record holds
+either a group's whole state (its base), one `Persist` of the group, or its deletion. The shared log
+is needed only from the oldest base on. When the shared log has grown to twice the size of the live
+data, each write also rewrites a few of the groups with the oldest bases. An empty snapshot then
+lets the shared log delete its oldest segments. An idle group therefore never pins old segments.
 
 Source: TiKV's raft-engine, on rewriting the live data of old segments.
 """
@@ -41,7 +41,7 @@ class _State:
 
     Attributes:
         base_index: Index of the group's base in the shared log.
-        base_position: Bytes of all records before the base.
+        base_position: Total size of all records before the base.
         size: Approximate size of a new base.
     """
 
@@ -107,7 +107,7 @@ class GroupStorage:
         log: The shared log, such as a `WalStorage`; it needs `load` and `write`.
         snapshot_disk: A directory for the snapshot files of all groups, which turns on streamed
             snapshots. Without it, snapshots are stored in the shared log.
-        slack_bytes: By how much the shared log may exceed twice the live data.
+        slack_bytes: Number of bytes by which the shared log may exceed twice the live data.
 
     Raises:
         StoredInvalid: `log` was not written by a `GroupStorage` of this version.
@@ -123,10 +123,10 @@ class GroupStorage:
         self._slack = slack_bytes
         self._files = None if snapshot_disk is None else SnapshotFiles(snapshot_disk)
         self._has_failed = False
-        # In the order of their bases.
+        # The groups' states, oldest base first.
         self._states: OrderedDict[str, _State] = OrderedDict()
-        # The index of the last record; bytes of all records, of the live data, and of the records
-        # that the shared log has been allowed to delete.
+        # The index of the last record, followed by three sizes in bytes: all records, the live
+        # data, and the records that the shared log may delete.
         self._index = self._position = self._live = self._released = 0
         try:
             self._recover(log.load())
@@ -162,7 +162,7 @@ class GroupStorage:
         return self._files.scoped(sha256(group.encode()).hexdigest()[:32] + "-")
 
     def write(self, writes: Iterable[PersistGroups]) -> int:
-        """Make `PersistGroups` durable with one sync, and return the `seq` that may be reported.
+        """Make `PersistGroups` durable with one sync; return the `seq` to pass to `persisted`.
 
         Raises:
             ValueError: `writes` is empty.
@@ -276,7 +276,7 @@ class GroupStorage:
         return records
 
     def _release(self) -> list[Persist]:
-        """Return a snapshot that covers the records before the oldest base, if they are many."""
+        """Return a snapshot that covers the records before the oldest base, if they are large."""
         index, position = self._index, self._position
         if self._states:
             oldest = next(iter(self._states.values()))

@@ -21,7 +21,7 @@ _READ_BYTES: Final = 1 << 20
 
 @frozen
 class LogContents:
-    """What the files of an intact log contain.
+    """The contents of an intact log.
 
     Attributes:
         recovered: The contents of the segments.
@@ -66,9 +66,10 @@ def read_log(disk: Files, *, trailing: int = 1024) -> LogContents:
 def salvage(disk: Files) -> Stored:
     """Return the most recent consistent state that a damaged log still contains. UNSAFE.
 
-    Acknowledged entries and votes may be missing from the result. Use it only when no intact server
-    or backup is left, to start a new cluster with `Raft.unsafe_force_configuration`. The files are
-    not changed. The result is empty if neither the first entries nor a snapshot can be read.
+    Acknowledged entries and votes may be missing from the result. Use this function only when no
+    intact server or backup is left, to start a new cluster with `Raft.unsafe_force_configuration`.
+    The files are not changed. The result is empty if neither the first entries nor a snapshot can
+    be read.
 
     Raises:
         WalForeign: A segment belongs to another log, or to a later release.
@@ -90,7 +91,7 @@ def salvage(disk: Files) -> Stored:
 
 
 def _salvaged(disk: Files, recovered: Recovered) -> Stored:
-    """Return the state with its snapshot, or without if the entries go back to the first."""
+    """Return the state with its snapshot. If the log is complete, the snapshot may be missing."""
     try:
         return _with_snapshot(disk, recovered, 0).stored
     except SnapshotMissing:
@@ -117,8 +118,8 @@ def _with_snapshot(disk: Files, recovered: Recovered, trailing: int) -> LogConte
     marker = recovered.snapshot
     if marker is None:
         return LogContents(recovered, recovered.stored(trailing=trailing), "")
-    # The oldest file that matches: a newer one with the same data may belong to a record that a
-    # crash has removed, and its name will be used again.
+    # Use the oldest file that matches. A newer file with the same data may belong to a record that
+    # was lost in a crash, and that file's name will be reused.
     names = snapshot_names(disk.names())
     for name in names:
         with suppress(SnapshotMissing):

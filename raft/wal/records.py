@@ -1,16 +1,16 @@
-"""The bytes of the write-ahead log: preambles of segments, records and their bodies.
+"""The byte format of the write-ahead log: segment preambles, records and record bodies.
 
 This module defines the format. `raft.wal.writer` manages segments, and `raft.wal.recovery` reads
-them.
+the segments.
 
-A segment is a file: a preamble, a record that repeats the state so far, then one record for each
-`Persist`. Every record has, besides its own number, the number up to which all were durable when it
-was written. That distinguishes corruption from a torn tail: a bad record is corruption if a later
-one shows that it was durable, and a torn tail if none does.
+A segment is a file that contains a preamble, a record that repeats the state so far, and then one
+record for each `Persist`. Every record contains its own number, and the number of the last record
+that was durable when it was written. The second number distinguishes corruption from a torn tail. A
+bad record is corruption if a later record shows that the bad record was durable; otherwise it is a
+torn tail.
 
-Checksums are seeded with the log's random id, the segment and the position. So neither a payload
-that imitates a record, nor an old record in a recycled or misplaced block, is mistaken for a valid
-record.
+Checksums are seeded with the log's random id, the segment and the position. Recovery therefore
+rejects a payload that imitates a record, and an old record in a recycled or misplaced block.
 
 Rules for extending the format:
 - optional elements are appended to a body or to a snapshot's marker. Earlier releases ignore them,
@@ -18,8 +18,8 @@ Rules for extending the format:
 - any other change needs a new `FORMAT_VERSION`, or a new kind of record. Earlier releases reject
   such a log with `WalForeign` and leave it unchanged, so the later release can still open it.
 
-Source: the torn-tail rule is specific to this package; record and segment are as in etcd's wal
-package, the checksum is CRC-32 (zlib).
+Source: the torn-tail rule is specific to this package; records and segments are as in etcd's wal
+package. The checksum is CRC-32 (zlib).
 """
 
 from __future__ import annotations
@@ -44,22 +44,22 @@ from raft.packing import (
 from raft.stored import HardState, Snapshot, SnapshotData
 
 FORMAT_VERSION = 1
-"""Last byte of the magic of segments; a log of another version is refused, not guessed at."""
+"""The last byte of a segment's magic number. A log of another version is rejected."""
 
 LOG_ID_BYTES = 16
 """Length of the random id that all segments of a log share."""
 
 BODY_BYTES_MAX = 2**31
-"""Largest body of a record; a larger one can't be written."""
+"""Maximum size of a record's body, in bytes."""
 
 SPLIT_BYTES = 16 * 2**20
-"""Payload bytes from which the entries of one `Persist` are written as several records."""
+"""Payload size in bytes above which the entries of one `Persist` are split into several records."""
 
 _MAGIC = b"RAFTWAL"
 _PREAMBLE = Struct("<7sB16sQI")
 PREAMBLE_BYTES = _PREAMBLE.size
 
-#: The first bytes of every record: a search for them finds the records after a damaged one.
+#: The first bytes of every record. Recovery searches for them to find records after any damage.
 RECORD_MAGIC = b"\xf5\xd7\x1a"
 # Magic, kind, size of the body, number, durable number, checksum of the body, checksum of the
 # header.
@@ -73,11 +73,11 @@ class RecordKind(IntEnum):
     """The kinds of records."""
 
     SEGMENT = 1
-    """First of a segment: the hard state and the snapshot before it."""
+    """The first record of a segment, which repeats the current hard state and snapshot marker."""
     PERSIST = 2
     """One `Persist`, or a part of a very large one."""
     MARK = 3
-    """Only the number up to which all records are durable."""
+    """A record without a body, which only reports the number of the last durable record."""
 
 
 RECORD_KINDS = frozenset(RecordKind)
@@ -88,7 +88,7 @@ class SnapshotMarker:
     """The log's description of a snapshot, whose data is in a separate file.
 
     Attributes:
-        index: Last index that it covers.
+        index: Last index that the snapshot covers.
         term: Term of the entry at `index`.
         configuration: The configuration as of `index`.
         configuration_index: Index of the entry with that configuration.
@@ -109,9 +109,10 @@ class SnapshotMarker:
 
         Args:
             snapshot: The snapshot.
-            checksum: CRC-32 of its data, if it is known: a program that writes the data in pieces
-                computes it by `zlib.crc32(piece, checksum)`. Otherwise this call computes it, which
-                takes about a second per gigabyte; use a separate thread.
+            checksum: CRC-32 of the snapshot's data, if known. A program that writes the data in
+                pieces can compute the checksum with `zlib.crc32(piece, checksum)`. If None, this
+                call computes the checksum, which takes about a second per gigabyte; use a separate
+                thread.
 
         Complexity: O(1) with a checksum, else O(bytes of the data).
         """
@@ -136,10 +137,10 @@ class Body:
 
     Attributes:
         hard_state: The new hard state.
-        snapshot: A new snapshot, or None; in a segment's first record the latest.
+        snapshot: A new snapshot, or None. A segment's first record has the latest snapshot.
         truncate_from: If above 0, entries from this index on are deleted.
-        entries: Replace everything from their first index on, if there are any; a segment's first
-            record has none, and its log goes up to their first index.
+        entries: Entries that replace all entries from their first index on. In a segment's first
+            record, `entries` is empty and `entries.first_index` is the index of the next entry.
     """
 
     hard_state: HardState
@@ -156,7 +157,7 @@ class Header:
         kind: A `RecordKind`, unless a later release wrote the record.
         size: Size of the body.
         number: Increases by one from each record to the next, across segments; the first is 1.
-        durable: Number up to which all records were durable when it was written.
+        durable: Number up to which all records were durable when this record was written.
         checksum: The checksum of the body.
     """
 
@@ -177,7 +178,7 @@ def encode_preamble(log_id: bytes, segment: int) -> bytes:
 
 
 def decode_preamble(data: bytes) -> tuple[int, bytes, int] | None:
-    """Return the version, the log's id and the segment's number, or None if it is damaged."""
+    """Return a preamble's version, log ID and segment number, or None if it is damaged."""
     magic, version, log_id, segment, checksum = _PREAMBLE.unpack(data)
     if magic != _MAGIC or checksum != crc32(data[: -_CHECKSUM.size]):
         return None
@@ -185,7 +186,7 @@ def decode_preamble(data: bytes) -> tuple[int, bytes, int] | None:
 
 
 def segment_seed(log_id: bytes, segment: int) -> int:
-    """Return the seed of the checksums of a segment's records, to which positions are added."""
+    """Return a segment's checksum seed. Each record adds its position to the seed."""
     return crc32(encode_preamble(log_id, segment)[: -_CHECKSUM.size])
 
 
@@ -193,10 +194,10 @@ def segment_seed(log_id: bytes, segment: int) -> int:
 
 
 def encode_record(kind: int, body: bytes, number: int, durable: int, seed: int) -> bytes:
-    """Return a record.
+    """Encode a record.
 
     Args:
-        kind: Its `RecordKind`.
+        kind: The record's `RecordKind`.
         body: Encoded body, at most `BODY_BYTES_MAX`; empty for a mark.
         number: The record's number.
         durable: Number up to which all records are known to be durable.
@@ -298,7 +299,7 @@ def decode_body(data: bytes) -> Body:
 
 
 def _check_numbers(*numbers: object) -> None:
-    """Raise ValueError unless all are non-negative integers."""
+    """Raise ValueError unless all arguments are non-negative integers."""
     for number in numbers:
         if type(number) is not int or not 0 <= number <= INDEX_MAX:
             raise ValueError(f"not a number of the log: {type(number).__name__}")
@@ -307,7 +308,8 @@ def _check_numbers(*numbers: object) -> None:
 def split_entries(entries: Entries, limit: int = SPLIT_BYTES) -> Iterable[Entries]:
     """Yield entries in parts of about `limit` payload bytes, at least one entry each.
 
-    If a crash leaves only the first parts, it is as if the others had not been proposed yet.
+    If only the first parts survive a crash, the effect is as if the remaining entries had not been
+    proposed yet.
     """
     if entries.size <= limit:
         yield entries

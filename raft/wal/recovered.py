@@ -30,7 +30,7 @@ class TornTail:
 
 @frozen
 class Recovered:
-    """The contents of a log: all that was durable, and perhaps later writes.
+    """The contents of a log: all durable writes, and possibly some later writes.
 
     Attributes:
         hard_state: Term, vote, commit index.
@@ -60,7 +60,8 @@ class Recovered:
 
         Args:
             data: The snapshot's data; None only if there is no snapshot.
-            applied: Index up to which the application's own state is durable, if it keeps one.
+            applied: Index up to which the application's own state is durable, if it has durable
+                state.
             trailing: Number of entries covered by the snapshot to keep for slow followers.
 
         Raises:

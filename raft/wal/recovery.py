@@ -1,13 +1,13 @@
 """Recovering a server's state from the bytes of the write-ahead log.
 
 This module is a push parser for segments, and distinguishes a torn tail from corruption. The driver
-feeds it the file contents, segment by segment; `raft.wal.replay` applies the records.
+feeds the parser the file contents, segment by segment; `raft.wal.replay` applies the records.
 
-A record that can't be read is a hole. Records after a hole are not replayed; they are only searched
-for proof that the hole was once durable. If there is one, the log is corrupted: the server must not
-start from it, because it may have acknowledged the record that is lost. The watermark is such a
-proof too, and the only one for the end of the log. Without a proof the hole is a torn tail, a last
-write that was never acknowledged.
+An unreadable record is called a hole. Records after a hole are not replayed; they are only searched
+for proof that the hole was once durable. If such proof exists, the log is corrupted. The server
+must not start from a corrupted log, because the server may have acknowledged the lost record. The
+watermark also serves as proof, and is the only possible proof at the end of the log. Without proof,
+the hole is a torn tail: a last write that was never acknowledged.
 """
 
 from __future__ import annotations
@@ -41,16 +41,16 @@ FIRST_SEGMENT_BYTES: Final = PREAMBLE_BYTES + HEADER_BYTES + len(encode_body(Bod
 
 
 class Recovery:
-    """Reads a log: for each segment in ascending order `begin` and `feed`, then `finish`.
+    """Reads a log. Call `begin` and `feed` for each segment in ascending order, then `finish`.
 
     Only the log recovered so far and one record are held in memory.
 
     Args:
-        watermark: The content of the watermark file. Without it, a log that has lost its end
-            cannot be distinguished from one whose last write was torn.
+        watermark: The content of the watermark file. Without the watermark, a log that has lost its
+            end cannot be distinguished from one whose last write was torn.
 
     Attributes:
-        last_segment: Number of the last segment of which a record was read; 0 before the first.
+        last_segment: Number of the last segment from which a record was read; 0 before the first.
 
     >>> Recovery().finish().entries
     <Entries >
@@ -59,7 +59,7 @@ class Recovery:
     def __init__(self, watermark: bytes = b"") -> None:
         self.last_segment = 0
         self._watermark = last_watermark(watermark)
-        # The first segment of which a record was read, and the end of the previous segment.
+        # The first segment from which a record was read, and the end of the previous segment.
         self._first_segment = 0
         self._previous_end = TornTail(0, 0)
         self._snapshot_record = 0
@@ -77,9 +77,9 @@ class Recovery:
         self._seed = 0
         self._wants_preamble = False
         self._wants_segment_record = False
-        # Bytes of the longest segment so far.
+        # Size of the longest segment so far, in bytes.
         self._longest = 0
-        # Where the next record should have been, once something else appeared at that position.
+        # The position of the first unreadable record, or None.
         self._hole: TornTail | None = None
 
     def begin(self, segment: int) -> None:
@@ -109,7 +109,7 @@ class Recovery:
 
         Raises:
             ValueError: No segment was begun.
-            WalCorrupted: A record that was durable once can't be read.
+            WalCorrupted: A record that was once durable cannot be read.
             WalForeign: The segment belongs to another log or format version.
         """
         if not self._segment:
@@ -134,9 +134,9 @@ class Recovery:
         """
         self._end_segment()
         self._check_watermark()
-        # Only the first record of a segment repeats the state of the segments before it, and it is
-        # durable before any other record is written. If no such record can be read, that is
-        # harmless only if no record was ever durable.
+        # Only the first record of a segment repeats the state of the segments before it. That
+        # record is durable before any other record is written. If no such record can be read, that
+        # is harmless only if no record was ever durable.
         if self._is_first and (
             self._longest > FIRST_SEGMENT_BYTES or min(self._segments, default=1) > 1
         ):
@@ -144,7 +144,7 @@ class Recovery:
         return self.prefix()
 
     def prefix(self) -> Recovered:
-        """Return the records that were read up to the first damage; also after `WalCorrupted`.
+        """Return the contents up to the first damage. This also works after `WalCorrupted`.
 
         Raises:
             WalCorrupted: Entries between the snapshot and the first segment are missing.
@@ -181,9 +181,7 @@ class Recovery:
         raise self._corrupted(reason)
 
     def _is_in_order(self) -> bool:
-        """Whether a record is to be read next: nothing is missing, or this segment may explain
-        why, by beginning where the hole is.
-        """  # noqa: D205
+        """Return whether to read a record: there is no hole, or a new segment may fill it."""
         return self._hole is None or self._wants_segment_record
 
     def _open_hole(self) -> None:
@@ -260,7 +258,7 @@ class Recovery:
     def _continues(self, header: Header) -> bool:
         """Return whether a segment's first record follows the last record that was read."""
         if self._is_first:
-            self._number = header.number - 1  # the earlier segments are not needed any more
+            self._number = header.number - 1  # The earlier segments were deleted.
         if header.number > self._number + 1:
             self._hole = self._hole or self._previous_end
             self._open_hole()
@@ -293,7 +291,7 @@ class Recovery:
             self._segments[self._segment] = largest
 
     def _search_proof(self) -> None:
-        """Search for a record which proves that the one at the hole was durable.
+        """Search for a record which proves that the record at the hole was durable.
 
         Raises:
             WalCorrupted: There is such a record.

@@ -18,14 +18,15 @@ class Replay:
     def __init__(self) -> None:
         self.hard_state = HardState()
         self.snapshot: SnapshotMarker | None = None
-        # The term of its base is not known, so it is 0.
+        # The base entry's term is unknown, so the log uses 0.
         self._log = Log()
 
     def apply(self, body: Body) -> None:
         """Apply the body of a record.
 
         Raises:
-            ValueError: Its entries leave a gap, or have a lower term than those before them.
+            ValueError: The record's entries leave a gap, or have a lower term than the preceding
+                entries.
         """
         self.hard_state = body.hard_state
         if body.truncate_from:
@@ -47,7 +48,7 @@ class Replay:
         return log.entries(log.first_index, log.last_index)
 
     def begin_at(self, index: int) -> None:
-        """Begin at `index`, after earlier entries that are unknown."""
+        """Start the log at `index`; the earlier entries are unknown."""
         self._log = Log(index - 1)
 
     @property

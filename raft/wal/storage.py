@@ -1,7 +1,7 @@
-"""A server's persistent state on files, by the rules of `raft.wal`.
+"""Stores a server's persistent state in files, following the rules of `raft.wal`.
 
-Decides when each file is written, synced and deleted. Files are accessed through `raft.wal.files`
-only, so the same code is crash-tested on a simulated disk and runs on a real one.
+This module decides when each file is written, synced and deleted. Files are accessed through
+`raft.wal.files` only, so the same code is crash-tested on a simulated disk and runs on a real one.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from raft.wal.names import WATERMARK, segment_name, snapshot_name, snapshot_name
 from raft.wal.reading import read_log
 from raft.wal.writer import SEGMENT_BYTES, WalWriter
 
-#: Watermarks after which their file is replaced, which limits the file to 640 KiB.
+#: Maximum number of watermarks before their file is replaced; limits the file to 640 KiB.
 WATERMARKS_MAX: Final = 1 << 14
 
 
 class WalStorage:
-    """Keeps a server's persistent state. The constructor recovers the state from the disk.
+    """Stores a server's persistent state. The constructor recovers the state from the disk.
 
-    Its methods block, so a server should call them on a dedicated thread. `Persist`s that
+    The methods block, so a server should call them on a dedicated thread. `Persist`s that
     accumulate during a write are written together and share one sync.
 
     Args:
@@ -88,10 +88,10 @@ class WalStorage:
         return self.stored
 
     def write(self, persists: Iterable[Persist]) -> int:
-        """Make `Persist`s durable with one sync, and return the `seq` that may be reported.
+        """Make `Persist`s durable with one sync; return the `seq` to pass to `persisted`.
 
         Args:
-            persists: In order; at least one.
+            persists: The writes, in order. At least one is required.
 
         Raises:
             ValueError: `persists` is empty, or the log is closed.
@@ -173,7 +173,7 @@ class WalStorage:
         """Make a snapshot's data durable (rule 4), in a new file."""
         disk = self._disk
         name = snapshot_name(self._writer.last_number + 1)
-        if name in self._obsolete:  # left by a crash, and no record refers to it
+        if name in self._obsolete:  # An unreferenced file that a crash left behind.
             disk.delete(name)
             self._obsolete.remove(name)
         disk.append(name, data)

@@ -32,7 +32,7 @@ class SnapshotFiles:
     """The snapshot files in one directory.
 
     `write` and `read` may run on the application's thread while a storage writes on another, if
-    `disk` allows that; `shoal.disk.Directory` does.
+    `disk` supports concurrent use, as `shoal.disk.Directory` does.
 
     Args:
         disk: A directory for the snapshots of one storage only.
@@ -88,8 +88,8 @@ class SnapshotFiles:
     def read(self, snapshot: Snapshot) -> Iterator[bytes]:
         """Yield the application's data of any snapshot, streamed or not, in chunks.
 
-        The checksum is verified before the last chunk is yielded. Keep the restored state
-        provisional until then.
+        The checksum is verified before the last chunk is yielded. Do not use the restored state
+        before then.
 
         Raises:
             WalDamaged: The file is missing, truncated or damaged.
@@ -142,7 +142,7 @@ class SnapshotFiles:
         return self._name(file.name)
 
     def delete_all_but(self, kept: Collection[str]) -> None:
-        """Delete the files that a crash left behind; `kept` are results of `verify`."""
+        """Delete the snapshot files that are not in `kept`, which holds results of `verify`."""
         for name in self._disk.names():
             if name.startswith(self._prefix) and name.endswith(_SUFFIX) and name not in kept:
                 self._disk.delete(name)
@@ -177,17 +177,18 @@ class LogStorage(Protocol):
     """A storage of one log, such as `WalStorage`."""
 
     def load(self) -> Stored:
-        """Return the state that was there when the storage was opened."""
+        """Return the state that the storage contained when it was opened."""
 
     def write(self, persists: Sequence[Persist], /) -> object:
         """Make `Persist`s durable, in order."""
 
 
 class StreamingStorage:
-    """Adds streamed snapshots to any storage. A server that starts from `stored` streams.
+    """Adds streamed snapshots to any storage. Start the server from `stored` to enable them.
 
     Args:
-        log: The storage of everything else, such as a `WalStorage`; it needs `load` and `write`.
+        log: The storage for everything except snapshot data, such as a `WalStorage`; it needs
+            `load` and `write`.
         disk: A directory for this server's snapshots only.
 
     Raises:
@@ -210,7 +211,7 @@ class StreamingStorage:
         return self.stored
 
     def write(self, persists: Iterable[Persist]) -> int:
-        """Make `Persist`s durable, and return the `seq` that may be reported.
+        """Make `Persist`s durable; return the `seq` to pass to `persisted`.
 
         Raises:
             ValueError: `persists` is empty.

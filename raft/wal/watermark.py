@@ -1,9 +1,9 @@
 """The watermark: a record, outside the segments, of how far the log is durable.
 
 A segment that was truncated, deleted or replaced by an older copy looks exactly like one whose last
-write was torn by a crash. Only a second file can distinguish the two. After each sync the driver
-appends a watermark to that file, without syncing it. A watermark never claims more than was
-durable, so a lost or outdated watermark never causes a false alarm.
+write was torn by a crash. Only a second file can distinguish the two. After each sync of the log,
+the driver appends a watermark to the second file, without syncing that file. A watermark never
+claims more than was durable, so a lost or outdated watermark never causes a false alarm.
 """
 
 from __future__ import annotations

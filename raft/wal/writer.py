@@ -1,4 +1,4 @@
-"""Writing the write-ahead log: bytes for the driver to append, and segments that it may delete.
+"""Encodes the write-ahead log for the driver to append, and reports segments to delete.
 
 This module sequences records and segments, but does no I/O: the driver manages files, syncs and
 names by the rules in `raft.wal`. `raft.wal.recovery` reads the log back.
@@ -36,7 +36,7 @@ class WalWriter:
     """Turns `Persist`s into bytes to append.
 
     Args:
-        recovered: The result of `Recovery.finish`, for a new log too.
+        recovered: The result of `Recovery.finish`, which a new log also needs.
         log_id: 16 random bytes for a new log; an existing log keeps its ID.
         segment_bytes: Size at which `is_full` becomes true.
 
@@ -65,7 +65,7 @@ class WalWriter:
         self.last_number = recovered.last_number
         self._log_id = log_id
         self._segment_bytes = segment_bytes
-        # Rule 6: all that was recovered has been synced.
+        # By rule 6 of `raft.wal`, all recovered data has been synced.
         self.durable = recovered.last_number
         self._hard_state = recovered.hard_state
         self._snapshot = recovered.snapshot
@@ -73,8 +73,7 @@ class WalWriter:
         # Numbers of records with snapshots that may not be durable yet, each with the snapshot's
         # index.
         self._snapshots_pending: list[tuple[int, int]] = []
-        # Last index of the log, for the first record of the next segment; the snapshot does not
-        # count.
+        # Last index of the log, ignoring the snapshot. The next segment's first record stores it.
         self._last_index = recovered.entries.last_index if recovered.entries else 0
         # Segments in order, each with the largest index of an entry in it.
         self._segments = dict(recovered.segments)
@@ -107,11 +106,11 @@ class WalWriter:
 
         Args:
             persist: The next `Persist` of the server, in order.
-            marker: The marker of its snapshot, if the checksum is known already. Without it the
-                checksum is computed here, over all of the data.
+            marker: The marker of the `Persist`'s snapshot, if the checksum is already known. If
+                None, this call computes the checksum over all of the data.
 
         Raises:
-            ValueError: No segment was begun, or it was not reported to be durable (rule 1), or
+            ValueError: No segment was begun, the segment was not reported as durable (rule 1), or
                 an entry is too large.
         """
         self._check_begun()
@@ -171,7 +170,7 @@ class WalWriter:
             self._durable_snapshot_index = self._snapshots_pending.pop(0)[1]
 
     def release(self, *, trailing: int = 1024) -> tuple[int, ...]:
-        """Return the segments that are not needed any more, oldest first, and forget them.
+        """Return the segments that are no longer needed, oldest first, and stop tracking them.
 
         Args:
             trailing: Number of entries covered by the last durable snapshot to keep for slow
@@ -220,7 +219,7 @@ class WalWriter:
 
 
 def _until(state: HardState, part: Entries) -> HardState:
-    """Return a hard state whose commit index is not ahead of a part of the entries."""
+    """Return the hard state with its commit index limited to the last entry of `part`."""
     if not part or state.commit <= part.last_index:
         return state
     return HardState(state.term, state.voted_for, part.last_index, state.regressed)
