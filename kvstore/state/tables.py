@@ -50,7 +50,7 @@ class Frozen(Generic[ValueT]):
                 yield key, row
 
     def __len__(self) -> int:
-        """An upper bound on the number of rows; it is exact if no row was written since."""
+        """An upper bound on the number of rows; exact if the table has not changed."""
         return len(self._rows) + len(self.saved)
 
     def close(self) -> None:

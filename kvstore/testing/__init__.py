@@ -1,12 +1,13 @@
 """Testing tools: histories, a linearizability checker and a reference model of the store.
 
 Record the clients' requests and responses with `Recorder`, or read them from a Jepsen log, and
-`check` them against a sequential model. The report for an illegal history shows the shortest
-illegal window; `picture` renders it as an HTML page.
+`check` them against a sequential model. A history is illegal if it is not linearizable. The report
+then shows the shortest window (time interval) that contains a violation, and `picture` renders the
+report as an HTML page.
 
 - An operation for which `returned` is never called may take effect at any later time, or never.
 - The models are `Registers`, `Queues`, `Sets` and `Locks`, or your own `Model`. Each key is checked
-  separately, so specify a key wherever there is one.
+  separately, so specify the key in each request if the system has keys.
 - The check stops at the first violation, unless you pass `find_all=True`. It also stops after
   `steps` model steps, and the verdict is then undecided. A report is true only if the history is
   linearizable, so `assert check(...)` works.
@@ -21,8 +22,8 @@ illegal window; `picture` renders it as an HTML page.
 >>> report.verdict, report.illegal[0].window.states
 (<Verdict.ILLEGAL: 'illegal'>, (1,))
 
-Test code that uses a store against a real store, in virtual time. In this example, workers crash in
-the middle of a job, and no job may be lost or done twice.
+To test code that uses a store, run the code against a real `Store` in virtual time. In this
+example, workers crash in the middle of a job, and no job may be lost or done twice.
 
 >>> from random import Random
 >>> from kvstore import Create, Lock, SessionOpen, Store, Tick, Unlock

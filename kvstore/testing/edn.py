@@ -1,4 +1,4 @@
-r"""A reader for the part of EDN, Clojure's notation, that histories are written in.
+r"""A parser for the subset of EDN (Clojure's data notation) that Jepsen histories use.
 
 This module handles only the syntax; `kvstore.testing.jepsen` interprets the fields. Values that a
 register can hold become Python values: nil, booleans, numbers, strings, keywords (as strings with
@@ -39,11 +39,11 @@ class Other(Enum):
 
 
 OTHER: Final = Other.OTHER
-"""A value that no register holds: a map, a set, a symbol, a character."""
+"""A placeholder for values that a register cannot hold: maps, sets, symbols and characters."""
 
 Value: TypeAlias = bool | int | float | str | tuple["Value", ...] | Literal[Other.OTHER] | None
 
-# Possessive, so that a long comment or an unterminated string is scanned once.
+# The quantifiers are possessive, so that a long comment or unterminated string is scanned once.
 _TOKEN: Final = re.compile(
     r"""(?:[\s,]++|;[^\r\n]*+)*+(?:
     (?P<text>"(?:[^"\\]|\\.)*+")
@@ -81,7 +81,7 @@ class EdnError(ValueError):
 def read_maps(text: str) -> Iterator[tuple[int, dict[str, Value]]]:
     """Yield each map with its offset. The maps may be at the top level or in one vector.
 
-    Fields whose name is not a string or a keyword are left out.
+    Fields whose name is not a string or a keyword are omitted.
 
     Raises:
         EdnError: The text is malformed, or holds something other than maps.
@@ -132,7 +132,7 @@ def _skip_blank(text: str, place: int) -> int:
 
 
 def _next(text: str, place: int) -> re.Match[str]:
-    """Return the next token, which must be there."""
+    """Return the next token, or raise `EdnError` if there is none."""
     if (found := _TOKEN.match(text, place)) is None:
         begin = _skip_blank(text, place)
         if begin == len(text):

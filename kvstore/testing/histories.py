@@ -28,24 +28,25 @@ class Unknown(Enum):
 
 
 UNKNOWN: Final[Literal[Unknown.UNKNOWN]] = Unknown.UNKNOWN
-"""The output of an operation whose response was never seen."""
+"""The output of an operation whose response was not observed."""
 
 
 @attrs.frozen
 class Operation:
     """One request of one client, from its call to its return.
 
-    Two operations are concurrent unless one returned before the other was called; at equal times
-    a call counts as earlier than a return, so they are concurrent.
+    Two operations are concurrent unless one returned before the other was called. If a call and a
+    return have the same time, the call is ordered first, so the two operations are concurrent.
 
     Attributes:
         client: Any label for the client; the HTML report has one row per client.
-        input: The request, as the model understands it.
-        called: When the request was sent.
-        returned: When the response arrived, not before `called`. None if it never arrived, in which
-            case the operation may have taken effect at any time after `called`, or never.
-        output: The response, or `UNKNOWN` if it was not seen. A returned operation has taken effect
-            even if its response is unknown.
+        input: The request, in the form that the model expects.
+        called: The time at which the request was sent.
+        returned: The time at which the response arrived, which is not before `called`. If no
+            response arrived, this is None, and the operation may have taken effect at any time
+            after `called`, or never.
+        output: The response, or `UNKNOWN` if it was not observed. A returned operation has taken
+            effect even if its response is unknown.
     """
 
     client: Hashable
@@ -64,7 +65,7 @@ class Operation:
 
 @attrs.define
 class _Call:
-    """An operation in flight; `returned` and `output` are filled in by its return."""
+    """An operation in flight. `returned` and `output` are set when it returns."""
 
     client: Hashable
     input: object
@@ -76,8 +77,9 @@ class _Call:
 class Recorder:
     """Records a history as it happens, in the order in which its methods are called.
 
-    Time is the number of calls and returns so far, which is all a check needs: no clock is read.
-    Read `operations` at any moment; a call that has not returned by then has no output.
+    The recorder does not read a clock. Its time is the number of calls and returns so far, which is
+    sufficient for a check. You can read `operations` at any time. A call that has not yet returned
+    has the output `UNKNOWN`.
 
     >>> recorder = Recorder()
     >>> first = recorder.called("alice", "increment")
@@ -114,7 +116,7 @@ class Recorder:
 
     @property
     def operations(self) -> tuple[Operation, ...]:
-        """What was recorded so far, in order of calls."""
+        """The operations recorded so far, in call order."""
         return tuple(
             Operation(call.client, call.input, call.called, call.returned, call.output)
             for call in self._calls

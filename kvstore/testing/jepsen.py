@@ -3,30 +3,31 @@ r"""Reads register histories from the files of Jepsen, Maelstrom and Porcupine.
 This module interprets a history; `kvstore.testing.edn` parses its syntax. Three formats are
 supported, and the format is detected from the start of the input:
 
-- `history.edn` of Jepsen and Maelstrom: a map for each step, one after the other or in a vector.
+- `history.edn` of Jepsen and Maelstrom: one map for each step, either at the top level or in a
+  vector.
 
       {:type :invoke, :f :write, :value 3, :process 4, :time 1000, :index 0}
 
-- `history.txt` and `jepsen.log`, old and new: lines such as these, with any text before the process
-  number. Lines of other loggers and of the nemesis are skipped.
+- `history.txt` and `jepsen.log` of old and new Jepsen versions: lines such as these, with any text
+  before the process number. Lines of other loggers and of the nemesis are skipped.
 
       INFO  jepsen.util - 4  :invoke  :write  3
       2024-05-02 10:11:12,123{GMT}  INFO  [jepsen worker 4] jepsen.util: 4  :ok  :write  3
 
 - Porcupine's key-value logs: maps with a `:key`, and `:get`, `:put` and `:append` for operations.
-  Their keys start as empty strings: check them with `Registers("")`.
+  Their keys start as empty strings, so check them with `Registers("")`.
 
 `:ok` means that the operation took effect, and `:fail` that it did not. `:info` means that it may
-take effect at any time or never, so it counts as never returned. A compare-and-set that fails with
-only its own value, such as `[3 0]`, is recorded as a failed comparison, because that is an
-observation of the register. If it fails with a reason, such as a trailing `:timed-out` or an
-`:error`, it is omitted, like every other failed operation.
+take effect at any time or never, so it is recorded as an operation that never returned. A
+compare-and-set that fails with only its own value, such as `[3 0]`, is recorded as a failed
+comparison, because that is an observation of the register. If it fails with a reason, such as a
+trailing `:timed-out` or an `:error`, it is omitted, like every other failed operation.
 
-Registers of several keys (jepsen.independent) have `[key value]` for a value: `[7 3]`, `[7 nil]`,
-`[7 [3 0]]`.
+In a history with several keys (jepsen.independent), each value is written as `[key value]`, for
+example `[7 3]`, `[7 nil]` or `[7 [3 0]]`.
 
-The reader opens no files: pass a string, bytes (in any encoding, optionally compressed with gzip)
-or an open file. Invalid input raises `LogError`, with the line number and the reason.
+The reader does not open files. Pass a string, bytes (in any encoding, optionally compressed with
+gzip) or an open file. Invalid input raises `LogError`, with the line number and the reason.
 
 >>> log = "0 :invoke :read nil\n0 :ok :read 3\n"
 >>> [(each.client, each.input, each.output) for each in read_jepsen_log(log)]
@@ -49,13 +50,14 @@ from kvstore.testing.saved_text import decode_saved
 
 __all__ = ["LogError", "read_jepsen_log"]
 
-# Registers hold numbers and words; a value on a line of Jepsen's log has some ten characters.
+# Maximum length of a value on a line of a log. Registers hold numbers and words, so a typical value
+# has about ten characters.
 VALUE_LENGTH_MAX: Final = 1_000
 
 # Maximum number of operations in one log; checking this many takes minutes.
 OPERATIONS_MAX: Final = 1_000_000
 
-# How a history of maps begins: perhaps a comment, a vector around all, or a tag.
+# Matches the start of a history of maps, after an optional comment, enclosing vector or tag.
 _MAPS = re.compile(r"(?:\s++|;[^\r\n]*+)*+[\[(]?\s*(?:#[\w./:-]+\s*)?(?:\{\s*[:}]|[\])]\s*$)")
 
 _STEP = re.compile(
@@ -63,7 +65,7 @@ _STEP = re.compile(
     r":(?P<f>[^\s,]+)[\s,]*(?P<value>.*)",
     re.ASCII,
 )
-# The beginning of a step, in a log that has nothing before steps.
+# Matches the start of a step in a log whose lines have no prefix.
 _NEARLY_STEP = re.compile(r"\s*\d+[\s,]", re.ASCII)
 
 _LINE_END = re.compile(r"\r\n|\r|\n")
@@ -82,7 +84,7 @@ _KINDS: Final[dict[str, type[_Request]]] = {
 
 
 class LogError(KvstoreError):
-    """A log is not a history of registers.
+    """A log is not a valid history of register operations.
 
     Attributes:
         line: The line number of the error, counted from 1.
@@ -96,12 +98,13 @@ class LogError(KvstoreError):
 
 
 def read_jepsen_log(log: str | bytes | Iterable[str | bytes]) -> tuple[Operation, ...]:
-    """Return the operations of a history, in order of their calls.
+    """Parse a history and return its operations in call order.
 
-    Their times are positions in the history: line numbers, or the ordinal numbers of maps.
+    The times of the operations are positions in the history: line numbers, or the ordinal numbers
+    of maps.
 
     Args:
-        log: The text, its bytes, or its lines (such as an open file).
+        log: The log as a string, as bytes, or as an iterable of lines (such as an open file).
 
     Raises:
         LogError: The log has no operations or is too large, or a step is malformed or contradicts
@@ -143,7 +146,7 @@ def _joined(lines: list[Any], end: Any, nothing: Any) -> Any:
 
 
 def _decoded(data: bytes) -> str:
-    """Return the text of bytes. Values are only compared, so that any code page will do."""
+    """Decode bytes to a string. Values are only compared, so the code page is irrelevant."""
     try:
         return decode_saved(data, code_page="latin-1")
     except ValueError as error:
@@ -151,12 +154,12 @@ def _decoded(data: bytes) -> str:
 
 
 def _line(text: str, place: int) -> int:
-    """Return the number of the line of a place."""
+    """Return the line number of an offset."""
     return len(_LINE_END.findall(text, 0, place)) + 1
 
 
 def _nothing(text: str) -> str:
-    """Return why a log without any step was rejected."""
+    """Return the error message for a log that contains no steps."""
     if not text.strip():
         return "the history is empty"
     if text.startswith("JEPSEN"):
@@ -167,17 +170,17 @@ def _nothing(text: str) -> str:
 
 @attrs.frozen
 class _Step:
-    """A step of a process.
+    """One step of a Jepsen process: the invocation or completion of an operation.
 
     Attributes:
-        line: The number of its line, for messages.
+        line: The line number of the step, for error messages.
         time: The step's position in the history.
         process: The number of the process.
         type: "invoke", "ok", "fail" or "info".
         f: The operation, such as "read".
-        values: The value, and all values after it; None if one is malformed.
-        text: The value as it is written, for messages.
-        key: The key if it stands alone, in a tuple; None if it is in the value.
+        values: The step's value and any values after it, or None if one of them is malformed.
+        text: The source text of the value, for error messages.
+        key: A 1-tuple with the key if the step has a `:key` field; otherwise None.
     """
 
     line: int
@@ -191,7 +194,7 @@ class _Step:
 
 
 def _steps_of_lines(text: str) -> Iterator[_Step]:
-    """Yield the steps of a log, a line each."""
+    """Yield the steps of a log that has one step per line."""
     unread = 0
     is_bare = False
     for number, line in enumerate(_LINE_END.split(text), 1):
@@ -237,7 +240,7 @@ def _steps_of_maps(text: str) -> Iterator[_Step]:
 
 
 def _written(value: Value) -> str:
-    """Return roughly how a value was written, for messages."""
+    """Return an approximation of a value's source text, for error messages."""
     return "a map, a set or a symbol" if value is OTHER else repr(value)
 
 
@@ -251,12 +254,12 @@ class _Call:
     called: int
     returned: int | None = None
     output: Any = UNKNOWN
-    # The operation failed: it never took effect, and proves nothing.
+    # Whether the operation failed, so that it had no effect and constrains nothing.
     is_void: bool = False
 
 
 class _Reader:
-    """The calls so far, and the open call of each process."""
+    """Collects the calls of a history, and tracks the pending call of each process."""
 
     def __init__(self) -> None:
         self.steps = 0
@@ -337,7 +340,7 @@ def _parse(step: _Step) -> tuple[_Request, Hashable] | None:
 
 
 def _key_and_value(step: _Step, kind: type[_Request]) -> tuple[Any, Any]:
-    """Return the key of a step, None if there is one register, and the value for it."""
+    """Return the key of a step (None for a single register) and its value."""
     value: Any = step.values[0] if step.values else OTHER
     if step.key is not None:
         return step.key[0], value
@@ -351,5 +354,5 @@ def _key_and_value(step: _Step, kind: type[_Request]) -> tuple[Any, Any]:
 
 
 def _is_plain(value: Value) -> bool:
-    """Return whether a register can hold a value, or be named by it."""
+    """Return whether a value is valid as the content or the key of a register."""
     return value is not OTHER and not isinstance(value, tuple)

@@ -1,4 +1,4 @@
-"""A linearizability checker: could a sequential system have produced this history?
+"""A checker that decides whether a history is linearizable.
 
 `check` splits the history into parts by the model's key, and searches each part separately
 (`kvstore.testing.search`). The parts share one step budget fairly, so a hard part cannot hide a
@@ -41,8 +41,8 @@ __all__ = ["STEPS_MAX", "Part", "Report", "Verdict", "check"]
 STEPS_MAX: Final = 2_000_000
 """The default budget of model steps for one check: a few seconds, and up to about 500 MB."""
 
-# Steps that each part gets in the first round; every round doubles them. It is also how often
-# `expired` is called at first, so it takes a few milliseconds.
+# The number of steps that each part gets in the first round, which takes a few milliseconds. The
+# number doubles in every round. `expired` is called before each part's turn.
 _ROUND_STEPS = 1_000
 
 # Maximum steps for one part in one round, so that `expired` is called several times a second.
@@ -65,25 +65,26 @@ def check(
     Args:
         model: The sequential specification of the system.
         history: The operations, in any order.
-        steps: The number of model steps after which to give up, > 0; the same history with the same
-            limit always gives the same report.
-        expired: Called every few milliseconds; the check stops once it returns True. To limit the
-            time, pass `lambda: time.monotonic() > deadline`.
-        find_all: Continue after a violation, until each key is decided or the steps are spent.
-        allow_empty: Accept a history that has no output to compare with the model, such as an
-            empty one. Such a history is legal whatever the system does.
+        steps: The maximum number of model steps, > 0. The same history with the same limit always
+            produces the same report.
+        expired: A callback that is called regularly and stops the check by returning True. To limit
+            the time, pass `lambda: time.monotonic() > deadline`.
+        find_all: Whether to continue after a violation, until every key is decided or the step
+            budget is exhausted.
+        allow_empty: Whether to accept a history that has no output to compare with the model, such
+            as an empty history. Such a history is legal regardless of the system's behaviour.
 
     Raises:
         ValueError: `steps` is not positive; the history has no output to compare and
             `allow_empty` is False; or `Model.validate` rejects the history.
         TypeError: A state or a key of the model is not hashable.
 
-    Complexity: O(n c) where each operation overlaps at most c others and reads exclude most orders;
-    exponential in c at worst, and in the number of operations that never returned.
+    Complexity: O(n c) if each of n operations overlaps at most c others and reads rule out most
+    orders. The worst case is exponential in c and in the number of operations that never returned.
     """
     if steps <= 0:
         raise ValueError(f"a check needs at least one step, not {steps}")
-    # The caller has to make sure that the model knows the requests: histories mix their types.
+    # Histories mix request types, so the caller must ensure that the model supports them.
     anything: Model[Any, Any, Any] = model
     parts: dict[Hashable, list[Operation]] = {}
     ordered = sorted(history, key=lambda each: each.called)
@@ -109,7 +110,7 @@ def check(
 
 
 def _require_output(model: Model[Any, Any, Any], history: list[Operation]) -> None:
-    """Raise ValueError if the history would be legal whatever the system did."""
+    """Raise ValueError if the history has no output that the model can check."""
     if not any(each.output is not UNKNOWN and model.checks_output(each.input) for each in history):
         problem = "has no output that the model checks" if history else "is empty"
         raise ValueError(
@@ -123,7 +124,8 @@ def _run_fairly(
 ) -> None:
     """Run the searches in turn until all finish, one finds a violation, or the steps run out.
 
-    The first round is always finished: it decides what is easy, and costs next to nothing.
+    A violation does not cut the first round short, because that round is cheap and decides the easy
+    parts.
     """
     turn = _ROUND_STEPS
     left = [search for search in searches if search.legal is None]

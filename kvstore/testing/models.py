@@ -1,4 +1,4 @@
-"""Sequential models: what a system does when operations come one at a time.
+"""Sequential models, which specify how a system behaves when operations run one at a time.
 
 This module defines the base class `Model` and the common models with their inputs: registers (one
 key or many), locks, queues and sets. It is independent of the search.
@@ -43,14 +43,14 @@ OutputT = TypeVar("OutputT")
 
 
 class Model(Generic[StateT, InputT, OutputT]):
-    """A sequential specification. Subclass it: `initial` and `step` are enough.
+    """A sequential specification. A subclass must implement `initial` and `step`.
 
-    States are hashable and never changed in place. All methods are pure: the search calls them
-    in any order, any number of times.
+    States must be hashable and must not be modified in place. All methods must be free of side
+    effects, because the search calls them in any order and any number of times.
     """
 
     def initial(self) -> StateT:
-        """Return the state before the first operation; every part starts from this state."""
+        """Return the state before the first operation. Every key starts from this state."""
         raise NotImplementedError
 
     def step(
@@ -63,10 +63,11 @@ class Model(Generic[StateT, InputT, OutputT]):
         raise NotImplementedError
 
     def key(self, request: InputT) -> Hashable:  # noqa: ARG002 - a model of one object has one part
-        """Return which part of the system a request concerns.
+        """Return the key that identifies the part of the system that a request affects.
 
-        Operations on different keys must not influence each other: each key is checked alone,
-        which is what makes long histories feasible (Horn and Kroening 2015, P-compositionality).
+        Operations on different keys must not influence each other. Each key is checked separately,
+        which makes it feasible to check long histories (Horn and Kroening 2015,
+        P-compositionality).
         """
         return None
 
@@ -77,8 +78,8 @@ class Model(Generic[StateT, InputT, OutputT]):
     ) -> bool:
         """Return whether the operation leaves the state unchanged wherever it is legal.
 
-        Reads and rejected requests are pure. Returning True for them makes the search much shorter;
-        False is always correct.
+        Such an operation is called pure. Reads and rejected requests are examples. Returning True
+        for them makes the search much shorter; False is always correct.
         """
         return False
 
@@ -87,7 +88,7 @@ class Model(Generic[StateT, InputT, OutputT]):
         return True
 
     def validate(self, history: Sequence[Operation]) -> None:
-        """Raise ValueError if the history was evidently recorded wrongly."""
+        """Raise ValueError if the history contains an obvious recording error."""
 
     def describe_operation(
         self, request: InputT, output: OutputT | Literal[Unknown.UNKNOWN]
@@ -105,14 +106,14 @@ class Model(Generic[StateT, InputT, OutputT]):
 
 @attrs.frozen
 class Read:
-    """Returns the value; None if nothing was written yet."""
+    """A read of a register. It returns the value, or the initial value before any write."""
 
     key: Hashable = None
 
 
 @attrs.frozen
 class Write:
-    """Sets the value; the output is not checked. Writing None deletes."""
+    """A write to a register. Its output is not checked. Writing None deletes the value."""
 
     value: Hashable
     key: Hashable = None
@@ -120,7 +121,7 @@ class Write:
 
 @attrs.frozen
 class CompareAndSet:
-    """Sets `new` and returns True if the value is `old`; otherwise returns False."""
+    """A compare-and-set. It sets `new` if the value is `old`, and returns whether it did."""
 
     old: Hashable
     new: Hashable
@@ -129,7 +130,10 @@ class CompareAndSet:
 
 @attrs.frozen
 class Append:
-    """Appends `suffix` to a string or bytes, or sets it if there is no value; no output."""
+    """An append of `suffix` to a string or bytes value. Its output is not checked.
+
+    If the register has no value, the value becomes `suffix`.
+    """
 
     suffix: Any
     key: Hashable = None
@@ -139,7 +143,7 @@ RegisterInput: TypeAlias = Read | Write | CompareAndSet | Append
 
 
 class Registers(Model[Any, RegisterInput, Any]):
-    """A register for each key: read, write, compare-and-set, append.
+    """A model with one register per key, supporting read, write, compare-and-set and append.
 
     With one key, this models a single register. With many keys, it models a key-value store that
     has no multi-key transactions.
@@ -155,7 +159,7 @@ class Registers(Model[Any, RegisterInput, Any]):
         self._initial = initial
 
     def initial(self) -> Any:
-        """Return what a register holds before the first write."""
+        """Return the value of a register before the first write."""
         return self._initial
 
     def key(self, request: RegisterInput) -> Hashable:
@@ -167,7 +171,7 @@ class Registers(Model[Any, RegisterInput, Any]):
         return not isinstance(request, Write | Append)
 
     def is_pure(self, request: RegisterInput, output: Any) -> bool:
-        """Return True for reads and for compare-and-sets that were refused."""
+        """Return True for reads and for compare-and-sets that failed."""
         return isinstance(request, Read) or (isinstance(request, CompareAndSet) and output is False)
 
     def step(self, state: Any, request: RegisterInput, output: Any) -> tuple[bool, Any]:
@@ -204,7 +208,7 @@ class Registers(Model[Any, RegisterInput, Any]):
 
 
 class _LockRequest:
-    """Warns about two positional arguments: `kvstore.Lock` takes them in the opposite order."""
+    """Warns if owner and key are both positional, because `kvstore.Lock` has the key first."""
 
     __slots__ = ()
 
@@ -220,7 +224,10 @@ class _LockRequest:
 
 @attrs.frozen
 class Acquire(_LockRequest):
-    """`Acquire(owner=..., key=...)`: returns True if the lock was free and the owner took it."""
+    """A request to acquire a lock. It returns True if the owner acquired the lock.
+
+    Use keyword arguments: `Acquire(owner=..., key=...)`.
+    """
 
     owner: Hashable
     key: Hashable = None
@@ -228,7 +235,10 @@ class Acquire(_LockRequest):
 
 @attrs.frozen
 class Release(_LockRequest):
-    """`Release(owner=..., key=...)`: returns True if the owner held the lock and released it."""
+    """A request to release a lock. It returns True if the owner held and released the lock.
+
+    Use keyword arguments: `Release(owner=..., key=...)`.
+    """
 
     owner: Hashable
     key: Hashable = None
@@ -238,11 +248,11 @@ LockInput: TypeAlias = Acquire | Release
 
 
 class Locks(Model[Hashable, LockInput, bool]):
-    """A lock for each key, held by one owner at a time.
+    """A model with one lock per key. A lock has at most one owner at a time.
 
-    Args of the constructor:
-        reentrant: Whether an owner that holds the lock acquires it again with True. Nothing is
-            counted: one release frees it, as in Consul.
+    Args:
+        reentrant: Whether `Acquire` returns True if the owner already holds the lock. As in Consul,
+            acquisitions are not counted, so one release frees the lock.
 
     >>> Locks().step("alice", Acquire(owner="bob"), output=True)
     (False, 'alice')
@@ -252,7 +262,7 @@ class Locks(Model[Hashable, LockInput, bool]):
         self._reentrant = reentrant
 
     def initial(self) -> Hashable:
-        """Return None: the lock is free."""
+        """Return None, which represents a free lock."""
         return None
 
     def key(self, request: LockInput) -> Hashable:
@@ -273,7 +283,7 @@ class Locks(Model[Hashable, LockInput, bool]):
             )
 
     def is_pure(self, request: LockInput, output: Any) -> bool:  # noqa: ARG002 - the model's
-        """Return True for refused requests."""
+        """Return True for requests that failed."""
         return output is False
 
     def step(self, state: Hashable, request: LockInput, output: Any) -> tuple[bool, Hashable]:
@@ -320,7 +330,7 @@ QueueInput: TypeAlias = Enqueue | Dequeue
 
 
 class Queues(Model[tuple[Hashable, ...], QueueInput, Any]):
-    """A first-in-first-out queue for each key.
+    """A model with one first-in-first-out queue per key.
 
     >>> Queues().step(("a", "b"), Dequeue(), output="b")
     (False, ('b',))
@@ -339,7 +349,7 @@ class Queues(Model[tuple[Hashable, ...], QueueInput, Any]):
         return not isinstance(request, Enqueue)
 
     def is_pure(self, request: QueueInput, output: Any) -> bool:
-        """Return True for a dequeue that found nothing."""
+        """Return True for a dequeue from an empty queue."""
         return isinstance(request, Dequeue) and output is None
 
     def step(
@@ -371,7 +381,7 @@ class Queues(Model[tuple[Hashable, ...], QueueInput, Any]):
 
 @attrs.frozen
 class Add:
-    """Adds an element; returns whether it is new."""
+    """Adds an element to the set, and returns whether the element was new."""
 
     element: Hashable
     key: Hashable = None
@@ -404,7 +414,7 @@ SetInput: TypeAlias = Add | Remove | Contains | Members
 
 
 class Sets(Model[frozenset[Hashable], SetInput, Any]):
-    """A set for each key.
+    """A model with one set per key.
 
     >>> Sets().step(frozenset({1}), Add(1), output=True)
     (False, frozenset({1}))
@@ -467,5 +477,5 @@ def _said(output: Any) -> str:
 
 
 def _open(output: Any) -> str:
-    """Return a question mark where even the acknowledgement is missing."""
+    """Return a question mark for a request that was never acknowledged."""
     return " → ?" if output is UNKNOWN else ""

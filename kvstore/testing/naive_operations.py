@@ -51,7 +51,7 @@ def put(run: Run, command: Put) -> PutOk:
 
 
 def _owner(run: Run, owner: Any) -> str:
-    """Return the owner that a command names, which must be a session."""
+    """Return the owner that a command specifies, which must be a live session."""
     if owner is None:
         return ""
     if not run.lasts(owner):
@@ -73,7 +73,7 @@ def create(run: Run, command: Create) -> PutOk:
     directory = key[: key.rfind(run.state.config.separator) + 1]
     number = run.state.sequences.get(directory, run.state.sequences_lost)
     if command.sequence == "counter":
-        # Names that a program has written itself are skipped.
+        # Skip keys that a client has already written directly.
         first = command.key + str(number).zfill(command.width)
         if first in run.state.entries:
             run.allow("create", first)
@@ -196,7 +196,7 @@ def unlock(run: Run, command: Unlock) -> UnlockOk:
 
 
 def _refilled(entry: Entry, command: Lock | Unlock) -> Entry:
-    """Return an entry with the value and flags that come with a lock."""
+    """Return the entry with the value and flags from a `Lock` or `Unlock` command."""
     return entry._replace(
         value=entry.value if command.value is KEEP else command.value,
         flags=entry.flags if command.flags is KEEP else command.flags,
@@ -204,5 +204,5 @@ def _refilled(entry: Entry, command: Lock | Unlock) -> Entry:
 
 
 def _blank(key: str) -> Entry:
-    """Return the entry that a new key begins with."""
+    """Return the initial entry for a new key."""
     return Entry(key, b"", 0, 0, 0, 0)

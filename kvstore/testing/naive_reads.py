@@ -99,7 +99,7 @@ def folded(command: Keys, keys: Sequence[str]) -> tuple[list[str], str | None]:
 
 
 def failing(command: Check, entries: Entries) -> tuple[str, Entry | None] | None:
-    """Return the first key that does not pass a check with its entry, None if all pass.
+    """Return the first key that fails a check and its entry, or None if all keys pass.
 
     For an empty selection, the key is the start of the selection.
     """
@@ -150,7 +150,7 @@ def _check_revision(run: Run, revision: int | None) -> None:
 
 
 def _entries(run: Run, revision: int | None) -> Entries:
-    """Return the entries as of a revision, or as this command has made them."""
+    """Return the entries at a revision, or the current entries with this command's writes."""
     if revision is None or revision == run.index:
         return run.state.entries
     if revision >= run.past.revision and not run.state.causes:
@@ -214,7 +214,7 @@ def read_range(run: Run, command: Range) -> RangeOk:
 
 
 def _readable(run: Run, bounds: Bounds, revision: int | None) -> tuple[list[Entry], bool]:
-    """Return the entries within bounds that the actor may read, and whether to report others."""
+    """Return the readable entries within bounds, and the value of the `filtered` flag."""
     if not run.is_known():
         run.allow("range", bounds[0])
     if run.state.config.list_needs_right:
@@ -225,7 +225,7 @@ def _readable(run: Run, bounds: Bounds, revision: int | None) -> tuple[list[Entr
 
 
 def _deleted(run: Run, bounds: Bounds, since: int | None) -> tuple[tuple[str, int], ...]:
-    """Return the keys deleted after a revision and absent since, with the last deletion."""
+    """Return the absent keys deleted after `since`, each with its last deletion's revision."""
     if since is None:
         return ()
     low, high = bounds

@@ -1,7 +1,7 @@
 """The execution context of one command in the naive model.
 
 `Run` provides the permission checks, limits, writes and deletions that commands share. Any step may
-raise `Refused`; the store then discards the copy that the command worked on.
+raise `Refused`; the store then discards the copy of the state that the command modified.
 """
 
 from __future__ import annotations
@@ -35,7 +35,8 @@ class Run:
         changes: The changes of the command's completed revisions.
         applied: The index of the command.
         newest: The newest revision that can be read.
-        index: The revision that changes get: `applied`, unless revisions are counted.
+        index: The revision assigned to changes. It equals `applied` unless `Config.counted_from` is
+            set.
         clock: Logical time in milliseconds.
         now: The proposer's time, if it was given.
         past: The past states and changes.
@@ -91,11 +92,11 @@ class Run:
     # --- permissions and limits
 
     def may(self, operation: str, label: str) -> bool:
-        """Return whether the actor may do something to a key."""
+        """Return whether the actor may perform an operation on a key."""
         return self.acl.explain(self._actor, operation, label, now=self.clock).allowed
 
     def allow(self, operation: str, label: str = "", *, end: str | None = None) -> None:
-        """Refuse an operation that the actor may not do."""
+        """Raise `Refused` if the actor lacks permission for an operation."""
         decision = self.acl.explain(self._actor, operation, label, end=end, now=self.clock)
         if not decision.allowed:
             raise Refused(Denied(operation, label, str(decision)))
@@ -109,7 +110,7 @@ class Run:
         return self._actor is None or self._actor == ANONYMOUS
 
     def allow_range(self, operation: str, bounds: Bounds, level: Level) -> None:
-        """Refuse an operation that the actor may not do to every key of a range."""
+        """Raise `Refused` unless the actor has permission on every key of a range."""
         authorizer = self.acl.authorizer(self._actor, self.clock)
         if authorizer is None:
             decision = self.acl.explain(self._actor, operation, bounds[0], now=self.clock)
@@ -124,7 +125,7 @@ class Run:
         return session in self.state.sessions and deadline > self.clock
 
     def check_text(self, field: str, text: str) -> None:
-        """Refuse a string that is longer than a new key may be."""
+        """Refuse a string that exceeds the size limit for new keys."""
         limit = self.state.config.key_size_max
         if len(text.encode()) > limit:
             raise Refused(TooLarge(field, len(text.encode()), limit))
@@ -136,7 +137,7 @@ class Run:
             raise Refused(TooLarge("value", len(value), limit))
 
     def check_room(self, before: State) -> None:
-        """Refuse the command if a session or a subtree has become larger than it may be."""
+        """Refuse the command if a session exceeds its key limit or a subtree exceeds its quota."""
         limit = self.state.config.session_keys_max
         for session in sorted(self.state.sessions):
             had, has = len(before.keys_of(session)), len(self.state.keys_of(session))
@@ -157,7 +158,7 @@ class Run:
         if old is None:
             new = new._replace(create_revision=self.index, mod_revision=self.index, version=1)
         elif force or new != old._replace(expires=expires):
-            # Within one command a key is changed once, however often it is written.
+            # A command creates one change per key, regardless of the number of writes.
             base = self.before.get(new.key)
             is_same = base is not None and base.create_revision == old.create_revision
             version = base.version if base is not None and is_same else 0

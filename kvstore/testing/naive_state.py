@@ -28,16 +28,16 @@ class State:
 
     Attributes:
         config: The configuration.
-        entries: The entry of every key, with the logical time of its deletion.
+        entries: The entry of every key, including its expiry time.
         causes: The last cause for each key that this command changed, in order of first changes.
         forced: Keys that get a revision even if nothing changes.
-        sessions: The sessions by id.
-        deadlines: When each session with a TTL ends, in logical milliseconds.
-        delays: Until when keys cannot be locked.
+        sessions: The sessions by ID.
+        deadlines: The expiry time of each session that has a TTL, in milliseconds of logical time.
+        delays: The time at which the lock delay of each key ends.
         sequences: The next sequence number of each directory that has a counter.
         sequences_lost: The greatest counter of any deleted directory.
         quotas: The maximum number of keys and bytes, by prefix.
-        offset: Milliseconds from the proposer's time to logical time.
+        offset: The offset in milliseconds that converts the proposer's time to logical time.
     """
 
     config: Config
@@ -53,7 +53,7 @@ class State:
     offset: int = 0
 
     def copy(self) -> State:
-        """Return a copy that can be changed without changing this one."""
+        """Return an independent copy of the state."""
         return State(
             self.config,
             dict(self.entries),
@@ -77,7 +77,7 @@ class State:
         ]
 
     def usage(self, prefix: str) -> tuple[int, int]:
-        """Return how many keys begin with a prefix, and the bytes of them and their values."""
+        """Return the number of keys with a prefix, and their size in bytes including values."""
         below = [entry for key, entry in self.entries.items() if key.startswith(prefix)]
         return len(below), sum(size_of(entry) for entry in below)
 
@@ -105,7 +105,7 @@ class Past:
         return [entries for at, entries in self.states if at <= revision][-1]
 
     def add(self, revision: int, changes: Sequence[Change], entries: Entries) -> None:
-        """Record what a revision changed, and the entries after it."""
+        """Record the changes of a revision and the resulting entries."""
         self.revision = revision
         self.states.append((revision, dict(entries)))
         self.changes += [revision] * len(changes)
@@ -120,7 +120,7 @@ class Past:
 
 
 def size_of(entry: Entry) -> int:
-    """Return the bytes of a key in UTF-8 and its value."""
+    """Return the size in bytes of an entry's key (in UTF-8) and value."""
     return len(entry.key.encode()) + len(entry.value)
 
 
@@ -156,7 +156,7 @@ def record_of(entry: Entry) -> Record:
 
 
 def is_same(old: Entry | None, new: Entry | None) -> bool:
-    """Return whether a command left a key as it was, apart from revision, version and expiry."""
+    """Return whether a key is unchanged, ignoring its revision, version and expiry time."""
     if old is None or new is None:
         return old is new
     stamps: dict[str, Any] = {"mod_revision": 0, "version": 0, "expires": None}
@@ -166,7 +166,7 @@ def is_same(old: Entry | None, new: Entry | None) -> bool:
 def changes_between(
     before: Entries, after: Entries, causes: dict[str, Cause], revision: int
 ) -> Iterable[Change]:
-    """Yield the change of each key, in the order in which they were first changed."""
+    """Yield the change of each key, in the order in which the keys were first changed."""
     for key, cause in causes.items():
         old, new = before.get(key), after.get(key)
         yield (

@@ -1,9 +1,10 @@
-"""The naive model of the store: what every command does, by copying and scanning.
+"""A naive reference model of the store, which implements commands by copying and scanning.
 
 `NaiveStore` returns the results that `kvstore.Store` must return. It shares only the commands, the
-results and the access control code with the store, and makes no attempt to be fast: keys are in a
+results and the access control code with the store, and makes no attempt to be fast. Keys are in a
 dict, the history is a list of copies of that dict, and quotas and deadlines are computed by full
-scans. Comparing the two after every command of a random log reveals a bug in either.
+scans. Comparing the model with the store after every command of a random log reveals a bug in
+either.
 
 Commands must be well-formed; the validation of malformed commands is tested separately. Only
 `Compact` discards history, regardless of the configured limits.
@@ -31,7 +32,7 @@ from kvstore.testing.naive_upkeep import UPKEEP
 
 
 class NaiveStore:
-    """A slow and simple store, to compare a `Store` with.
+    """A slow, simple reference implementation to compare with `Store`.
 
     Attributes:
         applied_index: The index of the last command.
@@ -68,7 +69,7 @@ class NaiveStore:
 
     @property
     def clock_offset(self) -> int:
-        """What is added to a proposer's time to give logical time."""
+        """The offset in milliseconds that converts a proposer's time to logical time."""
         return self._state.offset
 
     def sessions(self) -> tuple[Session, ...]:
@@ -80,13 +81,13 @@ class NaiveStore:
         return self._state.deadlines.get(id)
 
     def lock_delay(self, key: str) -> int | None:
-        """Return the logical time until which a key cannot be locked, None if it can be."""
+        """Return the logical time at which a key's lock delay ends, or None if there is none."""
         until = self._state.delays.get(key, 0)
         return until if until > self.clock else None
 
     @property
     def next_deadline(self) -> int | None:
-        """The first logical time at which a session or a key is due, or None."""
+        """The earliest logical time at which a session or key expires, or None."""
         keys = [e.expires for e in self._state.entries.values() if e.expires is not None]
         return min([*keys, *self._state.deadlines.values()], default=None)
 
@@ -98,16 +99,18 @@ class NaiveStore:
         now: int | None = None,
         actor: str | None = None,
     ) -> Applied:
-        """Apply a command and return what it did.
+        """Apply a command and return its result and changes.
 
         Args:
             command: A well-formed command.
-            index: Above the last one; None for the next.
-            now: The proposer's time in milliseconds, or None to leave the clock alone.
-            actor: The accessor ID of the token that it came with, or None.
+            index: The log index, which must be greater than the last applied index. None uses the
+                next index.
+            now: The proposer's time in milliseconds, or None to leave logical time unchanged.
+            actor: The accessor ID of the command's token, or None.
 
         Raises:
-            StaleIndex: The index is not above the last one; nothing changed.
+            StaleIndex: The index is not greater than the last applied index. The store is
+                unchanged.
         """
         index = self.applied_index + 1 if index is None else index
         if index <= self.applied_index:

@@ -1,4 +1,4 @@
-"""Transactions of the naive model: the branches are chosen first, then everything is tried.
+"""The naive model's transactions, which choose their branches and then run every operation.
 
 This module handles nested operations, and therefore also holds the table of all operations.
 """
@@ -56,7 +56,7 @@ def txn(run: Run, command: Txn) -> TxnOk:
 def _plan(
     run: Run, command: Txn, path: tuple[str | int, ...], errors: list[TxnError]
 ) -> dict[tuple[str | int, ...], bool]:
-    """Return which branch each transaction takes, by its path, decided before any operation."""
+    """Return the branch of each transaction by path, as chosen before any operation runs."""
     passes = True
     for place, check in enumerate(command.when):
         try:
@@ -79,7 +79,7 @@ def _branch(
     path: tuple[str | int, ...],
     errors: list[TxnError],
 ) -> TxnOk:
-    """Run the operations of the branch that was decided, collecting refusals."""
+    """Run the operations of the chosen branch, and collect their refusals."""
     name, operations = _taken(command, plan[path])
     results: list[Result] = []
     for place, each in enumerate(operations):

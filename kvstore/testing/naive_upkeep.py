@@ -1,4 +1,4 @@
-"""The naive model's other commands: sessions, time, history, quotas, access.
+"""The naive model's commands for sessions, time, history, quotas and access control.
 
 There is one function for each command that is not an operation on keys.
 """
@@ -128,7 +128,7 @@ def invalidate(run: Run, command: Invalidate) -> CloseOk:
 
 
 def _end(run: Run, session: Session) -> tuple[int, int]:
-    """End a session; return how many keys were released, and how many deleted."""
+    """End a session, and return the numbers of released and deleted keys."""
     state = run.state
     released = deleted = 0
     for key in state.keys_of(session.id):
@@ -157,13 +157,12 @@ def tick(run: Run, command: Tick) -> TickOk:
     ending: list[str] = []
     left = command.limit
     for _, id_ in due:
-        # A session takes as many steps as it has keys to free or delete; the first session always
-        # ends.
+        # A session costs one plus the number of its keys. The first session always ends.
         left -= 1 + len(state.keys_of(id_))
         if ending and left < 0:
             break
         ending.append(id_)
-    # Keys are deleted only after all sessions that are due have ended.
+    # Expired keys get only the part of the limit that the due sessions leave.
     keys = sorted(_due_keys(run)[: max(0, left)])
     for key in keys:
         run.remove(state.entries[key], Cause.TTL)

@@ -1,18 +1,20 @@
 """Renders a linearizability report as one HTML page.
 
-The page is self-contained (no scripts, no fonts, nothing loaded) and the same for the same report.
-It is ASCII, so it can be written in any encoding. For each part that is not legal it draws a
-timeline with a row for each client and a column for each call or return, so that order is preserved
-and idle time takes no space:
+The page is self-contained (no scripts, fonts or external resources), and the same report always
+produces the same page. The page is ASCII, so it can be written in any encoding.
 
-- the operations up to where the search got stuck, the shortest illegal window shaded, and the
-  operation that cannot be linearized in red;
-- the longest partial linearizations, one at a time: a line leads through the operations in the
-  order in which they may have taken effect, and a list gives the state after each.
+The page has a timeline for each part (the operations on one key) that is not legal. A timeline has
+a row for each client and a column for each call or return, so order is preserved and idle time
+takes no space. It shows:
 
-Legal parts are only counted, unless there are no others: then the first is drawn.
+- the operations up to the point where the search got stuck, with the shortest illegal window shaded
+  and the operation that cannot be linearized in red;
+- the longest partial linearizations, one at a time. A line connects the operations in the order in
+  which they may have taken effect, and a list shows the state after each operation.
 
-Source: Porcupine visualization.go, which draws the same with scripts.
+Legal parts are counted but not drawn. If all parts are legal, the first part is drawn.
+
+Source: Porcupine visualization.go, which draws the same chart with scripts.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ STEPS_LISTED_MAX: Final = 30
 PARTS_MAX: Final = 20
 TITLE_LENGTH_MAX: Final = 400
 
-# Pixels.
+# Dimensions in pixels.
 _ROW_HEIGHT: Final = 34
 _BAR_HEIGHT: Final = 20
 _CHARACTER_WIDTH: Final = 7
@@ -72,13 +74,13 @@ def picture(report: Report, model: Model[Any, Any, Any], *, title: str = "Linear
     """Return an HTML page that shows a report.
 
     Args:
-        report: What `check` returned.
-        model: The model it was checked with; its descriptions are the labels.
+        report: The report that `check` returned.
+        model: The model that was passed to `check`. Its descriptions are used as labels.
         title: The title of the page.
 
     Returns:
-        The page. At most twenty parts of at most 200 operations each are drawn; the text says
-        what was left out.
+        The page. At most twenty parts of at most 200 operations each are drawn, and the page
+        reports any omissions.
     """
     parts = [part for part in report.parts if part.verdict is not Verdict.LEGAL]
     parts.sort(key=lambda part: part.verdict is Verdict.UNDECIDED)
@@ -120,7 +122,7 @@ def _summary(report: Report, shown: int) -> str:
 
 
 class _Chart:
-    """The drawing of one part: its rows, its columns, and the operations in them.
+    """The chart of one part, with its rows, columns and operations.
 
     Attributes:
         part: The part.
@@ -147,7 +149,7 @@ class _Chart:
         self._height = len(self._names) * _ROW_HEIGHT + _GAP
 
     def section(self) -> str:
-        """Return the part: heading, explanation, choice of an order, chart, steps."""
+        """Return the part's HTML: heading, explanation, order selector, chart and steps."""
         part, choices, steps = self.part, [], []
         for number, (name, order) in enumerate(zip(self._orders, part.linearizations, strict=True)):
             text = f"order {number + 1}: {counted(len(order), 'operation')}"
@@ -167,7 +169,7 @@ class _Chart:
         return self._model.describe_operation(operation.input, operation.output)
 
     def _explanation(self) -> str:
-        """Return what is wrong, in words."""
+        """Return a paragraph that explains the violation."""
         part = self.part
         lines = []
         if len(self._shown) < len(part.operations):
@@ -211,7 +213,7 @@ class _Chart:
         return range(max(0, end - OPERATIONS_MAX), end)
 
     def _lay_out(self) -> int:
-        """Give each call and return a position, far enough apart for labels; return the width."""
+        """Position each call and return with room for the labels, and return the total width."""
         events: list[tuple[float, int, int]] = []
         for number, each in enumerate(self._shown):
             events.append((each.called, 0, number))
@@ -260,12 +262,12 @@ class _Chart:
         lines.extend(self._bar(number) for number in range(len(self._shown)))
         for name, order in zip(self._orders, self.part.linearizations, strict=True):
             lines.append(f'<g class="order {name}">{self._order(order)}</g>')
-        # The texts come last, so that no line crosses them out.
+        # Draw the labels last, so that no line covers them.
         lines.extend(self._text(number) for number in range(len(self._shown)))
         return "\n".join([*lines, "</svg>"])
 
     def _window(self) -> Iterator[str]:
-        """Yield the shade of the illegal window, as far as it is drawn."""
+        """Yield the shaded rectangle for the visible part of the illegal window."""
         window = self.part.window
         if window is None:
             return
@@ -301,7 +303,7 @@ class _Chart:
         return f'<text class="label{kind}" x="{x}" y="{y}">{_escape(self._labels[number])}</text>'
 
     def _kind(self, operation: Operation) -> str:
-        """Return the additional CSS class of an operation, or nothing."""
+        """Return the additional CSS class of an operation, or ""."""
         if operation is self.part.stuck:
             return " stuck"
         return " open" if operation.returned is None else ""

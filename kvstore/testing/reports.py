@@ -28,7 +28,7 @@ LENGTH_MAX: Final = 60
 
 
 class Verdict(Enum):
-    """What a check found. Only `LEGAL` is true."""
+    """The outcome of a check. Only `LEGAL`, which means linearizable, is truthy."""
 
     LEGAL = "legal"
     ILLEGAL = "illegal"
@@ -40,17 +40,17 @@ class Verdict(Enum):
 
 @attrs.frozen
 class Part:
-    """The verdict on the operations of one key. True only if they are linearizable.
+    """The verdict for the operations on one key. It is truthy only if they are linearizable.
 
     Attributes:
         key: The key, as `Model.key` returned it.
         verdict: The verdict on this part alone.
-        operations: Its history, in order of calls.
-        linearizations: For a legal part, one order in which its operations may have taken effect
-            (some that never returned may be missing). Otherwise the longest partial orders that
-            were found: one to five, of which one may be empty. Each is a sequence of indexes into
-            `operations`.
-        stuck: For a part that is not legal, the first operation to return that is in none of
+        operations: The operations on the key, in call order.
+        linearizations: For a legal part, one order in which the operations may have taken effect.
+            Operations that never returned may be missing from that order. For any other part, the
+            one to five longest partial orders that were found, of which one may be empty. Each
+            order is a sequence of indexes into `operations`.
+        stuck: For a part that is not legal, the earliest-returning operation that is in none of the
             `linearizations`.
         window: For an illegal part, the shortest window of the history that shows the violation.
     """
@@ -68,13 +68,15 @@ class Part:
 
 @attrs.frozen
 class Report:
-    """The verdict on a history. True only if the history is linearizable.
+    """The verdict for a history. It is truthy only if the history is linearizable.
 
     Attributes:
-        verdict: ILLEGAL if any part is, else UNDECIDED if any part is, else LEGAL.
-        parts: The verdicts by key, in order of their first calls.
+        verdict: ILLEGAL if any part is illegal. Otherwise, UNDECIDED if any part is undecided, and
+            LEGAL if all parts are legal.
+        parts: The verdict for each key, in the order of each key's first call.
         steps: The number of model steps in the check, excluding the search for windows.
-        model: The model of the check: it describes operations and states in `str(report)`.
+        model: The model that was used for the check. It describes operations and states in
+            `str(report)`.
     """
 
     verdict: Verdict
@@ -91,7 +93,7 @@ class Report:
         return bool(self.verdict)
 
     def __str__(self) -> str:
-        """Return the report in sentences, a line each."""
+        """Format the report as text, with one statement per line."""
         if self.verdict is Verdict.ILLEGAL:
             return "\n".join(["The history is not linearizable.", *self._violations()])
         count = counted(sum(len(part.operations) for part in self.parts), "operation")
@@ -104,11 +106,11 @@ class Report:
         )
 
     def _undecided(self) -> str:
-        """Return how many parts are undecided."""
+        """Return the number of undecided parts, formatted as a phrase."""
         return counted(sum(part.verdict is Verdict.UNDECIDED for part in self.parts), "key")
 
     def _violations(self) -> list[str]:
-        """Return what is wrong with each illegal part, and what was left out."""
+        """Return lines that describe each violation and count the omitted ones."""
         illegal = self.illegal
         lines = [line for part in illegal[:PARTS_TOLD_MAX] for line in self._violation(part)]
         if len(illegal) > PARTS_TOLD_MAX:
@@ -118,7 +120,7 @@ class Report:
         return lines
 
     def _violation(self, part: Part) -> list[str]:
-        """Return what is wrong with one part."""
+        """Return lines that describe the violation in one part."""
         window, stuck = part.window, part.stuck
         assert window is not None
         assert stuck is not None
@@ -135,7 +137,7 @@ class Report:
         return lines
 
     def _described(self, operation: Operation) -> str:
-        """Return an operation with its client and its time."""
+        """Describe an operation with its client and its times."""
         label = short(self.model.describe_operation(operation.input, operation.output))
         label = label.replace("→", "->")  # for terminals without Unicode
         until = "never answered" if operation.returned is None else f"to {operation.returned}"

@@ -1,21 +1,23 @@
-"""The search for a linearization of one part: Wing and Gong's, with Lowe's memoization.
+"""Wing and Gong's search for a linearization of one part, with Lowe's memoization.
 
 `Search` tries operations one after another, each at a point between its call and its return, until
-all returned operations are linearized or no option is left. It can pause after any number of steps,
-so that many parts can share one budget. It handles one part, and knows nothing of keys or reports.
+all returned operations are linearized or no option is left. The search can pause after any number
+of steps, so that many parts can share one budget. It handles one part (the operations on one key),
+and is independent of keys and reports.
 
 A configuration (the operations linearized so far, and the resulting state) is represented as
 follows:
-- Operations that returned are numbered in order of their returns. `base` is the first of them
-  that is not linearized; nothing whose call comes after that return can be next. `mask` has a bit
-  for each linearized one beyond it, counted from `base`, so it stays as small as the number of
-  clients however long the history is.
-- Operations that never returned are numbered in order of their calls; `pending` has their bits.
+- Operations that returned are numbered in return order. `base` is the first such operation that is
+  not yet linearized. An operation that was called after `base` returned cannot be next. `mask` has
+  a bit for each later operation that is linearized, counted from `base`. Its size therefore depends
+  on the number of clients, not on the length of the history.
+- Operations that never returned are numbered in call order. `pending` has a bit for each such
+  operation that is linearized.
 
-The search skips the following, because of Lowe's memoization or because they cannot help:
-- a configuration that was seen before, or that differs from a seen one only by having used more
-  operations that never returned (so such an operation is never used if it changes nothing);
-- the later of two equal operations that never returned, while the earlier is not placed;
+The search skips the following cases, which are memoized or cannot lead to a new result:
+- a configuration that was already visited, or that differs from a visited one only by including
+  more operations that never returned (so such an operation is never used if it changes nothing);
+- the later of two equal operations that never returned, while the earlier is not linearized;
 - every other operation while a pure operation (`Model.is_pure`) is legal. A pure operation
   changes no state, so linearizing it first cannot make the other operations illegal.
 
@@ -31,13 +33,13 @@ from typing import Any, Final, TypeAlias
 from kvstore.testing.histories import Operation
 from kvstore.testing.models import Model
 
-# How many of the longest partial linearizations are kept for the report.
+# The number of longest partial linearizations that are kept for the report.
 LONGEST_KEPT: Final = 5
 
-# Greater than every index of a candidate: this configuration has nothing else to try.
+# A value greater than any candidate index. It marks a configuration with nothing left to try.
 _NOTHING_ELSE: Final = 1 << 60
 
-# base, mask, pending and state, as above.
+# (base, mask, pending, state), as described in the module docstring.
 _Configuration: TypeAlias = tuple[int, int, int, Any]
 
 # An operation, and the configuration after it.
@@ -45,21 +47,21 @@ _Choice: TypeAlias = tuple[int, _Configuration]
 
 
 class Timeline:
-    """The order of calls and returns in one part, and which operations may be next at each return.
+    """The order of calls and returns in one part, and the candidate operations at each return.
 
     Attributes:
-        operations: The operations that returned, in order of return, then the others, in order of
-            call. An operation's number in this module is its index in this list.
+        operations: The operations that returned, in return order, followed by the other operations
+            in call order. In this module, an operation's number is its index in this list.
         order: For each operation, its index in the original history.
-        returned: How many of them returned.
+        returned: The number of operations that returned.
         calls: For each operation, the position of its call among all calls and returns.
         returns: For each operation that returned, the position of its return.
-        pure: For each operation, whether it leaves every state as it is.
+        pure: For each operation, whether it leaves the state unchanged.
         candidates: For each operation that returned, the operations in flight just before its
             return, itself included, in order of calls.
-        eager: The pure ones of `candidates`.
-        pending: For each operation that returned, how many of those that never returned were
-            called before its return.
+        eager: The pure operations among `candidates`.
+        pending: For each operation that returned, the number of operations that were called before
+            its return and never returned.
         twins: For each operation that never returned, the index among such operations of the
             previous one with an equal input, or -1.
 
@@ -75,7 +77,7 @@ class Timeline:
                 events.append((each.called, 0, number))
                 events.append((each.returned, 1, number))
             elif not pure[number]:
-                # A read that never returned proves nothing, and is left out.
+                # A read that never returned constrains nothing, so it is omitted.
                 events.append((each.called, 0, number))
         events.sort()
         order = [number for _, is_return, number in events if is_return]
@@ -97,7 +99,7 @@ class Timeline:
         self._sweep(events, {number: rank for rank, number in enumerate(order)})
 
     def _sweep(self, events: list[tuple[float, int, int]], rank: dict[int, int]) -> None:
-        """Walk over calls and returns once, keeping the open operations."""
+        """Iterate once over the calls and returns, tracking the operations in flight."""
         is_open: dict[int, None] = {}
         pending = 0
         for place, (_, is_return, number) in enumerate(events):
@@ -117,28 +119,29 @@ class Timeline:
 
 
 def _twins(requests: list[Any]) -> list[int]:
-    """Return for each request the index of the last equal one before it, or -1."""
+    """Return, for each request, the index of the previous equal request, or -1."""
     last: dict[Any, int] = {}
     twins = []
     for index, request in enumerate(requests):
         try:
             twins.append(last.get(request, -1))
             last[request] = index
-        except TypeError:  # not hashable: equal states are not found, which costs time only
+        except TypeError:  # an unhashable request is not matched, which only costs time
             twins.append(-1)
     return twins
 
 
 class Search:
-    """One search, which can be run in pieces.
+    """A search for a linearization, which can be paused and resumed.
 
     Attributes:
         timeline: The calls and returns to search.
-        steps: Steps of the model so far.
+        steps: The number of model steps so far.
         legal: True or False once the search has finished, None before.
-        longest: The longest partial linearizations so far, as numbers of operations; for a legal
-            history the complete one (perhaps without some operations that never returned).
-        furthest: The greatest `base` of any of them: its return is where the search is stuck.
+        longest: The longest partial linearizations so far, as operation numbers. For a legal
+            history, this is the complete linearization, which may omit operations that never
+            returned.
+        furthest: The greatest `base` in `longest`. The search is stuck at that operation's return.
         seen: The states reached, by (base, mask, state), with the smallest sets of `pending`.
     """
 
@@ -149,18 +152,18 @@ class Search:
         self.longest: list[tuple[int, ...]] = [()]
         self.furthest = 0
         self._step = model.step
-        # The current configuration, how many of its candidates were tried, and which operations
-        # that never returned are still to be tried.
+        # The current configuration, the number of its candidates that were tried, and the untried
+        # operations that never returned.
         self._now: _Configuration = (0, 0, 0, model.initial())
         self._tried = 0
         self._spares: list[_Choice] | None = None
         self.seen: dict[tuple[int, int, Any], list[int]] = {(0, 0, self._now[3]): [0]}
-        # The path to it: the same three for each configuration before, and the candidate chosen
-        # there.
+        # The path to the current configuration. Each element holds the three values above for an
+        # earlier configuration, and the candidate that was chosen there.
         self._path: list[tuple[_Configuration, int, list[_Choice] | None, int]] = []
 
     def run(self, steps: int) -> None:
-        """Run `steps` steps of the model and a few more, or fewer if the search ends."""
+        """Run about `steps` model steps (possibly a few more), or until the search ends."""
         until = self.steps + steps
         while self.legal is None:
             if self.steps >= until:
@@ -181,7 +184,7 @@ class Search:
             self._now, self._tried, self._spares, _ = self._path.pop()
 
     def _choose(self) -> _Choice | None:
-        """Return the next operation to place here, with the configuration after it, or None."""
+        """Return the next operation to linearize and the resulting configuration, or None."""
         if not self._tried and (number := self._legal_pure()) is not None:
             self._tried, self._spares = _NOTHING_ELSE, []
             after = self._placed(number, self._now[3])
@@ -189,7 +192,7 @@ class Search:
         return self._next_returned() or self._next_pending()
 
     def _legal_pure(self) -> int | None:
-        """Return a pure operation that is legal here, if there is one."""
+        """Return a pure operation that is legal in the current configuration, or None."""
         base, mask, _, state = self._now
         for number in self.timeline.eager[base]:
             if mask >> (number - base) & 1:
@@ -208,7 +211,7 @@ class Search:
         while self._tried < len(candidates):
             number = candidates[self._tried]
             self._tried += 1
-            # An operation that changes nothing would have been placed already if it were legal.
+            # A pure operation would already have been linearized if it were legal.
             if mask >> (number - base) & 1 or timeline.pure[number]:
                 continue
             each = timeline.operations[number]
@@ -225,11 +228,11 @@ class Search:
         return self._spares.pop() if self._spares else None
 
     def _all_pending(self) -> list[_Choice]:
-        """Return each legal operation that never returned, as `_next_pending`, the first one last.
+        """Return the choices for the legal operations that never returned, in reverse order.
 
-        All are added to `seen` before the search continues from any. Otherwise {1}, {1, 2} and
-        {1, 2, 3} would be tried before {2} and {3}, which make the larger ones needless, and so
-        with every subset.
+        All choices are added to `seen` before the search continues from any of them. Otherwise, the
+        search would try the sets {1}, {1, 2} and {1, 2, 3} before {2} and {3}, which make the
+        larger sets redundant. It would then visit every subset.
         """
         timeline = self.timeline
         base, mask, pending, state = self._now
@@ -257,7 +260,7 @@ class Search:
         return base, mask, pending, state
 
     def _is_new(self, configuration: _Configuration) -> bool:
-        """Return whether a configuration has to be tried, and remember it."""
+        """Return whether a configuration must be tried, and record it as visited."""
         base, mask, pending, state = configuration
         known = self.seen.get((base, mask, state))
         if known is None:
@@ -270,7 +273,7 @@ class Search:
         return True
 
     def _note_longest(self) -> None:
-        """Keep the current path if no path went further, up to a few of equal length."""
+        """Record the current path if it is among the longest, up to `LONGEST_KEPT` paths."""
         here = (self._now[0], len(self._path))
         if here < (self.furthest, len(self.longest[0])):
             return

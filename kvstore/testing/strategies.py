@@ -1,4 +1,4 @@
-"""Hypothesis strategies for commands, and for logs of them.
+"""Hypothesis strategies for commands and for logs of commands.
 
 Generated commands are well-formed and cover every kind. They use a small `World` of keys, sessions,
 revisions and prefixes, so that they often interact. This is the only module of the package that
@@ -73,10 +73,10 @@ class World:
         values: The values, including the empty value.
         sessions: Session IDs, which a log may or may not open.
         bindings: The bindings of sessions.
-        revisions: The greatest number that commands name as a revision.
+        revisions: The highest revision that commands refer to.
         ttl_max: The maximum TTL of a key, in milliseconds.
         time_step_max: The maximum time between two log entries, in milliseconds.
-        actors: Accessors of tokens, and None, that commands are applied with.
+        actors: The actors that commands are applied with: accessor IDs, or None.
         depth: The maximum nesting depth of transactions.
     """
 
@@ -309,7 +309,7 @@ def _operations(world: World, depth: int) -> SearchStrategy[Operation]:
 
 
 def transactions(world: World = SMALL) -> SearchStrategy[Txn]:
-    """Return a strategy for transactions with checks, both branches, and nested ones."""
+    """Return a strategy for transactions with checks, both branches, and nesting."""
     return _transactions(world, world.depth)
 
 
@@ -431,7 +431,8 @@ def commands(world: World = SMALL, *, access: bool = False) -> SearchStrategy[Co
 
     Args:
         world: The values that the commands use.
-        access: Whether policies, roles, tokens and the mode of access control are among them.
+        access: Whether to include commands that change policies, roles, tokens and the access
+            control mode.
     """
     return weighted(
         (8, writes(world)),
@@ -452,9 +453,9 @@ def logs(
 
     Args:
         world: The values that the commands use.
-        access: Whether access control is changed, and commands have actors.
-        min_size: Minimum number of entries after those that open the sessions.
-        max_size: Maximum number of entries after those that open the sessions.
+        access: Whether to include access control commands, and to apply commands with actors.
+        min_size: Minimum number of entries, excluding the entries that open the sessions.
+        max_size: Maximum number of entries, excluding the entries that open the sessions.
     """
     steps = st.one_of(
         st.integers(0, world.time_step_max),

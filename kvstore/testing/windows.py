@@ -1,15 +1,15 @@
 """The shortest illegal window: the smallest part of a history that shows a violation.
 
-`shortest_window` starts from a failed search. That search was exhaustive, so it has seen every
+`shortest_window` starts from a failed search. That search was exhaustive, so it has visited every
 state that the system could have been in at any moment.
 
-A window ends at the earliest return that no linearization gets past. It begins at the latest call
-after which the history is impossible from every state that was possible then. An operation that is
-already in flight when the window begins may have taken effect earlier, so within the window it may
-also have no effect.
+A window ends at the earliest return that no linearization can get past. It begins at the latest
+call from which the history is illegal for every state that was possible at that time. An operation
+that is already in flight when the window begins may have taken effect earlier, so it may have no
+effect within the window.
 
-Other checkers show less: Porcupine the longest partial linearizations of the whole history,
-Knossos the last configurations before the operation that failed.
+Other checkers show less. Porcupine shows the longest partial linearizations of the whole history,
+and Knossos shows the last configurations before the failed operation.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from kvstore.testing.histories import Operation
 from kvstore.testing.models import Model
 from kvstore.testing.search import Search, Timeline
 
-# Maximum number of steps in the search for a short window; beyond that, the window starts at the
-# beginning of the history. Most violations lie within a few operations of where the search gets
-# stuck, and take a few hundred steps to find.
+# Maximum number of steps in the search for a short window. If the limit is reached, the window
+# starts at the beginning of the history. Most violations lie within a few operations of where the
+# search gets stuck, and take a few hundred steps to find.
 WINDOW_STEPS_MAX: Final = 1_000_000
 
 
@@ -34,8 +34,9 @@ class Window:
     """An interval of one part's history that is illegal even in isolation.
 
     Attributes:
-        begin: The time of the call that it begins with.
-        end: The time of the return that it ends with, which cannot be linearized.
+        begin: The time of the call at which the window begins.
+        end: The time at which the window ends, which is the return of the operation that cannot be
+            linearized.
         states: All states that were possible at `begin`, in order of discovery.
         operations: The operations in flight between `begin` and `end`, in order of calls.
         stuck: The operation that returns at `end`.
@@ -81,7 +82,7 @@ def _reached(search: Search) -> list[tuple[int, int, Hashable]]:
     Position n is the moment just before the nth call or return.
     """
     timeline = search.timeline
-    # The last call among the first n operations that may have changed the state.
+    # For each n, the latest call among the first n operations that may have changed the state.
     last_calls = [-1]
     for number in range(timeline.returned):
         call = -1 if timeline.pure[number] else timeline.calls[number]
@@ -115,7 +116,7 @@ def _overlapping(timeline: Timeline, start: int, stuck: int) -> list[int]:
 
 
 def _excerpt(timeline: Timeline, start: int, stuck: int) -> list[Operation]:
-    """Return the history of a window, in terms of `_Possible`, with positions as times."""
+    """Return the history of a window as requests for `_Possible`, with positions as times."""
     end = timeline.returns[stuck]
     excerpt: list[Operation] = []
     for number in _overlapping(timeline, start, stuck):

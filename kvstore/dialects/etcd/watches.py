@@ -104,7 +104,7 @@ class WatchHub:
         del self._streams[number]
 
     def distribute(self) -> tuple[WatchStream, ...]:
-        """Hand new changes to the streams that watch them; return the streams that got any."""
+        """Dispatch new changes to their streams, and return the streams that received any."""
         present = self.store.state.tree.history.sequence, self.now
         if present == self._seen:
             return ()

@@ -22,8 +22,8 @@ class _Table:
     """Watches of one kind."""
 
     def __init__(self) -> None:
-        # The mode of each watch, None for a one-time watch, by path and session; the paths of each
-        # session; the sessions with a recursive watch, by path.
+        # These hold the mode of each watch by path and session (None for a one-time watch), the
+        # watched paths of each session, and the sessions with a recursive watch on each path.
         self._modes: dict[str, dict[int, AddWatchMode | None]] = {}
         self._paths: dict[int, dict[str, None]] = {}
         self._recursive: dict[str, dict[int, None]] = {}
@@ -36,7 +36,7 @@ class _Table:
             self._recursive.setdefault(path, {})[session] = None
 
     def remove(self, session: int, path: str) -> bool:
-        """Remove a watch; return whether there was one."""
+        """Remove a watch, and return whether it existed."""
         at = self._modes.get(path, {})
         if session not in at:
             return False
@@ -73,7 +73,7 @@ class _Table:
     def _recursive_at(self, path: str) -> list[str]:
         """Return the paths with recursive watches that are `path` or one of its ancestors.
 
-        Complexity: O(levels) or O(such watches), whichever is less.
+        Complexity: O(levels) or O(recursive watches), whichever is less.
         """
         if len(self._recursive) <= path.count("/"):
             return [watched for watched in self._recursive if is_at_or_below(path, watched)]
@@ -88,9 +88,9 @@ class Watches:
     """All watches, and the pending events of each session.
 
     Attributes:
-        audience: If set, it is called once for every event, in order. It returns a predicate that
-            selects the sessions that may receive the event, or None to allow all. A one-time watch
-            ends even if its event is withheld.
+        audience: An optional callback that is called once for every event, in order. The callback
+            returns a predicate that selects the sessions that may receive the event, or None to
+            allow all. A one-time watch ends even if its event is withheld.
     """
 
     def __init__(self) -> None:
@@ -104,22 +104,22 @@ class Watches:
         self._data.add(session, path)
 
     def watch_children(self, session: int, path: str) -> None:
-        """Notify a session once when a node is deleted, or a child of it created or deleted."""
+        """Notify a session once when a node is deleted, or a child is created or deleted."""
         self._children.add(session, path)
 
     def add(self, session: int, path: str, mode: AddWatchMode) -> None:
-        """Notify a session of every event of a node; if recursive, of all nodes below it too."""
+        """Notify a session of every event on a node, and on its descendants if recursive."""
         self._data.add(session, path, mode)
         self._children.add(session, path, mode)
 
     def remove(self, session: int, path: str, kind: WatcherType) -> bool:
-        """Remove a session's watches of a path; return whether there was one."""
+        """Remove a session's watches on a path, and return whether any existed."""
         of_children = kind & WatcherType.CHILDREN and self._children.remove(session, path)
         of_data = kind & WatcherType.DATA and self._data.remove(session, path)
         return bool(of_children or of_data)
 
     def has(self, session: int, path: str, kind: int) -> bool:
-        """Return whether a session watches a path; see `remove`."""
+        """Return whether a session has a watch of this `WatcherType` on a path."""
         of_children = kind & WatcherType.CHILDREN and path in self._children.paths.get(session, {})
         return bool(
             of_children or (kind & WatcherType.DATA and path in self._data.paths.get(session, {}))
@@ -177,7 +177,7 @@ class Watches:
 
 
 def events_of(changes: Iterable[Event]) -> Iterable[WatchedEvent]:
-    """Yield the events for changes of the store: each node once, by the net effect."""
+    """Yield the watch events for changes in the store, based on each node's net change."""
     for change in changes:
         path = path_of_birth(change.key)
         before, after = change.previous, change.entry
