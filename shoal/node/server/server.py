@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from itertools import count
 from typing import TYPE_CHECKING, Final, Protocol
 
-from raft import EntriesCommitted, LeaderChanged, Persist, SendMessage
+from raft import EntriesCommitted, LeaderChanged, LogRegression, Persist, SendMessage
 from raft.codec import DecodeError, decode, encode
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.outputs import SaveBootstrapState
@@ -324,7 +324,8 @@ class StoreServer:
             if isinstance(output, LeaderChanged):
                 self.timings.leader_changed(output, self._loop.time())
             if text := narrate(output):
-                self._logger.info("%s: %s", self._machine.name, text)
+                level = logging.WARNING if isinstance(output, LogRegression) else logging.INFO
+                self._logger.log(level, "%s: %s", self._machine.name, text)
 
     def _written(self, seq: int) -> None:
         self._store.persisted(seq, self._loop.time())
