@@ -308,5 +308,5 @@ def __dir__() -> list[str]:
     return sorted({*globals(), *__all__})
 
 
-if not TYPE_CHECKING:  # A type checker that saw `__getattr__` would accept any name.
+if not TYPE_CHECKING:  # a type checker would otherwise accept any name
     __getattr__ = _load

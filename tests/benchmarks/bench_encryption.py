@@ -16,7 +16,7 @@ from pathlib import Path
 from statistics import median
 
 from shoal import Node
-from tests.benchmarks.bench_node import CLIENTS, key_of, rate, running, start_shoal, value_of
+from tests.benchmarks.bench_node import key_of, rate, running, start_shoal, value_of
 
 KEY = base64.b64encode(bytes(range(16))).decode()
 
@@ -36,7 +36,7 @@ async def measure(rounds: int, seconds: float, folder: Path) -> None:
             await node.start()
             await rate(lambda at, node=node: node.put(key_of(at), value_of(at)), 64, 2.0)  # type: ignore[misc]
         print(f"{'':12}{'plain':>10}{'encrypted':>11}{'ratio':>7}   calls a second")
-        for clients in CLIENTS:
+        for clients in (1, 16, 64):
             for load in ("write", "read"):
                 rates: dict[str, list[float]] = {kind: [] for kind in nodes}
                 for _ in range(rounds):

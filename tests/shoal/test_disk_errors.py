@@ -192,7 +192,7 @@ def test_a_saved_file_of_an_agent_that_lacks_a_field_is_reported(tmp_path, caplo
     file.write_text(file.read_text().replace("Secret", "Secrat"))
 
     assert state.tokens() == {}
-    assert f"{file} is damaged" in caplog.text
+    assert f"ignoring {file}: the file is corrupt" in caplog.text
 
 
 def test_a_node_id_may_be_saved_by_an_editor(tmp_path):

@@ -149,7 +149,7 @@ def test_a_reload_shows_a_renewed_certificate(tmp_path: Path) -> None:
     ("settings", "complaint"),
     [
         ({"verify_incoming_https": True}, "'verify_incoming' needs a 'ca_file' or a 'ca_path'"),
-        ({"tls_min_version": "tls9"}, "tls_min_version: 'tls9' is not in tls10, tls11"),
+        ({"tls_min_version": "tls9"}, "tls_min_version: 'tls9' is not one of tls10, tls11"),
         ({"tls_cipher_suites": ("TLS_OWN",)}, "unsupported cipher suite 'TLS_OWN'"),
         ({"ca_file": Path("none.pem")}, "Error loading certificates"),
     ],
