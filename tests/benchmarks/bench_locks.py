@@ -5,14 +5,13 @@
 The first row compares a free lock with a write. The second row counts the handoffs among eight
 contenders, which are spread over the servers. Shoal's contenders are tasks in the servers'
 processes. ZooKeeper's contenders use the Go client. Both systems sync their logs, and the rounds
-alternate. Needs Debian's `zookeeper`, `golang-go` and `golang-github-samuel-go-zookeeper-dev`.
+alternate. Needs the same packages as `bench_servers`.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
-import os
 import statistics
 import subprocess
 import sys
@@ -22,13 +21,11 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import shoal
-from tests.shoal.ports import free_place, free_port
+from tests.benchmarks.bench_servers import Side, build_load
+from tests.benchmarks.clusters import ORIGINALS, cluster
+from tests.shoal.ports import free_place
 
 CONTENDERS = (3, 3, 2)
-ZOOKEEPER = [
-    *("java", "-cp", "/usr/share/java/zookeeper.jar"),
-    "org.apache.zookeeper.server.quorum.QuorumPeerMain",
-]
 
 
 async def serve(directory, address, *others):
@@ -70,36 +67,10 @@ def start_shoal(stack, folder):
     ]
 
 
-def start_zookeeper(stack, folder):
-    ports = [free_port() for _ in CONTENDERS]
-    servers = [f"server.{n}=127.0.0.1:{free_port()}:{free_port()}" for n in range(len(ports))]
-    for number, port in enumerate(ports):
-        home = folder / f"zookeeper{number}"
-        home.mkdir()
-        (home / "myid").write_text(str(number))
-        settings = [f"dataDir={home}", f"clientPort={port}", "clientPortAddress=127.0.0.1"]
-        settings += ["tickTime=2000", "initLimit=10", "syncLimit=5", "admin.enableServer=false"]
-        (home / "zoo.cfg").write_text("\n".join([*settings, *servers]))
-        start(stack, [*ZOOKEEPER, str(home / "zoo.cfg")], stderr=subprocess.DEVNULL)
-    return ",".join(f"127.0.0.1:{port}" for port in ports)
-
-
-def build_client(folder):
-    source, program = Path(__file__).with_name("peers") / "zookeeper_lock.go", folder / "load"
-    settings = {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode", "CGO_ENABLED": "0"}
-    subprocess.run(["go", "build", "-o", program, source], env=os.environ | settings, check=True)
-    return program
-
-
 def run_shoal(servers, job, tasks, seconds):
     for server, count in zip(servers, tasks, strict=True):
         print(job, count, seconds, file=server.stdin, flush=True)
     return sum(float(server.stdout.readline()) for server in servers)
-
-
-def run_zookeeper(load, addresses, seconds):
-    command = [load, addresses, str(sum(CONTENDERS)), str(seconds)]
-    return float(subprocess.check_output(command, text=True))
 
 
 def main():
@@ -111,15 +82,18 @@ def main():
     seconds, rounds = options.seconds, []
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        load = build_client(folder)
-        servers, addresses = start_shoal(stack, folder), start_zookeeper(stack, folder)
-        run_shoal(servers, "lock", CONTENDERS, 4.0)  # meanwhile, ZooKeeper elects its leader
-        run_zookeeper(load, addresses, options.warm_up)
+        servers = start_shoal(stack, folder)
+        ensemble = stack.enter_context(cluster("zookeeper", ORIGINALS["zookeeper"], 72, folder))
+        zookeeper = Side(build_load(folder), "zookeeper", 0, *ensemble)
+        run_shoal(servers, "lock", CONTENDERS, 4.0)
+        zookeeper.wait_until_ready()
+        zookeeper.measure("lock", sum(CONTENDERS), options.warm_up)
         for _ in range(options.rounds):
             writes = run_shoal(servers, "write", (1, 0, 0), seconds / 4)
             free = run_shoal(servers, "lock", (1, 0, 0), seconds / 4)
             ours = run_shoal(servers, "lock", CONTENDERS, seconds)
-            rounds.append((writes / free, ours, run_zookeeper(load, addresses, seconds)))
+            theirs = zookeeper.measure("lock", sum(CONTENDERS), seconds)["rate"]
+            rounds.append((writes / free, ours, theirs))
     cost, ours, theirs = map(statistics.median, zip(*rounds, strict=True))
     print(f"a free lock takes as long as {cost:.1f} writes")
     print(f"handoffs per second: {ours:.0f}; ZooKeeper: {theirs:.0f}; ratio: {ours / theirs:.2f}")
