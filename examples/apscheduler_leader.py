@@ -34,7 +34,7 @@ async def lead(node: shoal.Node) -> None:
 
 
 async def main(name: str, address: str, *others: str) -> None:
-    """Run one of three servers, which remains a candidate after a loss."""
+    """Run one of three servers; after losing the leadership, the server campaigns again."""
     async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
         while True:
             try:

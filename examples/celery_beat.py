@@ -39,7 +39,7 @@ def lead(node: shoal.sync.Node) -> None:
 
 
 def main(name: str, address: str, *others: str) -> None:
-    """Run one of three servers, which remains a candidate after a loss."""
+    """Run one of three servers; after losing the leadership, the server campaigns again."""
     logging.basicConfig()  # Celery logs broker errors instead of raising them
     with shoal.sync.Node(name, directory=name, bind=address, join=others, expect=3) as node:
         while True:

@@ -4,9 +4,9 @@
     python examples/cluster.py --join 10.0.0.5:7946         # in an existing Serf pool
     python examples/cluster.py --members 1 --join HOST:PORT --duration 3600
 
-Each member is one `Memberlist` on the asyncio driver. They are frozen, killed, restarted and made
-to leave, in turn; the timeline shows which member noticed it, and how. Ctrl-C leaves properly.
-`shoal cluster` is the same, installed.
+Each member is one `Memberlist` on the asyncio driver. The demonstration freezes, kills and restarts
+members, and makes them leave. The timeline shows which member detected each change, and how. On
+Ctrl-C, all members leave gracefully. The installed equivalent is `shoal cluster`.
 """
 
 from __future__ import annotations

@@ -1,9 +1,11 @@
-"""Run a Consul agent, or use one: clients, files and scripts of the original work with it.
+"""Run a Consul-compatible agent, or a command that uses the agent.
 
     python examples/consul.py agent -dev
     python examples/consul.py kv put greeting hello
 
-Without arguments it lists the commands; `shoal consul` is the same, installed.
+Most clients, scripts and configuration files written for Consul 1.10 work unchanged;
+`docs/servers/consul.md` lists the differences. Without arguments, the script lists its commands.
+The installed equivalent is `shoal consul`.
 """
 
 import sys
@@ -15,7 +17,7 @@ from shoal.consul.command.main import run
 
 
 def load_py_consul() -> None:
-    """Replace this module by py-consul, as `import consul` means that package."""
+    """Replace this module with py-consul, the package that `import consul` should load."""
     here = Path(__file__).resolve().parent
     spec = PathFinder.find_spec(
         __name__, [folder for folder in sys.path if Path(folder).resolve() != here]
@@ -28,5 +30,5 @@ def load_py_consul() -> None:
 
 if __name__ == "__main__":
     sys.exit(run(sys.argv[1:], "consul.py"))
-elif __name__ == "consul":  # imported, as this folder is on the path
+elif __name__ == "consul":  # imported because this directory is on `sys.path`
     load_py_consul()

@@ -1,17 +1,17 @@
-"""Network coordinates at work: run an internet in memory, print a table, draw a map.
+"""Simulate network coordinates on a model of the internet, print a table and draw a map.
 
-Every node starts in the same spot. In each round it pings one other node,
-learns the round trip time and that node's coordinate, and moves its own a little. After some
-hundred rounds the distance between any two coordinates predicts their round trip time, also
-for pairs that never pinged each other: 120 nodes have 7,140 pairs, and each node pinged some
-hundred.
+All nodes start at the same coordinate. In each round, a node pings one peer, receives the peer's
+coordinate, and adjusts its own coordinate by the measured round-trip time. After a few hundred
+rounds, the distance between two coordinates predicts the round-trip time, even for nodes that never
+pinged each other. For example, 120 nodes form 7,140 pairs, but each node sent only a few hundred
+pings.
 
     python examples/coordinates.py                      # an internet-like model
     python examples/coordinates.py --matrix rtts.txt    # measured round trips, a row per node
 
-The table compares the default profile with Serf's. The picture shows the nodes' final places and
-how fast their estimates improved; it needs the extra `examples`.
-`shoal coordinates` is the same, installed, and draws only when asked.
+The table compares the default profile with Serf's. The figure shows the nodes' final coordinates
+and how fast their estimates improved; drawing it requires the `examples` extra. The installed
+equivalent is `shoal coordinates`, which draws the figure only on request.
 """
 
 from __future__ import annotations

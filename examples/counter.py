@@ -1,8 +1,8 @@
-"""Your own service on Raft: a total that several servers agree on.
+"""A custom service on Raft: a counter that is replicated across several servers.
 
-`Tally` is the application. `raft.statemachine` replicates it, so there is nothing else to write
-except a transport and a storage; see `zeromq_sqlite.py`. Here the simulator supplies both:
-`test_counter.py` runs `Counter` under random faults.
+`Tally` is the application, and `raft.statemachine` replicates it. You supply only a transport and
+storage; see `zeromq_sqlite.py`. In this example the simulator supplies both, and `test_counter.py`
+runs `Counter` under random faults.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A cron with one leader: each second's job runs at most once, whichever processes are killed.
+"""Cron with leader election: each second's job runs at most once, even if processes are killed.
 
 The leader claims a second in the store before it runs the job. The job is skipped if the leader
 dies between those two steps, or if there is no leader during that second.

@@ -39,7 +39,7 @@ async def take_seat(node: shoal.Node) -> int:
     while True:
         last = await node.get("last-seat")
         seat = int(last.value) + 1 if last else 1
-        with suppress(shoal.Conflict):  # another request was faster
+        with suppress(shoal.Conflict):  # a concurrent request took the seat
             await node.put("last-seat", b"%d" % seat, if_revision=last.mod_revision if last else 0)
             return seat
 

@@ -17,7 +17,7 @@ from raft.statemachine import InlineStateMachine, RequestFailed, pump
 
 
 class Registers:
-    """The replicated state: JSON values by their keys in JSON."""
+    """The replicated state: JSON values, indexed by their JSON-encoded keys."""
 
     def __init__(self) -> None:
         self.values: dict[str, Any] = {}

@@ -4,11 +4,11 @@ r"""A replicated key-value store of three processes that are killed under load.
     python examples/replicated_kv.py serve --id n1 --directory n1 --found \
         --peers n1=127.0.0.1:7001,n2=127.0.0.1:7002,n3=127.0.0.1:7003
 
-The demonstration starts three servers, kills the leader while eight clients write and read, lets
-it start again from its log, kills all three, and checks that a single store with one operation at
-a time could have given all the answers. The exit code is 0 if so.
+The demonstration starts three servers and eight clients that write and read. It kills the leader,
+restarts the leader from its log, and then kills all three servers. Finally it checks that the
+history of operations is linearizable, and exits with code 0 if the check passes.
 
-`--found` is for the first start of each server of a new cluster.
+Pass `--found` at the first start of each server to bootstrap a new cluster.
 """
 
 from __future__ import annotations

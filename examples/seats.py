@@ -16,14 +16,14 @@ SEATS = 1000
 
 
 async def sell(node: shoal.Node, order: str) -> int:
-    """Sell one seat; the same order gets the same seat, however often it is sent."""
+    """Sell one seat. A repeated order gets the same seat."""
     while True:
         try:
-            # In this order: what we gave up waiting for may be done at any moment, and must then
-            # show in the order, or change the revision.
+            # Keep these reads in this order. A timed-out write may commit at any moment, and must
+            # then be visible in the order's key or change the revision.
             last = await node.get("sold")
             if (sold := await node.get(f"orders/{order}")) is not None:
-                return int(sold.value)  # we did it before, and didn't hear of it
+                return int(sold.value)  # an earlier attempt succeeded, but its response was lost
             seat = int(last.value) + 1 if last else 1
             if seat > SEATS:
                 raise LookupError("all seats are sold")
@@ -33,12 +33,12 @@ async def sell(node: shoal.Node, order: str) -> int:
                 Put(f"orders/{order}", number),
             )
         except (shoal.StoreRefused, shoal.NoAnswer, shoal.OutcomeUnknown):
-            continue  # another was quicker, or nobody knows: look again
+            continue  # a conflict or an unknown outcome: read again
         return seat
 
 
 async def main(name: str, address: str, *others: str) -> None:
-    """Run one of three servers, with a customer now and then."""
+    """Run one of three servers, and place an order occasionally."""
     async with shoal.Node(
         name, directory=name, bind=address, join=others, expect=3, timeout=2.0
     ) as node:

@@ -1,9 +1,9 @@
-"""Run an agent that belongs to a Serf cluster; the original `serf` command drives it.
+"""Run an agent that joins a Serf cluster. HashiCorp's `serf` command can control the agent.
 
     python examples/serf_agent.py -node=web1 -bind=10.0.0.5 -join=10.0.0.1 -tag role=web
     serf members
 
-`-help` lists the flags, which are Serf's own; `shoal agent` is the same, installed.
+`-help` lists the flags, which are the same as Serf's. The installed equivalent is `shoal agent`.
 """
 
 import sys

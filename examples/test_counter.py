@@ -1,11 +1,11 @@
-"""How to test your own service: here that of `counter.py`, in half a minute.
+"""How to test a custom service. This test of `counter.py` takes about half a minute.
 
     pip install '.[test]' && python -m pytest examples/test_counter.py
 
-Servers run in virtual time, and Hypothesis chooses the calls and the faults. That finds a lost
-write, a stale read, an application that is not deterministic, a snapshot that forgets and a missing
-sync, and shrinks each to a few steps that repeat. To watch them, put the body of the test into
-`with shoal.visualise.filmed(cluster, "failure.html"):`.
+Servers run in virtual time, and Hypothesis chooses the calls and the faults. The test detects lost
+writes, stale reads, nondeterministic applications, incomplete snapshots and missing fsyncs.
+Hypothesis shrinks each failure to a few reproducible steps. To replay those steps in a browser, put
+the test body inside `with shoal.visualise.filmed(cluster, "failure.html"):`.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ AMOUNTS = st.integers(1, 9).map(lambda amount: b"%d" % amount)
 
 
 class OneServer(Model[int, Any, Any]):
-    """The service on a single server, with one call at a time."""
+    """The sequential model: the service on a single server, with one call at a time."""
 
     def initial(self) -> int:
         """Return the total before the first call."""
         return 0
 
     def step(self, state: int, request: Any, output: Any) -> tuple[bool, int]:
-        """Return whether `output` may answer a call, and the total after it; reads add nothing."""
+        """Return whether `output` is a valid result, and the new total; reads add nothing."""
         total = state + int(request.args[0] or 0)
         return output in (b"%d" % total, UNKNOWN), total
 
@@ -42,7 +42,7 @@ class OneServer(Model[int, Any, Any]):
 @settings(deadline=None, max_examples=300)
 @given(scenarios(calls("submit", AMOUNTS), calls("query", st.just(b""))))
 def test_my_service(scenario: Any) -> None:
-    """Whatever happens, the clients get the answers that a single server would have given."""
+    """The clients' history is linearizable under any faults."""
     cluster = Cluster(
         Counter, application=lambda: Applier(Tally()), view=lambda counter: counter.raft, seed=1
     )
@@ -52,5 +52,5 @@ def test_my_service(scenario: Any) -> None:
 
 
 def test_my_storage() -> None:
-    """Whenever the machine crashes, what was synced is there again."""
+    """Synced data survives a host crash at any point."""
     check_crashes(lambda disk: WalStorage(disk, log_id=bytes(16)), Random(1), lives=200)

@@ -24,7 +24,7 @@ async def buy_tickets(cluster, client, customer, bought):
 
 
 async def box_office(cluster):
-    """Every confirmed ticket has its own seat and is still stored at the end."""
+    """Every confirmed ticket has a unique seat and is still stored at the end."""
     bought = []
     async with httpx.AsyncClient(timeout=5.0) as client:
         customers = [

@@ -7,7 +7,7 @@ import shoal.testing
 
 @shoal.testing.faults(servers=3)
 async def test_each_order_has_a_seat_of_its_own(cluster: shoal.testing.Cluster) -> None:
-    """The test looks at what is stored in the end, as a member of the cluster."""
+    """The test joins the cluster and checks the final contents of the store."""
     await cluster.run(seats.main, virtual_minutes=1.5)
     async with shoal.Node("auditor", join=cluster.hosts) as node:
         stored = {entry.key: entry.value for entry in await node.list()}  # at one moment

@@ -1,4 +1,4 @@
-"""How to write your own driver: this one runs a member, or any other machine of Shoal, on trio.
+"""A custom driver that runs a member, or any other Shoal state machine, on trio.
 
     python examples/trio_driver.py ann 127.0.0.1:7946
     python examples/trio_driver.py bob 127.0.0.1:7947 127.0.0.1:7946
@@ -31,7 +31,7 @@ from memberlist import (
 )
 from shoal.drivers.shared import CHUNK, LINGER, Machine, bind, local_address, seen_from
 
-#: The most writes that wait for a stream before we read from it more slowly.
+#: The number of queued writes on a stream above which the driver throttles reading from the stream.
 WAITING_MAX = 16
 
 _M = TypeVar("_M", bound=Machine)
@@ -39,7 +39,7 @@ _T = TypeVar("_T")
 
 
 class Stream:
-    """One connection, and what waits to be written to it."""
+    """One connection and its queue of outgoing data."""
 
     def __init__(self) -> None:
         self.life = trio.CancelScope()
@@ -49,26 +49,28 @@ class Stream:
         self.has_ended = False  # whether the end was reported to the machine
 
     def finish(self) -> None:
-        """Close it once all is written; cancel a connection that is not open yet."""
+        """Close the connection after all queued data is written, or cancel a pending connect."""
         self.unsent.close()
         self.life.deadline = trio.current_time() + LINGER if self.is_open else -inf
 
     async def write(self, connection: trio.SocketStream) -> None:
-        """Write until `finish`."""
+        """Write queued data until `finish` is called."""
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             async for data, eof in self._to_write:
                 async with self.writing:
                     await connection.send_all(data)
                 if eof:
                     await connection.send_eof()
-            await connection.aclose()  # which ends the reader
+            await connection.aclose()  # this also stops the reader
 
 
 class Driver(Generic[_M]):
-    """Own the sockets of one machine: `await nursery.start(driver.run)`, then `call`.
+    """Owns the sockets of one state machine.
 
-    Cancel `run` to close everything at once. Let the machine leave first, or others consider it
-    failed.
+    Run `await nursery.start(driver.run)`, then use `call`.
+
+    Cancel `run` to close all sockets immediately. Leave the cluster first, or the other members
+    will report this member as failed.
     """
 
     def __init__(
@@ -97,23 +99,23 @@ class Driver(Generic[_M]):
                 task_status.started()
 
     def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
-        """Call a method of the machine with the present time, then handle all outputs."""
+        """Call a method of the state machine with the current time, then handle all outputs."""
         result = method(*args, trio.current_time(), **options)
         self._pump()
         return result
 
     def _pump(self) -> None:
-        """Handle all outputs and set the alarm; `on_event` may use `call`."""
+        """Handle all outputs and set the timer; `on_event` may use `call`."""
         while (output := self.machine.poll()) is not None:
             match output:
                 case SendDatagram(to, data):
-                    with suppress(OSError):  # a lost packet, which the protocol allows for
+                    with suppress(OSError):  # the protocol tolerates lost packets
                         self._udp.sendto(data, seen_from(self.address, to))
                 case OpenStream(number, to, timeout):
                     self._streams[number] = Stream()
                     self._nursery.start_soon(self._open, number, to, timeout)
                 case SendStream(number, data, eof):
-                    if number in self._streams:  # else it has ended, and that was reported
+                    if number in self._streams:  # otherwise the stream's end was already reported
                         with suppress(trio.ClosedResourceError):
                             self._streams[number].unsent.send_nowait((data, eof))
                 case CloseStream(number):
@@ -133,7 +135,7 @@ class Driver(Generic[_M]):
 
     async def _receive(self, packets: trio.socket.SocketType) -> None:
         while True:
-            with suppress(OSError):  # the echo of a packet that could not be delivered
+            with suppress(OSError):  # an ICMP error for an undeliverable packet
                 data, source = await packets.recvfrom(CHUNK)
                 self.call(self.machine.receive_datagram, data, source[:2])  # IPv6 gives 4-tuples
 
@@ -145,7 +147,7 @@ class Driver(Generic[_M]):
         except OSError:  # reset before it was accepted
             return
         number = self.machine.stream_accepted(source, trio.current_time())
-        if number >= 0:  # else the machine has ended
+        if number >= 0:  # otherwise the state machine has stopped
             self._streams[number] = Stream()
             with self._streams[number].life:
                 await self._talk(number, connection, self._pump)
@@ -174,12 +176,12 @@ class Driver(Generic[_M]):
                     self.call(self.machine.stream_received, number, data)
                     if stream.unsent.statistics().current_buffer_used > WAITING_MAX:
                         async with stream.writing:
-                            pass  # a peer is read only as fast as it reads our answers
+                            pass  # back-pressure: wait for the peer to read its responses
             self._end(number)
             stream.finish()
 
     def _end(self, number: int) -> None:
-        """Report a stream's end to the machine, once."""
+        """Report a stream's end to the state machine, once."""
         if not self._streams[number].has_ended:
             self._streams[number].has_ended = True
             self.call(self.machine.stream_closed, number)

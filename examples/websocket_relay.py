@@ -1,4 +1,4 @@
-"""A relay for `websocket_member.py` that knows only names: `python websocket_relay.py PORT`.
+"""A relay for `websocket_member.py` that routes by name: `python websocket_relay.py PORT`.
 
 A client connects to `/NAME`. Each frame that it sends is the receiver's name, a newline and the
 data. The relay forwards the data, or drops it if the receiver is not connected.

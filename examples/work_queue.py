@@ -1,4 +1,4 @@
-"""A work queue that all servers share. Each task is done at least once, whichever server fails.
+"""A shared work queue. Each task runs at least once, even if a server fails.
 
 python work_queue.py n1 127.0.0.1:7001 & python work_queue.py n2 127.0.0.1:7002 127.0.0.1:7001 & ...
 """
@@ -23,7 +23,7 @@ async def order(node: shoal.Node) -> None:
 
 
 async def work(node: shoal.Node) -> None:
-    """Do one task after another. The task of a dead worker returns to the queue after `ttl`."""
+    """Process tasks one at a time. A dead worker's task returns to the queue after `ttl`."""
     queue = node.queue("tasks", ttl=5.0)
     while True:
         with suppress(shoal.LockLost):  # the claim expired, so the task is delivered again

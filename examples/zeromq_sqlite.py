@@ -71,7 +71,7 @@ class Log(Table):
 
 
 class State(Table):
-    """The application. It survives restarts, so it commits a checkpoint along with its changes."""
+    """The application state. The state is persistent, so each commit includes a checkpoint."""
 
     def apply(self, _: int, command: bytes) -> None:
         """Set a key."""

@@ -1,1 +1,1 @@
-"""The `shoal` command: one module for each of its commands."""
+"""The `shoal` command, with one module per subcommand."""

@@ -1,4 +1,4 @@
-"""`shoal cluster`: several members over real sockets, with faults in turn."""
+"""`shoal cluster`: run several members over real sockets, and inject a series of faults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal coordinates`: how nodes estimate round trips, on a model or on a matrix."""
+"""`shoal coordinates`: estimate round-trip times from a latency model or a measured matrix."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def play(
 def latencies(
     options: argparse.Namespace, parser: argparse.ArgumentParser
 ) -> tuple[LatencyModel, Matrix]:
-    """Return the model of round trips, and its matrix."""
+    """Return the latency model and its matrix of round-trip times."""
     if options.matrix is None:
         matrix = internet(options.nodes, Random(options.seed))
         return Jittered(matrix), matrix

@@ -1,7 +1,7 @@
 """The entry point of `shoal` and `python -m shoal`.
 
-A command is a module of this folder with `main(arguments, program) -> exit code`, and a line in
-`COMMANDS`. It is loaded when it is called.
+Each subcommand is a module in this package with `main(arguments, program) -> exit code`, and has an
+entry in `COMMANDS`. The module is imported only when the subcommand runs.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`shoal serve`: one server of a replicated store, which finds the others by gossip."""
+"""`shoal serve`: one server of a replicated store. Servers discover each other by gossip."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ LOGGER = logging.getLogger("shoal.serve")
 #: The prefix of the status line of a voter in a cluster that has a leader.
 READY = "the store is ready"
 
-#: The port for Prometheus, if `--metrics` names none.
+#: The default Prometheus port, used if `--metrics` specifies no port.
 METRICS = 9102
 
-#: Seconds between two checks whether the store can be used.
+#: Seconds between checks of the store's availability.
 CHECK_INTERVAL = 0.5
 
 
@@ -79,7 +79,7 @@ def tls_files(options: argparse.Namespace) -> tuple[str, str, str] | None:
 
 
 def consensus(election_timeout: float | None) -> raft.Config | None:
-    """Return Raft's configuration for an election timeout, with ten heartbeats in that time."""
+    """Return the Raft configuration for an election timeout, with ten heartbeats per timeout."""
     if election_timeout is None:
         return None
     if not 0.05 <= election_timeout <= 60:
@@ -151,7 +151,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
     add(
         "--key",
         type=secret,
-        default=os.environ.get("SHOAL_KEY") or None,  # where `ps` doesn't show it
+        default=os.environ.get("SHOAL_KEY") or None,  # hidden from `ps`
         metavar="BASE64",
         help="encrypt gossip and the store with this key (default: $SHOAL_KEY)",
     )
@@ -267,7 +267,7 @@ def places(node: NodeCore) -> str:
 
 
 def status(node: NodeCore, expect: int) -> str:
-    """Return whether the store can be used, and if not, which servers are missing."""
+    """Return a status line: whether the store is available, or which servers are missing."""
     machine = node.machine
     assert machine.store is not None
     raft = machine.store.raft
@@ -312,7 +312,7 @@ def describe_leader_wait(
     """Describe what a cluster without a leader is waiting for.
 
     Args:
-        voters: The ids of the servers that vote.
+        voters: The IDs of the voters.
         names: The names of all known servers, by their ids.
         here: The ids of the servers that are alive.
 

@@ -48,7 +48,7 @@ def main(arguments: Sequence[str], program: str) -> int:
 
 
 def _data_directory(argument: str) -> Path:
-    """Return the directory that contains `store`; a ZooKeeper server has it one level down."""
+    """Return the directory that contains `store`; for ZooKeeper, this is a subdirectory."""
     directory = Path(argument)
     is_zookeeper = not (directory / "store").exists() and (directory / "shoal/store").exists()
     return directory / "shoal" if is_zookeeper else directory

@@ -65,7 +65,7 @@ def _films(options: argparse.Namespace, parser: Parser) -> list[Film]:
     if not records:
         parser.error("the files hold no records")
     records.sort(key=lambda record: float(record["time"]))
-    begin = records[0]["time"]  # nodes record the time since 1970
+    begin = records[0]["time"]  # real nodes record Unix time
     for record in records:
         for field in ("time", "arrives"):
             if record.get(field) is not None:

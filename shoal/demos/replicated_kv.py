@@ -82,7 +82,7 @@ async def serve(options: argparse.Namespace) -> None:
         asyncio.get_running_loop().add_reader(sys.stdin, over.set)
     try:
         while not over.is_set():
-            _ = server.machine  # raises the reason if the server has ended
+            _ = server.machine  # raises the cause if the server has stopped
             with suppress(TimeoutError):
                 await asyncio.wait_for(over.wait(), 0.1)
     finally:
@@ -93,7 +93,7 @@ async def serve(options: argparse.Namespace) -> None:
 
 
 class Process:
-    """One server in its own process, which ends with ours."""
+    """A server in a child process, which exits when the parent process exits."""
 
     def __init__(self, command: Sequence[str], say: Callable[[str], None]) -> None:
         self._command = command
@@ -110,7 +110,7 @@ class Process:
         self._reader = asyncio.create_task(self._read(self._process))
 
     async def kill(self) -> None:
-        """End the process as `kill -9` does, so that it can't flush anything."""
+        """Kill the process as `kill -9` does, so that it cannot flush any data."""
         if self._process is not None and self._process.returncode is None:
             self._process.send_signal(signal.SIGKILL)
             await self._process.wait()
@@ -128,7 +128,7 @@ class Load:
 
     Attributes:
         recorder: The history of all operations.
-        done: The number of operations that were answered.
+        done: The number of operations that received a response.
         unknown: The number of operations that have an unknown outcome.
         written_at: The time of the last response to a write.
         longest_gap: The longest time without a response to a write, in seconds.
@@ -170,7 +170,7 @@ class Load:
     async def _do(
         self, number: int, request: Read | Write | CompareAndSet, work: Awaitable[Any]
     ) -> Any:
-        """Run one operation, and record its call and its return; None without a response."""
+        """Run and record one operation; return None if there is no response."""
         operation = self.recorder.called(number, request)
         try:
             output = await work
@@ -290,7 +290,7 @@ def judge(recorder: Recorder, directory: Path, say: Callable[[str], None]) -> in
 
 
 def _reserve() -> socket.socket:
-    """Return a socket that holds a free port of loopback, for a server that will listen there."""
+    """Return a socket that reserves a free loopback port for a server."""
     reserved = tcp_socket(socket.AF_INET)
     reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     reserved.bind(("127.0.0.1", 0))

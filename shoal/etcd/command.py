@@ -1,4 +1,4 @@
-"""The command lines of the server and of `restore`."""
+"""Command-line parsing for `shoal etcd` and `shoal etcd restore`."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def _wrapped(text: str, indent: int) -> str:
 
 
 def _restore_flags(arguments: Sequence[str], program: str) -> tuple[int, list[str]]:
-    """Return the value of `--bump-revision`, and the flags that a server has too."""
+    """Return the value of `--bump-revision`, and the flags shared with the server command."""
     parser = argparse.ArgumentParser(prog=f"{program} restore", allow_abbrev=False)
     about = "add N to the revision, so that it is above any that clients have seen"
     parser.add_argument("--bump-revision", type=int, default=0, metavar="N", help=about)

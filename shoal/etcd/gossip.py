@@ -1,9 +1,9 @@
 """Distributes the gossip encryption key among servers that use peer TLS.
 
-etcd has no flag for such a key, so the servers generate one: the first initial member does
-so once all the others have reported that they have none. Every other server polls its peers
-until one returns the key. The request goes to the port of `--listen-peer-urls` over mutual
-TLS. Each server saves the key in a file.
+etcd has no flag for such a key, so the servers generate one. The first initial member generates the
+key after all other members have reported that they have no key. Every other server polls its peers
+until a peer returns the key. Key requests use mutual TLS on the port of `--listen-peer-urls`. Each
+server saves the key in a file.
 
     answer     length of the key (1 byte), 0 if there is none yet; the key
 """
@@ -34,7 +34,8 @@ LOGGER = logging.getLogger("shoal.etcd")
 #: The file in the data directory.
 NAME: Final = "gossip.key"
 
-#: The size of a new key, and of a response, in bytes: an operator may have changed the key.
+#: The size of a new key, and the valid key sizes in a response, in bytes. An operator may have
+#: installed a key of another size.
 SIZE: Final = 32
 SIZES: Final = (0, 16, 24, 32)
 
@@ -59,7 +60,7 @@ def known_key(directory: Path) -> bytes | None:
 
 
 async def agree_on_key(settings: Settings, own: socket.socket) -> bytes:
-    """Fetch the other servers' key, or generate one for all; save the key and return it.
+    """Fetch the cluster's gossip key from a peer, or generate it; save and return the key.
 
     Args:
         settings: The server's settings.
@@ -106,7 +107,7 @@ class _Asking:
         self._reported: set[str] = set()
 
     async def ask(self, addresses: Sequence[Address]) -> bytes | None:
-        """Return another server's key; b"" if it has none, None if it does not respond."""
+        """Return a peer's key; b"" if the peer has no key, None if it does not respond."""
         for address in addresses:
             try:
                 async with asyncio.timeout(PATIENCE):
@@ -144,7 +145,7 @@ class KeyedNode(FrontendNode):
 class KeyDriver(Driver[Any]):
     """The gossip driver, which also serves requests for the key.
 
-    A key request begins with a TLS handshake, which no gossip message does.
+    A key request begins with a TLS handshake, which distinguishes it from gossip messages.
 
     Attributes:
         certificates: Authenticate both sides; None if key requests are not accepted.

@@ -1,4 +1,4 @@
-"""One server: its node, and the port for clients."""
+"""An etcd-compatible server, which consists of a node and the client port."""
 
 from __future__ import annotations
 
@@ -57,8 +57,8 @@ LOGGER = logging.getLogger("shoal.etcd")
 #: A request times out after this many seconds and two election timeouts, as in etcd.
 REQUEST_TIMEOUT: Final = 5.0
 
-#: The offset of the Raft port from the gossip port, and the gossip port below which it
-#: applies. Higher ports are assigned by the system, or used by tests.
+#: The offset of the Raft port from the gossip port, and the limit below which a gossip port uses
+#: this offset. Higher ports are assigned by the system, or used by tests.
 PORT_DISTANCE: Final = 1000
 PORTS_FIXED: Final = 10_000
 
@@ -247,7 +247,7 @@ def second_port(url: Url) -> int:
 
 
 def own_place(url: Url) -> str | None:
-    """Return a URL's resolved address if it is this host's and not loopback; otherwise None.
+    """Resolve a URL; return the address if it is a local non-loopback address, otherwise None.
 
     Gossip needs an IP address. On a host with several networks, the address selects the
     network for the servers. A host name may refer to a proxy in front of this server, which
@@ -267,7 +267,7 @@ def own_place(url: Url) -> str | None:
 
 
 def _announced(urls: Sequence[Url], addresses: Sequence[tuple[str, int]]) -> str:
-    """Return a tag value: the URLs, with the bound port filled in where they leave it open."""
+    """Return the URLs as a tag value, with the bound port in place of an unspecified port."""
     chosen = iter(addresses)
     texts = [
         url.text if url.port or url.path else f"http://{format_address(next(chosen, url.address))}"
@@ -281,7 +281,7 @@ def _http(
 ) -> web.Server:
     """Return the HTTP/1.1 server for the status pages and, with methods, the JSON gateway."""
     settings = backend.settings
-    # base64 takes a third more than the bytes that it encodes.
+    # base64 encoding increases the size by a third.
     gateway = Gateway(methods, 2 * (settings.max_request_bytes + GRPC_OVERHEAD))
 
     async def respond(request: web.BaseRequest) -> web.StreamResponse:

@@ -17,7 +17,7 @@ from shoal.member.options import Profile
 from shoal.net.addresses import format_address
 from shoal.parsing.durations import SECOND, parse_duration
 
-#: Names that no socket can listen on by themselves.
+#: The address that is bound for the host name `localhost`.
 _LOCALHOST: Final = "127.0.0.1"
 
 #: The largest `--max-request-bytes`: a request must fit into a frame between servers.
@@ -31,7 +31,7 @@ class Url:
     """A URL to listen at or to advertise.
 
     Attributes:
-        text: As it was given.
+        text: The URL as configured.
         host: The host.
         port: The port.
         is_encrypted: Whether the scheme is `https` or `unixs`.
@@ -56,7 +56,7 @@ class Keepalive:
 
     Attributes:
         min_time: The minimum time between two pings of a client.
-        interval: The silence after which the server pings a client.
+        interval: The idle time after which the server pings a client.
         timeout: The time in which the client must respond to that ping.
     """
 
@@ -222,7 +222,7 @@ def _check_membership(
     cluster: Mapping[str, object],
     listening: Sequence[Url],
 ) -> None:
-    """Check the settings that place this server in its cluster."""
+    """Validate the cluster membership settings."""
     name, state = texts["name"], texts["initial-cluster-state"]
     if name not in cluster:
         raise ConfigurationError(f"--initial-cluster has no entry for --name {name!r}")
@@ -251,7 +251,7 @@ def _warnings(
 
 
 def _allowed(text: str) -> frozenset[str]:
-    """Return the entries of an allowlist; none if the list allows everything."""
+    """Return the entries of an allowlist, or no entries if the list allows everything."""
     entries = frozenset(text.lower().replace(",", " ").split())
     return frozenset() if "*" in entries else entries
 
@@ -297,7 +297,7 @@ def _check_together(settings: Settings) -> None:
 
 
 def read_urls(flag: str, text: str, least: int = 1) -> tuple[Url, ...]:
-    """Return the URLs of a flag, which commas separate.
+    """Parse a flag's comma-separated URLs.
 
     Raises:
         ConfigurationError: A URL is malformed, or there are too few.
@@ -343,7 +343,7 @@ def read_cluster(text: str) -> dict[str, tuple[Url, ...]]:
 
 
 def _seconds(texts: Mapping[str, str], flag: str) -> float:
-    """Return the seconds of a duration such as `10m`."""
+    """Convert a duration such as `10m` to seconds."""
     try:
         seconds = parse_duration(texts[flag]) / SECOND
     except ValueError:

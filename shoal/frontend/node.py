@@ -23,11 +23,11 @@ from shoal.node.state.replicated_store import ReplicatedStore
 #: Seconds between checks of whether a leadership transfer has completed.
 TRANSFER_PAUSE: Final = 0.01
 
-#: Seconds for which a new cluster waits for all of its servers, before a majority bootstraps it.
-#: The delay also lets servers with empty disks find a server that still has the data.
+#: Seconds to wait for all initial servers before a majority bootstraps a new cluster. The delay
+#: also lets servers with empty disks find a server that still has the data.
 BOOTSTRAP_DELAY: Final = 5.0
 
-#: Pings after which a silent server counts as unreachable.
+#: The number of unacknowledged pings after which a server is considered unreachable.
 PROBES: Final = 3
 
 T = TypeVar("T")
@@ -170,7 +170,7 @@ class FrontendNode(NodeCore):
 
     async def catch_up(self) -> None:
         """Wait until the local replica has applied every write acknowledged before the call."""
-        # Another server may respond if this one currently knows no leader.
+        # Another server may respond if this server currently has no known leader.
         index = int.from_bytes(await self.ask_servers(b""), "big")
         await self.until(lambda: self.copy.index >= index)
 

@@ -70,7 +70,7 @@ class FrontendReplica(Replica):
             try:
                 request = decode_request(data)
             except ValueError:
-                return None  # it gets the usual error for a malformed request
+                return None  # the sender gets the usual malformed-request error
             payload = request.payload if isinstance(request, SessionCommand) else b""
         if kind in (RequestKind.WAIT, RequestKind.WATCH) or (
             payload and not payload.startswith(REQUEST)

@@ -20,7 +20,9 @@ from shoal.net.sockets import tcp_listener
 
 
 class FrontendServer(ABC):
-    """One server, for `async with`. A subclass starts its parts and adds cleanups to `_stack`.
+    """Base class of a server, used with `async with`.
+
+    A subclass starts its components and adds their cleanup callbacks to `_stack`.
 
     Args:
         faults: Faults between the server and its clients, for tests.

@@ -20,7 +20,7 @@ from shoal.net.addresses import format_address
 _MEMORY: Final = Path("/dev/shm")  # noqa: S108 - the parent of a private temporary directory
 
 
-#: Makes a server for a directory, an address and the faults between it and its clients.
+#: Creates a server, given a directory, an address and the `Faults` for its client connections.
 Make = Callable[[Path, Address, Faults], FrontendServer]
 
 
@@ -49,7 +49,7 @@ class RunningServer:
         return f"http://{self}"
 
     def stop(self) -> None:
-        """Stop the server: clients are refused until `start`."""
+        """Stop the server; connections are refused until `start` is called."""
         self._wait_for(self._stop())
 
     def start(self) -> None:

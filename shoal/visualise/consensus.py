@@ -1,4 +1,4 @@
-"""Scenarios of Raft."""
+"""Raft scenarios."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def _led(director: Director) -> tuple[Cluster, str]:
 
 
 def conflict(director: Director) -> None:
-    """Cut the leader off, let it append entries, and reconnect it."""
+    """Partition the leader, let it append entries, and heal the partition."""
     cluster, leader = _led(director)
     cluster.partition([leader])
     cluster.propose(b"lost", at=leader)
@@ -60,7 +60,7 @@ def conflict(director: Director) -> None:
 
 
 def partition(director: Director) -> None:
-    """Cut a minority with the leader off from the rest."""
+    """Partition the leader and a minority from the other servers."""
     cluster, leader = _led(director)
     others = [name for name in cluster.names if name != leader]
     cluster.partition([leader, *others[: (director.nodes - 1) // 2 - 1]])
@@ -89,7 +89,7 @@ def joint_change(director: Director) -> None:
 
 
 def snapshot(director: Director) -> None:
-    """Let a follower miss more entries than the leader keeps."""
+    """Make a follower miss entries that the leader has already compacted."""
     cluster, leader = _led(director)
     slow = next(name for name in cluster.names if name != leader)
     cluster.partition([slow])

@@ -16,7 +16,7 @@ from shoal.visualise.watching import record_cluster
 #: Minimum and maximum message latency in seconds; long enough to be visible.
 LATENCY = (0.06, 0.14)
 
-#: With more nodes than this the invariants are not checked, as their cost grows faster.
+#: Invariants are not checked above this number of nodes, because the checks scale poorly.
 CHECKED_MAX = 9
 
 
@@ -48,7 +48,7 @@ class Director:
         return cluster
 
     def membership(self, title: str = "", **options: Any) -> Membership:
-        """Return a recorded cluster of members that know each other already."""
+        """Return a recorded cluster of members that have already joined."""
         usual: dict[str, Any] = {"push_pull_interval": 0, "compression": False}
         cluster = Membership(
             seed=self.film.seed,
@@ -61,7 +61,7 @@ class Director:
         return cluster
 
     def events(self) -> Events:
-        """Return a recorded cluster of members with Serf's events, that know each other already."""
+        """Return a recorded cluster of `serfevents` members that have already joined."""
         cluster = Events(
             seed=self.film.seed,
             config=serfevents.Config(),

@@ -33,7 +33,7 @@ class Film:
         about: A description, in a sentence or two.
         source: The paper or document that describes the protocol.
         stages: The clusters, which share a clock.
-        speed: Seconds of the run that are played in one second.
+        speed: The playback speed, in recorded seconds per real second.
         nodes: The requested number of nodes; None for the default.
     """
 

@@ -25,7 +25,7 @@ from shoal.member.member import Member
 from shoal.visualise.film import Record
 from shoal.visualise.records import write_record
 
-#: Outputs of a machine that are neither messages nor events.
+#: State machine outputs that are neither messages nor events.
 _EFFECTS = {
     *memberlist.testing.tracing.EFFECTS,
     *raft.testing.tracing.EFFECTS,
@@ -50,7 +50,7 @@ def recorded(node: Member, path: str | PathLike[str]) -> Iterator[None]:
             with recorded(node, "n1.jsonl"):
                 ...
 
-    `shoal visualise n1.jsonl n2.jsonl` plays the records of several nodes.
+    `shoal visualise n1.jsonl n2.jsonl` replays the traces of several nodes.
 
     Args:
         node: The running member or node.
@@ -136,7 +136,7 @@ class _Recorder:
             return
         try:
             self._write({"time": round(time.time(), 6), "node": self._name, "kind": kind, **fields})
-        except OSError as error:  # a full disk for records must not stop the node
+        except OSError as error:  # a full trace disk must not stop the node
             self._is_over = True
             LOGGER.warning("%s: records end here: %s", self._name, error)
 

@@ -34,12 +34,12 @@ def page(films: Sequence[Film]) -> str:
     parts = {
         "title": html.escape(films[0].title),
         "style": _part("page.css"),
-        # So that no text in the data can end its element.
+        # Escape the data, so that no string in it can close the enclosing HTML element.
         "data": data.replace("<", "\\u003c"),
         "script": _part("page.js"),
     }
     first, *rest = _part("page.html").split("@")
-    # The template has `@name@` for a part; other text between two `@` is kept.
+    # The template's placeholders have the form `@name@`; other text between `@` signs is kept.
     pieces = [first, *(parts.get(piece, piece) for piece in rest)]
     return "".join(pieces).encode("ascii", "xmlcharrefreplace").decode("ascii")
 
@@ -77,5 +77,5 @@ def _stage(stage: Stage, words: dict[str, int]) -> Record:
 
 
 def _short(value: Any) -> Any:
-    """Return a value without the digits that make no visible difference."""
+    """Round a value to the precision that is visible on the page."""
     return round(value, 5) if isinstance(value, float) else value

@@ -1,4 +1,4 @@
-"""Records as lines of JSON, one record a line. For their format see `raft.testing.tracer`."""
+"""Reads and writes trace records as JSON Lines. `raft.testing.tracer` describes the fields."""
 
 from __future__ import annotations
 

@@ -19,11 +19,11 @@ class Scenario:
     """One scenario.
 
     Attributes:
-        play: The function that runs it.
+        play: The function that runs the scenario.
         title: The headline.
         about: The description.
         source: The paper or document that describes the protocol.
-        speed: Seconds of the run that are played in one second.
+        speed: The playback speed, in recorded seconds per real second.
         nodes: The default number of nodes.
     """
 

@@ -1,6 +1,6 @@
 """Explains each record in one sentence, with the terms of the papers.
 
-Owns the sentences. Knows nothing of the page.
+This module defines the sentences, and does not depend on the HTML page.
 """
 
 from __future__ import annotations
@@ -29,26 +29,26 @@ def explain(record: Record) -> str:
         return _other(record)
     try:
         said = template.format_map(_Fields(record))
-    except (ValueError, TypeError):  # a field is not what the simulators write
+    except (ValueError, TypeError):  # a field has an unexpected type or value
         return _other(record)
     return f"{said} It is lost." if kind == "message" and record.get("arrives", 0) is None else said
 
 
 class _Unknown:
-    """A missing field of a record: a question mark in any format."""
+    """A placeholder for a missing field, which always formats as a question mark."""
 
     def __format__(self, _: str) -> str:
         return "?"
 
 
 class _Fields(dict[str, object]):
-    """The fields of a record; also `about`, the member that a packet's first message is about."""
+    """A record's fields, plus `about`: the subject member of a packet's first message."""
 
     def __missing__(self, key: str) -> object:
         return _about(self)[0] if key == "about" else _Unknown()
 
 
-#: Fields of all records, which a list of the other fields leaves out.
+#: Fields that all records have; they are omitted when a record's fields are listed.
 _COMMON: Final = frozenset({"time", "node", "kind", "type", "to"})
 
 #: Messages about a member, in the format of the field `parts`.

@@ -1,6 +1,6 @@
 """The replay of a failed test: its last seconds, and the violated invariant.
 
-Owns the recording of simulated clusters. Knows nothing of the scenarios.
+This module records simulated clusters, and does not depend on the scenarios.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def filmed(cluster: Any, path: str | PathLike[str], *, last: float = LAST) -> It
         with filmed(cluster, "failure.html"):
             play(scenario, cluster)
 
-    The error names the page.
+    The exception includes the page's path.
 
     Args:
         cluster: A simulated cluster of `raft`, `memberlist` or `serfevents`.
@@ -60,7 +60,7 @@ def filmed(cluster: Any, path: str | PathLike[str], *, last: float = LAST) -> It
     try:
         yield
     except AssertionError as error:
-        tracer.broke(error)  # which also makes sure that there is a record
+        tracer.broke(error)  # this also ensures at least one record
         film = Film("failure", title="A simulation failed", about=_ABOUT, speed=0.1)
         film.stages.append(Stage(records=last_seconds(records, last)))
         Path(path).write_text(page([film]), encoding="utf-8")
@@ -71,7 +71,7 @@ def filmed(cluster: Any, path: str | PathLike[str], *, last: float = LAST) -> It
 
 
 def last_seconds(records: deque[Record], last: float) -> list[Record]:
-    """Return the newest records, after those that give the state at their beginning."""
+    """Return the newest records, preceded by the records that establish their initial state."""
     if not records:
         return []
     begin = records[-1]["time"] - last

@@ -28,7 +28,7 @@ REQUEST_TIMEOUT: Final = 7.0
 #: The gossip tag with the latest version of the state that a server supports.
 VERSION_TAG: Final = "zookeeper"
 
-#: An entry holds one request of the maximum size and the smaller ones that were batched before it.
+#: A log entry must fit one maximum-size request plus the smaller requests batched before it.
 _CONSENSUS: Final = raft.Config(payload_size_max=REQUEST_SIZE_LIMIT + (4 << 20))
 
 
@@ -39,7 +39,7 @@ class ZookeeperNode(FrontendNode):
 
     @property
     def tree(self) -> ZookeeperReplica:
-        """This server's copy of the state, which may lag."""
+        """The local replica, which may lag behind the leader."""
         return cast("ZookeeperReplica", self.copy)
 
     async def run(self, kind: int, *fields: object) -> tuple[int, Any]:
@@ -62,7 +62,7 @@ class ZookeeperNode(FrontendNode):
     def is_outnumbered(self, participants: Collection[str]) -> bool:
         """Return whether a majority of the participants has bootstrapped another cluster.
 
-        That happens if empty servers are started without the one that has the imported data.
+        This happens if empty servers start without the server that has the imported data.
         """
         elsewhere = [
             known
@@ -73,12 +73,12 @@ class ZookeeperNode(FrontendNode):
         return bool(self.machine.cluster) and 2 * len(elsewhere) > len(participants)
 
     def follow(self, members: dict[str, Member]) -> None:
-        """As the leader, make exactly the participants among `members` voters."""
+        """On the leader, make the set of voters equal to the participants in `members`."""
 
         def assign(raft_id: str, name: str) -> Assignment:
             known = self.machine.servers.get(raft_id)
             if self.tree.version > 1 and known and known.is_alive and not self._is_current(name):
-                return Assignment.REMOVED  # it would skip the entries that it does not understand
+                return Assignment.REMOVED  # the server would skip unknown entries
             votes = name in members and members[name].votes
             return Assignment.VOTER if votes else Assignment.OBSERVER
 

@@ -1,4 +1,4 @@
-"""One server: its node, and the ports for clients."""
+"""A ZooKeeper-compatible server, which consists of a node and the client ports."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ class Server(FrontendServer):
     """One ZooKeeper server, for `async with`.
 
     Args:
-        settings: Its settings.
+        settings: The server's settings.
         faults: Faults between the server and its clients, for tests.
         profile: The timing of gossip.
 
     Attributes:
-        node: Its node.
-        sessions: The sessions of its clients.
-        address: The first address at which it serves clients.
+        node: The server's node.
+        sessions: The sessions of the server's clients.
+        address: The first address at which the server serves clients.
     """
 
     def __init__(
@@ -61,7 +61,7 @@ class Server(FrontendServer):
         return self.address
 
     async def ready(self) -> None:
-        """Wait until the ensemble has a leader and this server's copy is up to date."""
+        """Wait until the ensemble has a leader and the local replica is up to date."""
         await super().ready()
         await self.sessions.wait_for_upgrade()
 
@@ -117,7 +117,7 @@ class Server(FrontendServer):
 
 
 def _refuse_unimported_data(settings: Settings) -> None:
-    """Raise `CannotStart` if a new server would serve an empty tree despite ZooKeeper data."""
+    """Raise `CannotStart` if a new server would ignore existing ZooKeeper data."""
     if settings.state_directory.exists():
         return
     for directory in filter(None, (settings.directory, settings.log_directory)):

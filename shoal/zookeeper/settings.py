@@ -61,11 +61,11 @@ class Member:
     """A server of the ensemble.
 
     Attributes:
-        host: Its host.
-        gossip: Its first port, for gossip.
-        store: Its second port, for Raft.
+        host: The server's host.
+        gossip: The server's first port, for gossip.
+        store: The server's second port, for Raft.
         votes: False for an observer.
-        client: Its client address, if its line has one.
+        client: The server's client address, if its `server.N` line has one.
     """
 
     host: str
@@ -89,7 +89,7 @@ class Security:
         super_users: The identities that pass every ACL check.
         digest_algorithm: The `hashlib` name for the scheme "digest"; None if that is disabled.
         required_schemes: A client must authenticate with one of these, if there are any.
-        ensemble_names: The names by which clients may ask for this ensemble; any if empty.
+        ensemble_names: The ensemble names that clients may request; if empty, any name is accepted.
         audits: Whether writes are logged.
     """
 
@@ -108,7 +108,7 @@ class Settings:
     Attributes:
         directory, log_directory: `dataDir` and `dataLogDir`.
         may_bootstrap: Whether an empty server may bootstrap an ensemble.
-        client: The plaintext address; port 0 selects a free port, and -1 none.
+        client: The plaintext address; port 0 selects a free port, and -1 disables the port.
         secure, client_tls: The TLS address and its settings, or None.
         tick_time, session_min, session_max: A tick, and the range of session timeouts.
         per_host, per_port: The maximum number of connections from one address and to one port.
@@ -123,7 +123,7 @@ class Settings:
         security: The settings for authentication and authorization.
         snapshot_count: `snapCount`, or 0 for the default.
         allows_ttl: Whether TTL nodes can be created.
-        container_interval, containers_per_minute: The pace at which expired nodes are deleted.
+        container_interval, containers_per_minute: The rate at which expired nodes are deleted.
         enforces_quotas: Whether writes beyond a hard quota are rejected.
         metrics, admin: The addresses of the Prometheus endpoint and the admin server, or None.
         command_url: The path of the admin server's commands.

@@ -1,4 +1,4 @@
-"""What the commands of `shoal kv` do with the store, on an event loop."""
+"""The async implementations of the `shoal kv` subcommands."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ async def put(store: Client, options: argparse.Namespace) -> int:
 
 
 async def delete(store: Client, options: argparse.Namespace) -> int:
-    """Delete one key or many, and print how many there were; return 1 if there was none."""
+    """Delete one or more keys and print their number; return 1 if no key was deleted."""
     with report_if_slow("waiting for the store"):
         if options.prefix:
             count = await store.delete_all(options.name)
@@ -102,9 +102,10 @@ async def lock(store: Client, options: argparse.Namespace) -> int:
 
 
 async def _prepare_lock_key(store: Client, name: str) -> bytes | None:
-    """Create the lock's key, which outlasts the command; return its value during the command.
+    """Create the lock's persistent key; return the value to store while the command runs.
 
-    An empty key shows the name of the holder. A value that a user has stored is not changed.
+    A key with an empty value shows the holder's name. A value that a user has stored is not
+    changed.
     """
     if not store.url.startswith("shoal:"):  # etcd's locks use only the keys under the name
         return None

@@ -1,9 +1,9 @@
 """`shoal kv export` and `shoal kv import`: keys as JSON, in the form of `consul kv export`.
 
-A key that expires has one more field: `ttl`, in seconds, which starts again with the import.
-An import advances the store's revision, so that fencing tokens are above the exported cluster's.
-Sessions are not exported, and neither are the keys that they own. The import advances the counters
-of `Create(sequence="counter")` past the numbers in the imported names.
+A key that expires has the additional field `ttl`, in seconds. The TTL restarts on import. An import
+advances the store's revision, so that fencing tokens exceed the exported cluster's tokens. Sessions
+are not exported, and neither are the keys that they own. The import advances the counters of
+`Create(sequence="counter")` past the numbers in the imported names.
 
 etcd does not distinguish a session from a TTL, so a key with a lease is exported with the lease's
 `ttl`. etcd has neither flags nor counters, and a client cannot advance its revision.
@@ -36,12 +36,12 @@ from shoal.process.run import report_if_slow
 from shoal.process.terminal import Progress
 from shoal.remote.client import Client
 
-#: The number of keys that are written at a time.
+#: The number of keys that are written concurrently.
 AT_ONCE = 32
 
-#: The most numbers by which one import advances counters: each number costs one operation.
+#: The maximum total by which one import advances counters. Each increment costs one operation.
 COUNTED_MAX = 1_000_000
-#: Numbers per transaction, within the store's default limit of operations.
+#: Counter increments per transaction, within the store's default operation limit.
 _STEP = 127
 #: The zero-padded number at the end of a name that `Create` generated.
 _NUMBER = re.compile(r"(?:0[0-9]{19}|0[0-9]{9}|(?<![0-9])0[0-9]{2,8})\Z")
@@ -95,7 +95,7 @@ async def _with_ttls(store: Client, entries: Sequence[Entry]) -> list[Entry]:
 
 
 def read_backup(name: str | None) -> list[Put]:
-    """Return the commands that write the keys of a file, or of standard input without one.
+    """Return the commands that write the keys of an export file, or of standard input.
 
     Raises:
         Refused: The input is not the output of `export`.
@@ -168,7 +168,7 @@ def _check_keys(puts: Iterable[Put]) -> None:
 
 
 async def _advance_counters(store: Client, keys: Iterable[str]) -> None:
-    """Make new sequential keys sort after the imported ones, or warn where that is impossible."""
+    """Make new sequential keys sort after the imported keys, or warn if that is impossible."""
     highest: dict[str, int] = {}
     unordered = []
     for key in keys:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def print_value(key: str, entry: Entry | None) -> int:
-    """Print the bytes of a value, or that there is none."""
+    """Print the bytes of a value, or report that the key does not exist."""
     if entry is None:
         print(f"there is no key {key!r}", file=sys.stderr)
         return 1

@@ -29,7 +29,7 @@ def main(arguments: Sequence[str], program: str) -> int:
             parser.add_argument("name", type=utf8, metavar="KEY")
         command.add(parser)
         add_store(parser)
-        # Intermixed, so that flags may stand between the key and the value.
+        # Parse intermixed arguments, so that flags may appear between the key and the value.
         options, unknown = parser.parse_known_intermixed_args(rest[:cut])
         if unknown:
             advice = ": write -- before a command that has flags" if name == "lock" else ""
@@ -46,7 +46,7 @@ def main(arguments: Sequence[str], program: str) -> int:
 
 
 def _load(name: str, options: argparse.Namespace) -> Callable[[], int]:
-    """Load the client, for which `--help` and usage errors should not wait."""
+    """Import the client lazily, so that `--help` and usage errors stay fast."""
     gc.disable()  # loading creates many objects and no garbage
     try:
         from shoal.command.kv.actions import prepare  # noqa: PLC0415
@@ -188,7 +188,7 @@ def add_lock(parser: Parser) -> None:
 
 
 def life(text: str) -> float:
-    """Read the ttl of a lock."""
+    """Parse the TTL of a lock."""
     from shoal.coordination.arguments import TTL_MIN  # noqa: PLC0415 - only for locks
 
     if (value := seconds(text)) < TTL_MIN:
@@ -212,7 +212,7 @@ def add_import(parser: Parser) -> None:
 
 
 def read_import(options: argparse.Namespace) -> None:
-    """Read all keys first, so that nothing is written if one is malformed."""
+    """Parse the whole file first, so that nothing is written if a key is malformed."""
     from shoal.command.kv.backup import read_backup  # noqa: PLC0415 - only for imports
 
     options.puts = read_backup(None if options.name == "-" else options.name)
@@ -225,9 +225,9 @@ class Command(NamedTuple):
     """A subcommand of `shoal kv`; its implementation is in `actions`.
 
     Attributes:
-        story: Its purpose, in one line.
+        story: The subcommand's purpose, in one line.
         about: The description for `--help`.
-        add: Adds its arguments, except for the key and the cluster.
+        add: Adds the subcommand's arguments, except for the key and the cluster.
         read: Reads files and standard input. This runs before the event loop starts, so that Ctrl-C
             can interrupt a read.
         takes_key: Whether the first argument is a key.

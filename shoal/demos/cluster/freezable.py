@@ -26,7 +26,7 @@ class Freezable:
         self._waiting: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
 
     def poll(self) -> object | None:
-        """Pop the oldest output; none while frozen."""
+        """Pop the oldest output; return None while frozen."""
         return None if self.is_frozen else self.machine.poll()
 
     def next_timeout(self) -> float | None:
@@ -42,7 +42,7 @@ class Freezable:
         self.is_frozen = True
 
     def thaw(self, now: float) -> None:
-        """Resume: fire the overdue timers first, as a real process would, then the inputs."""
+        """Resume. Like a real process, fire overdue timers before processing queued inputs."""
         self.is_frozen = False
         self.machine.handle_timeout(now)
         waiting, self._waiting = self._waiting, []

@@ -68,7 +68,7 @@ class Member:
         return self._driver.call(method, *args)
 
     async def start(self) -> None:
-        """Bind (on the same port as before, after a restart) and build the machine.
+        """Bind the sockets and create the state machine; a restart reuses the same port.
 
         Raises:
             OSError: The address can't be bound.
@@ -107,7 +107,7 @@ class Member:
         match event:
             case JoinFinished(join) if join in self._joins:
                 waiting = self._joins.pop(join)
-                if not waiting.cancelled():  # by a signal while joining
+                if not waiting.cancelled():  # a signal can cancel the join
                     waiting.set_result(event)
             case MemberlistLeft():
                 self._left.set()

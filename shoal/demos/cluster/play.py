@@ -1,4 +1,4 @@
-"""The steps of the demonstration: members are frozen, killed, restarted and leave, in turn."""
+"""The steps of the demonstration, which freeze, kill and restart members and make them leave."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ class Options:
     Attributes:
         members: The number of members to run.
         join: Addresses of members of an existing pool.
-        pool: What the members of that pool run: `serf`, or plain `memberlist`.
-        key: Encrypts everything; None sends plain packets.
-        bind: The local host and the first port; 0 stands for free ports.
+        pool: The protocol of that pool: `serf`, or plain `memberlist`.
+        key: The encryption key for all traffic; None disables encryption.
+        bind: The local host and the first port; port 0 selects free ports.
         name: Members are called NAME-1, NAME-2, ...
         profile: The timing, a key of `PROFILES`.
         seed: The seed for choosing the members that fail; None for a random choice.
@@ -94,7 +94,7 @@ class Cluster:
             CantStart: An address can't be bound, or no seed responds.
         """
         for index, member in enumerate(self.members):
-            if self.bind[1]:  # a fixed port is the first one's; others follow
+            if self.bind[1]:  # the first member uses the given port; the others use the next ports
                 member.address = (self.bind[0], self.bind[1] + index)
             try:
                 await member.start()
@@ -168,13 +168,13 @@ class Cluster:
         await self._agree("everybody knows everybody again")
 
     async def _agree(self, words: str) -> None:
-        """Wait until all our running members consider each other alive."""
+        """Wait until all running local members consider each other alive."""
         for member in self.up():
             await self._wait_for_state(member, "alive", everybody=True)
         self.timeline.say(words)
 
     async def _wait_for_state(self, victim: Member, state: str, *, everybody: bool) -> None:
-        """Wait until all others (or one, without `everybody`) have a member in the given state."""
+        """Wait until all peers (any peer, without `everybody`) see a member in a given state."""
         goals = {"dead": ("dead", "gone")}.get(state, (state,))
 
         def is_seen() -> bool:
@@ -203,7 +203,7 @@ class Cluster:
                 await member.kill()
 
     def summary(self) -> str:
-        """Return the final table: each member's numbers from before the leave, and its fate."""
+        """Return the final table: each member's statistics before it left, and its status."""
         heads = ("member", "incarnation", "knows", "health", "probes", "unanswered", "suspicions")
         more = ("refutations", "packets out", "kB out", "rejected", "fate")
         fates = {member.name: member.fate for member in self.members}
@@ -212,7 +212,7 @@ class Cluster:
         return table((*heads, *more), rows, terminal_width()) + note + self.others
 
     def _others(self) -> str:
-        """Return a line about the members that are not ours, or "" if there are none."""
+        """Return a line about the pool's external members, or "" if there are none."""
         ours = {member.name for member in self.members}
         nodes = self.up()[0].machine.nodes if self.up() else ()
         seen = [f"{n.name} ({n.state.name.lower()})" for n in nodes if n.name not in ours]
@@ -220,13 +220,13 @@ class Cluster:
 
 
 def view(observer: Member, name: str) -> str:
-    """Return the state of a member as `observer` knows it; `gone` if it doesn't know the name."""
+    """Return a member's state in the view of `observer`; `gone` if the member is unknown."""
     node = observer.machine.member(name)
     return "gone" if node is None else str(node.state.name.lower())
 
 
 def numbers(member: Member) -> tuple[object, ...]:
-    """Return a member's line of the summary; it counts from the member's last start."""
+    """Return a member's summary line, with statistics since the member's last start."""
     machine, stats = member.machine, member.machine.stats
     return (
         member.name,

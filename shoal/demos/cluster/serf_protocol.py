@@ -1,8 +1,9 @@
 """The part of Serf's protocol that a plain memberlist needs in a Serf pool.
 
-Serf lives in the bytes that memberlist leaves to the application: tags in the metadata, a state
-in every push/pull, and an *intent* broadcast before a leave (without it Serf shows a member that
-left as failed). This is the minimum; `serfevents` has the whole protocol.
+Serf uses memberlist's application-defined payloads. It puts tags in the metadata, adds its state to
+every push/pull, and broadcasts an *intent* before a leave. Without the intent, Serf reports a
+departed member as failed. This module implements only that minimum; `serfevents` implements the
+whole protocol.
 
 Source: Serf's `messages.go`, `delegate.go`.
 """
@@ -31,7 +32,7 @@ class SerfGuest:
         self.clock = 1  # Lamport time: greater than all received ones
 
     def state(self, join: bool) -> bytes:
-        """Return our part of a push/pull: clocks, no events (for `user_state`)."""
+        """Return the local push/pull state for `user_state`: clocks, but no events."""
         del join
         return encode_state(PushPull(self.clock, {self.name: 1}, event_ltime=1, query_ltime=1))
 

@@ -34,13 +34,14 @@ class Timeline:
 
     Args:
         clock: Returns the seconds since the beginning.
-        audience: Returns the names of our running members, to see when all of them know.
+        audience: Returns the names of the running local members, to detect when a change has
+            reached all of them.
     """
 
     def __init__(self, clock: Callable[[], float], audience: Callable[[], Iterable[str]]) -> None:
         self._clock = clock
         self._audience = audience
-        self.is_over = False  # when all leave, only acts are printed
+        self.is_over = False  # during the final leave, only `act` prints
         self._news: dict[tuple[str, str, int], tuple[float, set[str]]] = {}
 
     def say(self, text: str) -> None:
@@ -52,7 +53,7 @@ class Timeline:
         self.say(f"--- {text}")
 
     def note(self, observer: str, event: object) -> None:
-        """Print an event of one member, if it is new."""
+        """Print a member's event, unless the event was already printed."""
         if self.is_over:
             return
         match event:
@@ -101,7 +102,7 @@ class Timeline:
                 self._show(observer, "failed", f"a stream with {format_address(source)}", 0, reason)
 
     def _show(self, observer: str, news: str, name: str, incarnation: int, why: str) -> None:
-        """Print a change at its first report, and later how long it took until all others knew."""
+        """Print a change when first reported, and later the time it took to reach all members."""
         key = (news, name, incarnation)
         now = self._clock()
         if key not in self._news:

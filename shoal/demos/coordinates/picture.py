@@ -18,18 +18,18 @@ PROFILE_COLOURS = {"default": "#2a7f3f", "serf": "#d9602b"}
 
 
 def flattened(coordinates: list[Coordinate]) -> list[list[float]]:
-    """Return x and y of each node, in ms: the two directions in which vectors differ most."""
+    """Project each node's coordinate onto the first two principal components, in ms."""
     vectors = np.array([coordinate.vector for coordinate in coordinates]) * 1e3
     vectors -= vectors.mean(axis=0)
     _, _, directions = np.linalg.svd(vectors)
-    # Principal components have no sign: let node 0 lie at the upper right in every picture.
+    # The sign of a principal component is arbitrary, so always put node 0 at the upper right.
     points = vectors @ directions[:2].T
     flat: list[list[float]] = (points * np.where(points[0] < 0.0, -1.0, 1.0)).tolist()
     return flat
 
 
 def typical(simulation: Simulation) -> int:
-    """Return the node whose estimate to node 0 has the median error, among the far half."""
+    """Of the half of the nodes farthest from node 0, return the node with the median error."""
     coordinates, model = simulation.coordinates, simulation.model
     known = [i for i in range(1, model.size) if not isnan(model.truth(0, i))]
     others = sorted(known or [1], key=lambda i: model.truth(0, i))

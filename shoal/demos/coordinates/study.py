@@ -1,4 +1,4 @@
-"""Run network coordinates on round trips, and measure the errors of their estimates."""
+"""Simulate network coordinates on given round-trip times, and measure the estimation errors."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ Curve = list[tuple[int, float]]
 
 
 def read_matrix(path: Path, unit: str | None = None) -> Matrix:
-    """Return the matrix in a text file, of any common format; in milliseconds by default."""
+    """Read a matrix from a text file in any common format; the default unit is milliseconds."""
     data = path.read_bytes()
     return (
         parse_matrix(data)
@@ -49,9 +49,9 @@ def run(
     """Run one profile; return the simulation and the median error after chosen rounds.
 
     Args:
-        model: The round trips.
+        model: The latency model.
         config: The profile.
-        rounds: How often each node pings.
+        rounds: The number of pings per node.
         seed: The seed of the random pings.
         report: Called with the number of rounds that are done.
     """

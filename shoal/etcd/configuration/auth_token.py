@@ -1,4 +1,4 @@
-"""The value of `--auth-token`: `simple`, or `jwt` followed by options.
+"""Parses the value of `--auth-token`: `simple`, or `jwt` followed by options.
 
 Source: etcd server/auth/options.go.
 """

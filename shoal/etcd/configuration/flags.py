@@ -1,7 +1,8 @@
-"""etcd's settings by their names, as flags (`--data-dir`), variables (`ETCD_DATA_DIR`) or a file.
+"""Reads etcd's settings from flags (`--data-dir`), variables (`ETCD_DATA_DIR`) or a file.
 
-If a file is named, flags and variables are ignored, as in etcd. Otherwise a flag takes precedence
-over a variable. An empty variable, or an empty value in the file, counts as not set.
+If a configuration file is given, flags and variables are ignored, as in etcd. Otherwise a flag
+takes precedence over a variable. An empty variable, or an empty value in the file, is treated as
+unset.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ _EXPERIMENTAL: Final = "experimental-"
 #: Values that switch a feature off.
 _OFF: Final = ("", "false", "f", "0", "off")
 
-#: Variables of the kind `ETCD_...` that aren't etcd's: Kubernetes sets those for a service `etcd`.
+#: `ETCD_...` variables that are not settings. Kubernetes sets them for a service named `etcd`.
 _OTHERS: Final = re.compile(r"ETCD_(PORT|SERVICE_(HOST|PORT))(_.*)?|ETCD_UNSUPPORTED_ARCH")
 
 
@@ -98,7 +99,7 @@ def _variable(name: str) -> str:
 
 
 def _flags(arguments: Sequence[str]) -> dict[str, str]:
-    """Return the flags of a command line, as Go reads them."""
+    """Parse a command line by the rules of Go's `flag` package."""
     flags: dict[str, str] = {}
     words = iter(arguments)
     for word in words:
@@ -138,7 +139,7 @@ def _file(path: str) -> dict[str, str]:
     return {name: text for name, value in values.items() if (text := _text(name, value))}
 
 
-#: The sections of the file, with the prefixes of their flags: in general, and for `allowed-...`.
+#: Each section of the file has two flag prefixes: a general one, and one for `allowed-...` keys.
 _SECTIONS: Final = {
     "client-transport-security": ("", "client-cert-"),
     "peer-transport-security": ("peer-", "peer-cert-"),
@@ -146,7 +147,7 @@ _SECTIONS: Final = {
 
 
 def _text(name: str, value: Any) -> str:
-    """Return a value of the file as a flag would have it; "" if the value is not set."""
+    """Convert a value from the file to a flag's string form; return "" if it is unset."""
     if value is None:
         return ""
     if isinstance(value, bool):

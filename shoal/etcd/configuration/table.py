@@ -1,4 +1,4 @@
-"""Every documented setting of etcd 3.5 and 3.6, and what the setting does here.
+"""Every documented setting of etcd 3.5 and 3.6, and how Shoal supports each setting.
 
 The parser, `--help` and the manual all use this table. A setting that 3.6 renamed is listed under
 its new name, and is also accepted with the prefix `experimental-`.
@@ -17,7 +17,7 @@ from attrs import frozen
 
 
 class Support(Enum):
-    """What the server does with a setting."""
+    """The level of support for a setting."""
 
     WORKS = "works"
     NO_EFFECT = "no effect"  # accepted, and logged with the reason
@@ -31,8 +31,9 @@ class Setting:
     Attributes:
         name: The flag without its dashes.
         support: What the server does with the setting.
-        note: How a setting that works differs from etcd's; otherwise the reason.
-        default: The default of a setting that works.
+        note: For a supported setting, the difference from etcd. For any other setting, the reason
+            why it is not supported.
+        default: The default value of a supported setting.
         is_switch: Whether the flag may be given without a value.
     """
 

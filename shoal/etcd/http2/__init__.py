@@ -3,6 +3,7 @@
 `connection` parses what a client sends and `sending` writes the responses; both use `frames` and
 `headers`.
 
-The `h2` package is not used here because, at 64 clients, a server built on `h2` handled
-a third as many requests, and grpcio's server a fifth. It also lets the JSON gateway share the port.
+The `h2` package is not used, for speed. With 64 clients, a server built on `h2` handled a third as
+many requests as this implementation, and grpcio's server handled a fifth as many. This
+implementation also lets the JSON gateway share the port.
 """

@@ -1,7 +1,7 @@
 """The server side of one HTTP/2 connection: frames, streams and limits on clients.
 
-The connection has no socket: the caller passes in received bytes, and outgoing bytes go to
-`write`. The owner is notified of requests, and responds through `sender`.
+The connection has no socket: the caller passes in received bytes, and outgoing bytes go to `write`.
+The connection's `Owner` is notified of requests, and responds through `sender`.
 
 A client can make the server buffer at most `stream_window` bytes for each of `streams_max`
 streams.
@@ -116,7 +116,7 @@ class Connection:
         self._last = 0
         self._first_window = FIRST_WINDOW
         self._unconfirmed = 0
-        # The stream and the flags of a block of headers that is not complete yet.
+        # The stream ID and flags of an incomplete header block.
         self._heading: tuple[int, int] | None = None
         self._block = b""
         self._unread = 0
@@ -161,7 +161,7 @@ class Connection:
     # --- from the owner
 
     def taken(self, stream: Stream) -> None:
-        """Extend a stream's flow-control window, because its messages so far were consumed."""
+        """Extend a stream's flow-control window after its received messages were consumed."""
         if stream.unconfirmed > self._stream_window // 2 and not stream.has_ended:
             self.sender.put(number_frame(WINDOW_UPDATE, stream.id, stream.unconfirmed))
             stream.unconfirmed = 0
@@ -256,7 +256,7 @@ class Connection:
         if stream is None:
             if number > self._last or not number:
                 raise ConnectionFailed(Error.PROTOCOL_ERROR, "data without a request")
-            return  # it was on its way when the stream ended
+            return  # the frame was in flight when the stream ended
         if stream.has_ended:
             raise ConnectionFailed(Error.PROTOCOL_ERROR, "data after the end of a request")
         stream.unconfirmed += size
@@ -274,7 +274,7 @@ class Connection:
             return
         (number, first_flags), self._heading = self._heading, None
         block, self._block = self._block, b""
-        headers = self._reader.read(block)  # in any case, as it changes the table
+        headers = self._reader.read(block)  # always decode: it updates the HPACK table
         stream = self.sender.streams.get(number)
         if stream is not None:  # a trailer
             if stream.has_ended or not first_flags & END_STREAM:

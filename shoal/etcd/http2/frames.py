@@ -1,4 +1,4 @@
-"""Frames of HTTP/2: their kinds, flags and errors, and how they are written.
+"""HTTP/2 frames: types, flags, error codes and encoding.
 
 Source: RFC 9113, sections 4 to 7.
 """
@@ -9,13 +9,13 @@ from enum import IntEnum
 from struct import Struct
 from typing import Final
 
-#: What a client sends first.
+#: The connection preface, which a client sends first.
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
-#: Bytes before the payload of a frame.
+#: The size of a frame header in bytes.
 HEAD_SIZE: Final = 9
 
-#: Bytes of a payload at most, in both directions: every peer has to accept it.
+#: The maximum payload size in bytes, in both directions. Every peer must accept this size.
 PAYLOAD_MAX: Final = 16_384
 
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, PUSH_PROMISE, PING, GOAWAY = range(8)

@@ -17,10 +17,10 @@ from hpack.table import HeaderTable
 
 Header: TypeAlias = tuple[bytes, bytes]
 
-#: Bytes that the table of a connection may take, as RFC 7541 counts them.
+#: The maximum size of a connection's dynamic table in bytes, as RFC 7541 calculates it.
 TABLE_SIZE: Final = 4096
 
-#: Bytes of the names and values of one request.
+#: The maximum total size of one request's header names and values, in bytes.
 HEADERS_SIZE_MAX: Final = 65_536
 
 _STATIC: Final[tuple[Header, ...]] = tuple(HeaderTable.STATIC_TABLE)
@@ -121,7 +121,7 @@ def _size(header: Header) -> int:
 
 
 def _number(block: bytes, at: int, prefix: int) -> tuple[int, int]:
-    """Return the number that begins in the lower bits of a byte, and where it ends."""
+    """Decode an HPACK prefixed integer; return the value and its end offset."""
     number = block[at] & prefix
     at += 1
     if number < prefix:
@@ -149,7 +149,7 @@ def _text(block: bytes, at: int) -> tuple[bytes, int]:
 
 
 def write_headers(headers: list[Header]) -> bytes:
-    """Return the block for headers; it changes no table.
+    """Encode headers as a block that does not modify the dynamic table.
 
     >>> HeaderReader().read(write_headers([(b":status", b"200"), (b"grpc-status", b"0")]))
     [(b':status', b'200'), (b'grpc-status', b'0')]

@@ -30,7 +30,7 @@ WINDOW_MAX: Final = 2**31 - 1
 #: The client's initial window sizes, until it changes them.
 FIRST_WINDOW: Final = 65_535
 
-# Frames that are written together.
+# Frames that are buffered for a single write.
 _TOGETHER: Final = 8
 
 
@@ -83,7 +83,7 @@ class Sender:
         self._table_update = b""
         self.streams: dict[int, Stream] = {}
         self._out: list[bytes] = []
-        # Streams that have something to send, and a window for it.
+        # Streams that have queued data and an open flow-control window.
         self._turns: dict[int, Stream] = {}
 
     def put(self, data: bytes) -> None:
@@ -98,7 +98,7 @@ class Sender:
 
     def flush(self) -> None:
         """Send as much queued data as the windows and the socket allow."""
-        if not self._turns:  # as nearly always
+        if not self._turns:  # the common case
             if self._out:
                 out, self._out = self._out, []
                 self._write(b"".join(out))
@@ -154,7 +154,7 @@ class Sender:
             self._turns[stream.id] = stream
 
     def forget(self, stream: Stream) -> None:
-        """Send nothing more on a stream."""
+        """Stop sending on a stream."""
         self.streams.pop(stream.id, None)
         self._turns.pop(stream.id, None)
 
@@ -179,7 +179,7 @@ class Sender:
             self.put(frame(DATA, 0, stream.id, bytes(data[:size])))
         if size < len(data):
             stream.waiting[0] = (data[size:], trailer)
-            if stream.window <= 0:  # until the client widens it
+            if stream.window <= 0:  # until the client extends the window
                 del self._turns[stream.id]
             return
         stream.waiting.popleft()

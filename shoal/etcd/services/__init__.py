@@ -1,1 +1,1 @@
-"""The services of etcd's version 3 API, each as methods for `shoal.etcd.web.calls`."""
+"""The services of etcd's v3 API, each implemented as methods for `shoal.etcd.web.calls`."""

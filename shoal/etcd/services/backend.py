@@ -1,4 +1,4 @@
-"""What all services share: access to the state (through the log or locally), and headers."""
+"""Code shared by all services: state access (through the log or local) and response headers."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ from shoal.etcd.web.calls import Caller, Respond
 from shoal.etcd_api.classes import MessageClass
 from shoal.node.client.pending import Outcome
 
-#: The version of etcd whose interface this is.
+#: The etcd version whose API this server implements.
 VERSION: Final = "3.5.24"
 
-#: Bytes that the state may have by default: etcd's 2 GiB.
+#: The default storage quota in bytes: 2 GiB, as in etcd.
 QUOTA: Final = 2 << 30
 
-#: Seconds between two comparisons of the size with the quota.
+#: Seconds between checks of the database size against the quota.
 QUOTA_INTERVAL: Final = 0.5
 
 #: Requests that are rejected when the quota is exceeded.
@@ -172,7 +172,7 @@ class Backend:
         return await self.node.begin_change(request, self._answer)
 
     async def monitor_quota(self) -> None:
-        """Raise NOSPACE when writes through other servers exceed this quota, until cancelled."""
+        """Raise NOSPACE if writes through other servers exceed the local quota, until cancelled."""
         size = self.size
         while True:
             await asyncio.sleep(QUOTA_INTERVAL)
@@ -195,8 +195,8 @@ class Backend:
             method: The method's name.
             message: The client's message.
             caller: The client.
-            is_local: Whether a serializable read of the local replica suffices; otherwise
-                the response reflects every write acknowledged before the call.
+            is_local: Whether a serializable read of the local replica suffices. If false, the
+                response reflects every write acknowledged before the call.
         """
         request = encode_request(method, self.user(caller), message)
         if is_local:
@@ -208,14 +208,15 @@ class Backend:
         return self._answer(self.copy.read(request[1:]))
 
     def read_now(self, method: str, message: bytes, caller: Caller) -> bytes:
-        """Respond to a read from the current state of this server's copy."""
+        """Respond to a read from the current state of the local replica."""
         return self._answer(self.copy.read(encode_request(method, self.user(caller), message)[1:]))
 
     async def until_acknowledged(self) -> None:
-        """Wait until this server's copy has every revision that this server has acknowledged.
+        """Wait until the local replica has every revision that this server has acknowledged.
 
-        A follower relays the leader's response before applying the entry. A follower that is cut
-        off at that moment gives up after an election timeout, and serves its stale copy.
+        A follower relays the leader's response before applying the entry. A follower that is
+        partitioned at that moment stops waiting after an election timeout, and serves its stale
+        replica.
         """
         if (wanted := self._acknowledged) > self.etcd.revision:
             try:

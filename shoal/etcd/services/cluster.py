@@ -30,15 +30,15 @@ REMOVAL = 1.0
 #: Seconds to wait for a promoted learner to become a voter, and between two checks of that.
 PROMOTION, PAUSE = 3.0, 0.05
 
-#: The part of the leader's log that a learner must have to be promoted; as etcd's.
+#: The fraction of the leader's log that a learner needs for promotion, as in etcd.
 IN_SYNC = 0.9
 _NOT_IN_SYNC = "can only promote a learner member which is in sync with leader"
 
 #: The tags in which servers announce their URLs, separated by commas.
 CLIENT_TAG, PEER_TAG = "client", "peer"
 
-#: The feature levels from which a server applies requests that exceed etcd's default limits, and
-#: from which a server accepts JSON Web Tokens.
+#: The minimum feature levels for applying requests that exceed etcd's default limits, and for
+#: accepting JSON Web Tokens.
 LARGE_REQUESTS, WEB_TOKENS = 1, 2
 
 #: The tag with a server's feature level, and this release's level. Without the tag the level is 0.
@@ -69,7 +69,7 @@ class Server:
 
     @property
     def message(self) -> Any:
-        """The server in etcd's form."""
+        """The server as an etcd `Member` message."""
         return pb.Member(
             ID=self.id,
             name=self.name,
@@ -80,7 +80,7 @@ class Server:
 
 
 def _gossiped(backend: Backend) -> dict[str, Attributes]:
-    """Return the attributes of the servers that gossip knows, by their Raft IDs."""
+    """Return the attributes that servers announce through gossip, by Raft ID."""
     machine = backend.node.machine
     tags = {member.name: member.tags for member in machine.events.members}
     found = {}
@@ -105,7 +105,7 @@ def servers(backend: Backend) -> list[Server]:
     configuration, state = backend.node.raft.configuration, backend.copy.state
     gossiped = _gossiped(backend)
     here = dict.fromkeys((*configuration.voters, *configuration.learners))
-    # Raft forgets a learner that is down.
+    # A learner that is down is removed from the Raft configuration.
     here |= dict.fromkeys(id_ for id_, given in state.numbers.items() if given in state.learners)
     found = []
     for raft_id in here:
@@ -127,7 +127,7 @@ def servers(backend: Backend) -> list[Server]:
 
 
 class Cluster:
-    """The service of one server.
+    """The Cluster service of one server.
 
     Args:
         backend: The state.
@@ -191,7 +191,7 @@ class Cluster:
         return self._answer(pb.MemberAddResponse, member=pb.Member(**added))
 
     async def member_remove(self, message: bytes, caller: Caller) -> bytes:
-        """Remove a server: a running one leaves and stops, a dead one ceases to be a voter."""
+        """Remove a server. A running server leaves and stops; a dead server is demoted."""
         node = self._backend.node
         server = await self._find(parsed(pb.MemberRemoveRequest, message).ID)
         if tuple(node.raft.configuration.voters) == (server.raft_id,):
@@ -216,7 +216,7 @@ class Cluster:
                         self._backend.node.force_leave(known.name)
 
     async def member_update(self, message: bytes, caller: Caller) -> bytes:
-        """Record a server's peer URLs; they apply until it restarts with different flags."""
+        """Record a server's peer URLs, which apply until the server restarts with other flags."""
         request = parsed(pb.MemberUpdateRequest, message)
         _check(request.peerURLs)
         await self._find(request.ID)
@@ -242,7 +242,7 @@ class Cluster:
     # --- internals
 
     async def _publish(self, *, only_own: bool = False) -> None:
-        """Record in the log this server's attributes, and any others that the state lacks."""
+        """Replicate this server's attributes, and any attributes that the state lacks."""
         backend, gossiped = self._backend, _gossiped(self._backend)
         for server in servers(backend):
             stored, own = backend.copy.state.attributes.get(server.id), gossiped.get(server.raft_id)
@@ -255,7 +255,7 @@ class Cluster:
                     peerURLs=own.peer_urls,
                     level=own.level,
                 )
-                # A leader of an earlier release responds with an error, but replicates the entry.
+                # A leader at a lower feature level returns an error, but replicates the entry.
                 with suppress(EtcdError):
                     await backend.change("Publish", encoded(request), Caller({}, is_server=True))
 

@@ -15,11 +15,11 @@ from shoal.etcd.configuration.retention import Retention
 from shoal.etcd.services.backend import Backend
 from shoal.etcd.web.calls import Caller
 
-#: Seconds between two compactions that keep a number of revisions.
+#: Seconds between compactions in `revision` mode.
 INTERVAL: Final = 300.0
 
-#: For periodic compaction: the maximum seconds between two runs, and the number of steps
-#: into which the retention time is divided.
+#: The maximum interval between periodic compactions in seconds, and the number of steps into which
+#: the retention time is divided.
 INTERVAL_MAX, PARTS = 3600.0, 10
 
 
@@ -32,7 +32,7 @@ async def compact_always(backend: Backend, retention: Retention) -> None:
     else:
         return
     clock = asyncio.get_running_loop().time
-    # Each revision with the time at which it was the newest.
+    # Pairs of a revision and the time at which that revision was current.
     past = deque([(clock(), backend.etcd.revision)])
     while True:
         await asyncio.sleep(pause)

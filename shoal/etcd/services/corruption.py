@@ -38,11 +38,11 @@ async def checksum(backend: Backend, revision: int) -> int:
         for kv in map(key_value, map(make_entry, records)):
             stamps = kv.create_revision, kv.mod_revision, kv.version, kv.lease
             total = crc32(b"%b\0%b\0%d %d %d %d" % (kv.key, kv.value, *stamps), total)
-    return total or 1  # tools take 0 for a missing checksum
+    return total or 1  # tools interpret 0 as a missing checksum
 
 
 async def publish_checksums(backend: Backend) -> None:
-    """Publish a checksum at the configured interval while leading, until cancelled."""
+    """On the leader, publish a checksum at the configured interval, until cancelled."""
     while interval := backend.settings.corrupt_check_time:
         await asyncio.sleep(interval)
         if backend.node.leads:

@@ -19,7 +19,7 @@ from shoal.etcd.state.state import CORRUPT
 from shoal.etcd.state.users import refused
 from shoal.etcd.web.calls import Caller, Exchange, Method, Respond
 
-#: Renewals of one stream that may be in flight. They share the log's fsyncs.
+#: The maximum number of in-flight renewals per stream. Concurrent renewals share log fsyncs.
 RENEWALS_MAX: Final = 4096
 
 
@@ -90,14 +90,14 @@ class Keys:
         return backend.read(name, message, caller, is_local=is_local)
 
     def _admit(self, name: str, size: int, operations: int) -> str:
-        """Check this server's limits; return the name under which the request runs."""
+        """Check this server's request limits; return the method name to use in the log entry."""
         size = size and size + LOG_OVERHEAD
         if operations > self._limits[0]:
             raise refused("too many operations in txn request", Code.INVALID_ARGUMENT)
         if size > self._limits[1]:
             raise refused("request is too large", Code.INVALID_ARGUMENT)
         is_large = operations > OPERATIONS_MAX or size > REQUEST_SIZE_MAX
-        # A server of an earlier release would reject the entry that the others apply.
+        # A server at a lower feature level would reject an entry that other servers apply.
         return LARGE + name if is_large and is_upgraded(self._backend, LARGE_REQUESTS) else name
 
     async def _time_to_live(self, message: bytes, caller: Caller) -> bytes:
@@ -113,7 +113,7 @@ class Keys:
         return await backend.change("LeaseTimeToLive", message, caller)
 
     async def _keep_alive(self, call: Exchange) -> None:
-        """Renew leases concurrently, and respond in order: clients use one stream for all."""
+        """Renew leases concurrently and respond in order; a client's leases share one stream."""
         renewals: asyncio.Queue[Any] = asyncio.Queue(RENEWALS_MAX)
 
         async def begin_renewals() -> None:

@@ -22,10 +22,10 @@ from shoal.etcd.services.backend import Backend, encoded
 from shoal.etcd.state.records import encode_records, field
 from shoal.etcd.web.calls import Caller
 
-#: A read of more keys is large.
+#: A read of more than this number of keys is handled as a large read.
 KEYS_MAX: Final = 2000
 
-#: Records in a slice, and the seconds of work after which other tasks run.
+#: The number of records per slice, and the seconds of work before yielding to the event loop.
 SLICE, PAUSE_AFTER = 50, 0.005
 
 _RESPONSES, _RESPONSE_RANGE = b"\x1a", b"\x0a"
@@ -81,7 +81,7 @@ async def read_txn(
 
 
 def _defer(request: Any) -> bool:
-    """Make a request count its keys only, if `_select` can read them; return whether it does."""
+    """Set `count_only` on a request if `_select` can read its keys; return whether it was set."""
     if request.count_only or sorts_first_keys_only(translation.range_request(request)):
         return False
     request.count_only = True

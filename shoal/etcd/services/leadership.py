@@ -19,7 +19,7 @@ from shoal.etcd.services.backend import Backend, parsed
 from shoal.etcd.state.users import refused
 from shoal.etcd.web.calls import Caller, Exchange, Method
 
-#: Election timeouts without a leader after which streams end.
+#: The number of election timeouts without a leader after which streams are closed.
 LEADERLESS: Final = 3
 
 #: The methods of etcd that a learner always serves.
@@ -38,7 +38,7 @@ class LeaderGuard:
         self._streams: set[asyncio.Timeout] = set()
 
     def guarded(self, method: Method) -> Method:
-        """Return the method with the check."""
+        """Wrap a method with the leader and learner checks."""
         respond, stream, backend = method.respond, method.stream, self._backend
         is_for_learners = method.path.startswith("/grpc.") or method.path.endswith(_FOR_LEARNERS)
 

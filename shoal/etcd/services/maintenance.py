@@ -16,7 +16,7 @@ from shoal.etcd.services.corruption import checksum
 from shoal.etcd.snapshots.saving import write_database
 from shoal.etcd.web.calls import Caller, Exchange, Method
 
-#: Bytes of a snapshot in one message.
+#: The maximum number of snapshot bytes per message.
 SNAPSHOT_PART: Final = 64 << 10
 
 #: Seconds between two checks of whether the state has been written.
@@ -24,7 +24,7 @@ PAUSE: Final = 0.05
 
 
 class Maintenance:
-    """The service of one server.
+    """The Maintenance service of one server.
 
     Args:
         backend: The state.
@@ -49,7 +49,7 @@ class Maintenance:
             yield Method(f"/etcdserverpb.Maintenance/{name}", self._backend.for_root(respond))
 
     async def status(self, message: bytes, caller: Caller) -> bytes:  # noqa: ARG002
-        """Describe the server."""
+        """Return the server's status."""
         node = self._backend.node
         raft, copy = node.raft, self._backend.copy
         leaderless = [] if raft.leader else ["etcdserver: no leader"]
@@ -80,7 +80,7 @@ class Maintenance:
         """Rewrite the stored state without the compacted history."""
         copy = self._backend.copy
         copy.is_snapshot_wanted = True
-        while copy.is_snapshot_wanted:  # it is begun after the next entry
+        while copy.is_snapshot_wanted:  # the snapshot starts after the next entry
             await self._backend.do("LeaseTimeToLive", caller)
             await asyncio.sleep(PAUSE)  # each entry costs all servers a write
         return encoded(pb.DefragmentResponse())

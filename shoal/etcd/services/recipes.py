@@ -1,9 +1,9 @@
-"""The Lock and Election services: one holder at a time, in the order of requests.
+"""The Lock and Election services, which admit one holder at a time, in request order.
 
-Each contender writes a key under the name, attached to its lease. The owner of the oldest
-key holds the lock or is the leader; every other contender waits for the key before its own.
-Clients that implement the same recipe themselves, such as `etcdctl lock`, therefore
-interoperate.
+Each contender writes a key under the lock or election name, attached to the contender's lease. The
+owner of the oldest key holds the lock or is the leader. Every other contender waits for the
+deletion of the preceding key. Clients that implement the same recipe themselves, such as
+`etcdctl lock`, therefore interoperate.
 
 Source: etcd client/v3/concurrency, server/etcdserver/api/{v3lock,v3election}.
 """
@@ -87,14 +87,14 @@ class Recipes:
         return encoded(pb.LeaderResponse(header=self._backend.header(), kv=found))
 
     async def observe(self, call: Exchange) -> None:
-        """Send the leader's key, and again whenever it or its value changes."""
+        """Stream the leader's key, initially and whenever the key or its value changes."""
         async for message in call.messages():
             name = parsed(pb.LeaderRequest, message).name
             while True:
                 await self._observe_term(name, call)
 
     async def _observe_term(self, name: bytes, call: Exchange) -> None:
-        """Send each value of one leader, and wait for a leader first if there is none."""
+        """Wait until there is a leader, then send each value that this leader proclaims."""
         backend, (start, end) = self._backend, _below(name)
         request = pb.RangeRequest(
             key=start, range_end=end, limit=1, sort_order="ASCEND", **_CREATED
@@ -159,7 +159,7 @@ class Recipes:
                 async with self._watching.following(deletion) as next_response:
                     await next_response()
                 own = await self._first(key, caller, is_exact=True)
-        except BaseException:  # the client waits no longer
+        except BaseException:  # the client has stopped waiting
             await self._backend.do("DeleteRange", caller, key=key)
             raise
         raise EtcdError(Code.UNKNOWN, "mutex: session is expired")

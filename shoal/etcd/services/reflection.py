@@ -24,7 +24,7 @@ _ASKING: Final = ("Watch", "LeaseKeepAlive", "ServerReflectionInfo")
 
 
 class Reflection:
-    """The service: it describes methods, itself included.
+    """The reflection service, which describes all services, including itself.
 
     Args:
         methods: The methods of the other services.
@@ -72,7 +72,7 @@ class Reflection:
         return {"file_descriptor_response": pb.FileDescriptorResponse(file_descriptor_proto=files)}
 
     def _file_of(self, symbol: str) -> str:
-        """Return the name of the file with a service, a message, or what is inside one."""
+        """Return the name of the file that defines a service, a message, or a member of either."""
         while symbol and symbol not in self._symbols:
             symbol = symbol.rpartition(".")[0]
         return self._symbols.get(symbol, "")

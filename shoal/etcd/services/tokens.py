@@ -21,7 +21,7 @@ from kvstore.dialects.etcd.messages import Code
 from shoal.etcd.state.users import ROOT, Users, refused
 from shoal.etcd.web.calls import Caller
 
-#: Tokens whose last use is remembered.
+#: The maximum number of tokens whose last use is recorded.
 _TOKENS_MAX: Final = 10_000
 
 
@@ -71,7 +71,7 @@ class Tokens:
         if name is None or now - max(int(made), self._used.get(token, 0)) > self._life:
             self._used.pop(token, None)
             raise refused("invalid auth token", Code.UNAUTHENTICATED)
-        self._used.pop(token, None)  # so that the one used longest ago is the first
+        self._used.pop(token, None)  # keeps the least recently used token first
         self._used[token] = now if self._renews else 0
         if len(self._used) > _TOKENS_MAX:
             del self._used[next(iter(self._used))]

@@ -26,7 +26,7 @@ _PASSWORD_BYTES: Final = 72
 
 
 class Auth:
-    """The service of one server.
+    """The Auth service of one server.
 
     Args:
         backend: The state.
@@ -72,7 +72,7 @@ class Auth:
             return self._backend.administering(name)
 
         async def with_password(message: bytes, caller: Caller) -> bytes:
-            """Put the hash of a password into the log, and not the password."""
+            """Replicate a request with its password replaced by the password's hash."""
             request = parsed(kind, message)
             if not request.hashedPassword and not (
                 name == "UserAdd" and request.options.no_password

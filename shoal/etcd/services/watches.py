@@ -22,7 +22,7 @@ from shoal.etcd_api.translation import event, watch_create_request
 
 
 class Watching:
-    """The streams of watches of one server.
+    """The watch streams of one server.
 
     Args:
         backend: The state.
@@ -33,7 +33,7 @@ class Watching:
         self._wakeups: dict[WatchStream, asyncio.Event] = {}
 
     def changed(self) -> None:
-        """Wake the streams that have something to report; cheap for all others."""
+        """Wake only the streams that have events to report."""
         for stream in self._backend.etcd.watched():
             if (wakeup := self._wakeups.get(stream)) is not None:
                 wakeup.set()

@@ -1,9 +1,9 @@
 """JSON Web Tokens, for `--auth-token jwt`.
 
 A token has etcd's claims `username`, `revision` and `exp`. etcd rejects a token after any change to
-users or roles. This server adds the claim `credential`, which is derived from the password hash, so
-a token stays valid until its own user's password changes. Tokens without the claim follow etcd's
-rule.
+users or roles. This server adds the claim `credential`, which is derived from the password hash. A
+token therefore stays valid until its user's password changes. Tokens without the claim follow
+etcd's rule.
 
 Source: etcd server/auth/jwt.go.
 """

@@ -8,8 +8,9 @@
                and of the value (4); then the keys and values
     branch     for each child distance of its first key (4), size of that key (4), its page (8)
 
-All numbers are little-endian. A bucket is an element of a leaf whose value is the page of its root
-and a sequence; of a small bucket the root may follow there instead.
+All numbers are little-endian. A bucket is a leaf element whose value contains the bucket's root
+page number and a sequence number. A small bucket may instead store its root page inline, after
+these fields.
 
 Source: go.etcd.io/bbolt page.go, db.go, bucket.go.
 """

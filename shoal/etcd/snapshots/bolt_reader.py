@@ -25,7 +25,7 @@ from shoal.etcd.snapshots.bolt_pages import (
 #: The possible offsets of the second meta page, because the page size depends on the host.
 _PAGE_SIZES: Final = (4096, 8192, 16_384, 65_536)
 
-#: Levels of a tree: far more than any has.
+#: The maximum tree depth, far above the depth of any real database.
 _DEPTH_MAX: Final = 64
 
 

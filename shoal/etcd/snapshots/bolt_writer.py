@@ -43,7 +43,7 @@ class BoltWriter:
         file.seek(_FIRST_PAGE * PAGE_SIZE)
 
     def begin(self, name: bytes) -> BucketWriter:
-        """Return a writer for the next bucket; the one before must be finished."""
+        """Return a writer for the next bucket; the previous bucket must be finished."""
         return BucketWriter(self, name)
 
     def bucket(self, name: bytes, rows: Iterable[tuple[bytes, bytes]]) -> None:
@@ -111,7 +111,7 @@ class BucketWriter:
         self._writer.named(self._name, self.write_root())
 
     def write_root(self) -> int:
-        """Write the rest, and return the page of the root."""
+        """Write the remaining pages, and return the root page number."""
         if self._rows or not self._pages:
             self._write_leaf()
         pages = self._pages

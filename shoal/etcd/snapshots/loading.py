@@ -23,10 +23,10 @@ from shoal.etcd.state.permissions import Permission
 from shoal.etcd.state.state import State
 from shoal.etcd.state.users import User, Users
 
-#: Bytes that a database is a multiple of; `etcdctl` adds a checksum of 32.
+#: A database's size is a multiple of this many bytes. `etcdctl` appends a 32-byte checksum.
 _BLOCK: Final = 512
 
-_REVISION: Final = 17  # the length of a revision without the mark of a deletion
+_REVISION: Final = 17  # the length of a revision without the tombstone marker
 _NO_LINK: Final = -1
 
 
@@ -35,7 +35,7 @@ class NotASnapshot(ValueError):
 
 
 def read_database(data: bytes) -> State:
-    """Return the state in a snapshot that `etcdctl snapshot save` made, or in a copy of the file.
+    """Return the state in a file from `etcdctl snapshot save`, or in a copied database file.
 
     Raises:
         NotASnapshot: The data is damaged, or is not an etcd snapshot.
@@ -79,7 +79,7 @@ def _store(reader: BoltReader) -> Store:
     store = importer.finish(None)
     meta = dict(reader.bucket(b"meta"))
     compacted = int.from_bytes(meta.get(b"finishedCompactRev", b"")[:8], "big")
-    # The last revision has left no key if it was a compacted deletion, or was bumped.
+    # No row has the last revision if that revision was a compacted deletion, or was bumped.
     stamps = (stamp for stamp, _ in reader.bucket(b"key"))
     last = max((int.from_bytes(stamp[:8], "big") for stamp in stamps), default=0)
     if (last := max(last, compacted)) > max(newest, 1):
@@ -91,7 +91,7 @@ def _store(reader: BoltReader) -> Store:
 
 def _changes(reader: BoltReader, sessions: set[str]) -> Iterator[tuple[Any, ...]]:
     """Yield the rows of all changes, as `kvstore.snapshots.export` describes them."""
-    # By its key, the sequence of the last change and whether that was a deletion.
+    # For each key: the sequence number of the last change, and whether it was a deletion.
     last: dict[str, tuple[int, bool]] = {}
     sequence = 0
     for stamp, value in reader.bucket(b"key"):
@@ -99,11 +99,11 @@ def _changes(reader: BoltReader, sessions: set[str]) -> Iterator[tuple[Any, ...]
         key, is_deletion = to_text(message.key), len(stamp) > _REVISION
         before, was_deleted = last.get(key, (_NO_LINK, True))
         if is_deletion and was_deleted:
-            continue  # what it deleted is forgotten
+            continue  # the deleted version was compacted
         new = None
         if not is_deletion:
             owner = session_of(message.lease) if message.lease else ""
-            # A lease that ended while its keys were deleted leaves none of them.
+            # An old version of a key may refer to a lease that has ended; load it without one.
             rest = (0, "", 0, owner, None) if owner in sessions else None
             stamps = message.create_revision, revision, message.version
             new = (key, message.value, 0, *stamps, rest, sequence)

@@ -1,6 +1,6 @@
-"""`shoal etcd restore`: starts a new cluster from a snapshot of another.
+"""`shoal etcd restore`: starts a new cluster from another cluster's snapshot.
 
-The state is staged in a file in the data directory. The first leader replicates it to all
+The state is staged in a file in the data directory. The first leader replicates the state to all
 servers, and no server serves clients until then.
 """
 
@@ -27,7 +27,7 @@ from shoal.serf.files import replace
 #: The file.
 NAME: Final = "restore"
 
-#: Precedes the checksum at the end of the file. Earlier releases wrote neither.
+#: Precedes the checksum at the end of the file. A file without a checksum is also accepted.
 _TRAILER: Final = b"\nsha256:"
 
 #: Seconds between two checks of whether the leader has restored the state.
@@ -48,7 +48,7 @@ def refuse_foreign(directory: Path) -> None:
 
 
 def prepare(snapshot: Path, directory: Path, *, bump_revision: int = 0) -> str:
-    """Write the file for a server; return a description of its contents.
+    """Write the staging file into a data directory; return a description of its contents.
 
     New leases never get the ID of a lease that was granted after the snapshot was saved. Revisions
     are kept by default, as `etcdutl snapshot restore` keeps them.
@@ -59,9 +59,9 @@ def prepare(snapshot: Path, directory: Path, *, bump_revision: int = 0) -> str:
         bump_revision: Added to the revision; all earlier revisions are then marked as compacted.
 
     Raises:
-        NotASnapshot: The snapshot is damaged, or something else.
+        NotASnapshot: The file is damaged, or is not a snapshot.
         ValueError: `bump_revision` is too large.
-        FileExistsError: The directory has data.
+        FileExistsError: The directory already contains data.
         OSError: A file can't be read or written.
     """
     if directory.exists() and any(directory.iterdir()):
@@ -97,7 +97,7 @@ def read_prepared(directory: Path) -> bytes:
 
 
 async def restore(backend: Backend, directory: Path, report: Callable[[str], None]) -> None:
-    """Wait until the cluster has the state of the file, if there is one, and delete it."""
+    """If a staging file exists, wait until the cluster has its state, then delete the file."""
     file = directory / NAME
     if not file.exists():
         return

@@ -80,7 +80,7 @@ def _rows(view: View) -> Iterator[list[_Row]]:
         elif section == "changes":
             for revision, key, new, old, _, _ in part:
                 found.append((sequence, revision, key, new))
-                if isinstance(old, tuple):  # it was there before the first change
+                if isinstance(old, tuple):  # the key existed before the first retained change
                     found.append((old[_SEQUENCE], old[4], key, old))
                 sequence += 1
         yield found

@@ -16,14 +16,14 @@ from shoal.etcd.messages import pb
 from shoal.etcd.state import rules
 from shoal.etcd.state.state import Operations, Outcome, State
 
-#: Bytes of the state in one entry.
+#: The maximum number of state bytes per log entry.
 PART_SIZE: Final = 1 << 20
 
 _LENGTH: Final = 8
 
 
 def export_state(state: State) -> bytes:
-    """Return a state for `parts`."""
+    """Serialise a state as input for `parts`."""
     head = state.export()
     with SnapshotWriter(state.etcd.store.view()) as pieces:
         return b"".join((len(head).to_bytes(_LENGTH, "big"), head, *pieces))
@@ -38,7 +38,7 @@ def import_state(exported: bytes) -> tuple[bytes, Store]:
 
 
 def parts(exported: bytes) -> Iterator[Any]:
-    """Yield the requests that give a new cluster a state."""
+    """Yield the requests that import a state into a new cluster."""
     for start in range(0, len(exported), PART_SIZE):
         part = exported[start : start + PART_SIZE]
         yield pb.ImportRequest(start=start, size=len(exported), part=part)
@@ -47,14 +47,14 @@ def parts(exported: bytes) -> Iterator[Any]:
 def _import(state: State, message: Any, now: int) -> Outcome:
     if state.etcd.revision > 1 or message.start not in (0, len(state.incoming)):
         raise EtcdError(Code.FAILED_PRECONDITION, "a snapshot is restored into a new cluster only")
-    if not message.start:  # perhaps again, by the next leader
+    if not message.start:  # a new leader may restart the import
         state.incoming.clear()
     state.incoming += message.part
     if len(state.incoming) == message.size:
         exported = bytes(state.incoming)
         state.incoming.clear()
         head, store = import_state(exported)
-        store.apply(Rebase(), now=now)  # so that leases last as long as they had left
+        store.apply(Rebase(), now=now)  # leases keep their remaining TTL
         state.restore(head, store)
     return state.etcd.revision, None
 

@@ -134,7 +134,7 @@ def _downgrade(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
     return state.etcd.revision, pb.DowngradeResponse(version=CLUSTER_VERSION)
 
 
-#: The requests that change something.
+#: The write requests.
 CHANGES: Final[Operations] = {
     "Await": (pb.AwaitRequest, rules.root, _await),
     "Enter": (pb.EnterRequest, rules.root, _enter),

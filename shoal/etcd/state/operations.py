@@ -1,6 +1,6 @@
 """The key and lease operations, each of which runs on a server's local replica.
 
-See `Operation` of `state.py` for what a function gets and returns.
+See `Operation` in `state.py` for the arguments and the result of each function.
 """
 
 from __future__ import annotations
@@ -20,8 +20,9 @@ from shoal.etcd.messages import pb, translation
 from shoal.etcd.state import rules, shortcuts
 from shoal.etcd.state.state import NOSPACE, Operation, Operations, Outcome, State
 
-#: Precedes the method of a request that exceeds etcd's default limits. The server that receives a
-#: request checks its own limits, because all servers must apply an entry identically.
+#: The prefix of the method name in a request that exceeds etcd's default limits. The server that
+#: receives a request checks the configured limits before replication, because all servers must
+#: apply an entry identically.
 LARGE: Final = "Large"
 
 
@@ -102,7 +103,7 @@ def _lease_keep_alive(state: State, message: Any, now: int) -> Outcome:
 
 
 def _lease_time_to_live(state: State, message: Any, now: int) -> Outcome:
-    state.etcd.store.apply(Noop(), now=now)  # or the time of the last entry would count
+    state.etcd.store.apply(Noop(), now=now)  # otherwise the last entry's time would be used
     response = state.etcd.lease_time_to_live(message.ID, keys=message.keys)
     answer = pb.LeaseTimeToLiveResponse(
         ID=response.id, TTL=response.ttl, grantedTTL=response.granted_ttl, keys=response.keys
@@ -131,7 +132,7 @@ def _unlimited(operate: Operation) -> Operation:
     return unlimited
 
 
-#: The requests that change something, or may.
+#: The requests that may modify the state.
 CHANGES: Final[Operations] = {
     "Put": (pb.PutRequest, rules.put, _put),
     "DeleteRange": (pb.DeleteRangeRequest, rules.delete_range, _delete_range),

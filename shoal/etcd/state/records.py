@@ -26,7 +26,7 @@ _BYTES: Final = tuple(bytes((number,)) for number in range(256))
 
 
 def varint(number: int) -> bytes:
-    r"""Return a number of 0 or more as protocol buffers have it.
+    r"""Encode a non-negative integer as a protobuf varint.
 
     >>> varint(1), varint(300)
     (b'\x01', b'\xac\x02')
@@ -42,7 +42,7 @@ def varint(number: int) -> bytes:
 
 
 def field(tag: bytes, data: bytes) -> bytes:
-    """Return a field that holds bytes."""
+    """Encode a length-delimited protobuf field."""
     return tag + varint(len(data)) + data
 
 
@@ -76,7 +76,8 @@ class Records:
     """
 
     def __init__(self) -> None:
-        # By key. The revision identifies the cached version, as a key has one per revision.
+        # Indexed by key. A key has one version per revision, so the revision identifies the cached
+        # version.
         self._kept: dict[str, tuple[int, bytes]] = {}
         self._size = 0
 

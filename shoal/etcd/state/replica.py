@@ -17,7 +17,7 @@ from shoal.etcd.state.state import Operations, State
 from shoal.frontend.replica import FrontendReplica
 from shoal.node.state.replica import CannotRestore
 
-#: The requests that go through the log, and the requests that one server serves.
+#: The requests that are replicated through the log, and the requests that are served locally.
 CHANGES: Final[Operations] = {
     **operations.CHANGES,
     **user_operations.CHANGES,
@@ -48,8 +48,8 @@ class EtcdReplica(FrontendReplica):
     def may_vote(self, server: str, *, replaces: bool) -> bool:
         """Return whether a server may become a voter; a learner may not until it is promoted.
 
-        While there are learners, a server whose member ID is not known yet may be one of
-        them.
+        While the cluster has learners, a server whose member ID is not known yet could be a
+        learner.
         """
         number = self.state.numbers.get(server)
         if number is None:
@@ -59,7 +59,7 @@ class EtcdReplica(FrontendReplica):
     def run(self, request: bytes, now: int) -> bytes:
         """Run a request; return the response."""
         answer = self._answer(CHANGES, request, now)
-        self.store = self.state.etcd.store  # which a restored snapshot replaces
+        self.store = self.state.etcd.store  # restoring a snapshot replaces the store
         return answer
 
     def read(self, request: bytes) -> bytes:

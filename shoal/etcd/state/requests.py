@@ -19,7 +19,7 @@ _REVISION: Final = 8
 
 
 def encode_request(method: str, user: str, message: bytes) -> bytes:
-    """Return a request.
+    """Encode a request.
 
     >>> decode_request(encode_request("Put", "root", b"...")[1:])
     ('Put', 'root', b'...')

@@ -85,13 +85,13 @@ def lease_time_to_live(state: State, user: str, message: Any) -> None:
 
 
 def own_user(state: State, user: str, message: Any) -> None:
-    """Let users read about themselves, and `root` about all."""
+    """Allow users to read their own account, and `root` to read any account."""
     if not user or user != message.name:
         state.users.check_root(user)
 
 
 def own_role(state: State, user: str, message: Any) -> None:
-    """Let users read about their roles, and `root` about all."""
+    """Allow users to read their own roles, and `root` to read any role."""
     found = state.users.users.get(user)
     if found is None or message.role not in found.roles:
         state.users.check_root(user)

@@ -1,8 +1,8 @@
 """Fast paths for the most common requests.
 
-These are a read or write of one key, and a write on condition that a key is unchanged, as
-Kubernetes, Patroni and locks use. The responses and the resulting state are identical to
-those of `operations`, which handles all other requests.
+The fast paths cover a read or write of one key, and the compare-and-swap that Kubernetes, Patroni
+and locks use. The responses and the resulting state are identical to those of `operations`, which
+handles all other requests.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from kvstore.entry import CREATE_REVISION, MOD_REVISION, VERSION
 from shoal.etcd.state.records import field, varint
 from shoal.etcd.state.state import Outcome, State
 
-#: Bytes of a request that can't be too large for the log.
+#: A request of up to this many bytes always fits into the log.
 SIZE_MAX: Final = 1 << 20
 
-#: Where an entry has what is compared, and the field for the other side, by the number of a target.
+#: For each comparison target: the value's position in an entry, and the field with the operand.
 _TARGETS: Final = (
     (VERSION, "version"),
     (CREATE_REVISION, "create_revision"),
@@ -71,7 +71,7 @@ def txn(state: State, message: Any, now: int) -> Outcome | None:
         return None
     found = b""
     if message.failure:
-        # Before the write: it is read only if nothing is written.
+        # Check the read before writing; the read runs only if nothing is written.
         wanted = message.failure[0]
         answer = read(state, wanted.request_range) if wanted.HasField("request_range") else None
         if answer is None:

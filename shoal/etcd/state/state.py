@@ -19,12 +19,12 @@ CORRUPT: Final = 2
 
 
 class Attributes(NamedTuple):
-    """What a server announces about itself.
+    """The attributes that a server announces.
 
     Attributes:
-        name: Its name.
-        client_urls: Its URLs for clients, separated by commas.
-        peer_urls: Its URLs for other servers, separated by commas.
+        name: The server's name.
+        client_urls: The server's client URLs, separated by commas.
+        peer_urls: The server's peer URLs, separated by commas.
         level: The server's feature level.
     """
 
@@ -35,13 +35,13 @@ class Attributes(NamedTuple):
 
 
 class State:
-    """The state that requests are run on.
+    """The replicated state on which requests operate.
 
     Attributes:
         etcd: The keys and leases.
         users: The users and roles.
         peer_urls: The peer URLs that operators have set, by member ID.
-        attributes: What the servers last announced, by member ID.
+        attributes: Each server's last announced attributes, by member ID.
         awaited: The member IDs of servers that were added and have not joined yet.
         numbers: The member IDs that were reserved for servers before they joined, by Raft
             ID.
@@ -95,7 +95,7 @@ class State:
         self.users = Users.restore(parts["users"])
         self.peer_urls = {id_: tuple(urls) for id_, urls in parts["peer_urls"]}
         self.attributes = {id_: Attributes(*each) for id_, each in parts.get("attributes", ())}
-        self.awaited = set(parts.get("awaited", ()))  # earlier versions knew no learners
+        self.awaited = set(parts.get("awaited", ()))  # absent from snapshots that predate learners
         self.numbers = dict(parts.get("numbers", ()))
         self.learners = set(parts.get("learners", ()))
         self.removed = set(parts["removed"])

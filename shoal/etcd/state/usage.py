@@ -1,4 +1,4 @@
-"""The size of the database, which the quota limits: keys, history since the compaction, leases."""
+"""The database size that the quota limits: keys, uncompacted history and leases."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from kvstore.dialects.etcd import Etcd
 from kvstore.entry import KEY, VALUE, Record
 from kvstore.store import Store
 
-#: Bytes that count for an empty database, and for each version of a key or lease.
+#: The size in bytes of an empty database, and the overhead of each key version or lease.
 EMPTY, OVERHEAD = 4096, 64
 
 

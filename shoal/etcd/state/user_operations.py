@@ -82,7 +82,7 @@ def _kind(method: str) -> Any:
     return getattr(pb, f"Auth{method.removeprefix('Auth')}Request")
 
 
-#: The requests that change something.
+#: The write requests.
 CHANGES: Final[Operations] = {
     method: (_kind(method), rules.root, _change(change)) for method, change in _CHANGES.items()
 }

@@ -20,7 +20,7 @@ from shoal.etcd.state.permissions import (
     interval,
 )
 
-#: The user and the role that may do everything.
+#: The name of the user and the role that have all permissions.
 ROOT: Final = "root"
 
 
@@ -61,7 +61,7 @@ class Users:
     # --- permissions
 
     def is_root(self, name: str) -> bool:
-        """Return whether a user may do everything."""
+        """Return whether a user has all permissions."""
         user = self.users.get(name)
         return user is not None and ROOT in user.roles
 
@@ -69,7 +69,7 @@ class Users:
         """Reject an anonymous request.
 
         Raises:
-            EtcdError: No user was named.
+            EtcdError: The request has no user.
         """
         if self.is_enabled and not name:
             raise refused("user name is empty", Code.INVALID_ARGUMENT)
@@ -197,7 +197,7 @@ class Users:
         self.revision += 1
 
     def grant(self, name: str, permission: Permission) -> None:
-        """Add a permission to a role, or change the one for the same range."""
+        """Add a permission to a role, or replace the role's permission for the same range."""
         start, end = interval(permission.key, permission.range_end)
         if end is not None and end <= start:
             raise refused("invalid auth management", Code.INVALID_ARGUMENT)

@@ -1,4 +1,4 @@
-"""JSON as Go writes it: without blanks, so that a script's `grep '"health":"true"'` finds it."""
+"""Compact JSON, as Go writes it, so that a script's `grep '"health":"true"'` matches."""
 
 from __future__ import annotations
 

@@ -25,7 +25,7 @@ from shoal.node.client.pending import PendingRequest
 
 LOGGER = logging.getLogger("shoal.etcd")
 
-#: Messages of a client that wait until a method reads them; the windows limit their bytes.
+#: The maximum number of queued client messages per call. Flow control limits their total size.
 UNREAD_MAX: Final = 100_000
 
 _PREFIX: Final = 5  # a flag for compression, and the length
@@ -137,7 +137,7 @@ class Call:
         """
         size = len(data) - _PREFIX
         if not self._buffer and 0 <= size == int.from_bytes(data[:_PREFIX], "big"):
-            self._messages.append(data[_PREFIX:])  # exactly one, as nearly always
+            self._messages.append(data[_PREFIX:])  # the common case: exactly one message
         else:
             self._take_parts(data)
         if len(self._messages) > UNREAD_MAX:
@@ -226,8 +226,8 @@ class Telemetry:
     """Counts a server's calls.
 
     Attributes:
-        started: Calls that began, by their paths.
-        handled: Those that ended, by their paths and codes.
+        started: The number of started calls, by path.
+        handled: The number of completed calls, by path and status code.
         received: Bytes from clients.
         sent: Bytes to clients.
     """
@@ -244,7 +244,7 @@ Respond: TypeAlias = Callable[[bytes, Caller], Awaitable[bytes]]
 
 @frozen
 class Method:
-    """A method of a service; one of the two functions is given.
+    """A method of a service; exactly one of `respond` and `stream` is set.
 
     Attributes:
         path: The method's path, such as `/etcdserverpb.KV/Range`.
@@ -278,7 +278,7 @@ class Calls:
         self._methods = methods
         self._telemetry = telemetry
         self._certificate_name = certificate_name
-        self.connection: Connection | None = None  # set by whoever creates both
+        self.connection: Connection | None = None  # set by the creator of both objects
         # The last call's headers; the next call often has the same list object.
         self._last: Sequence[Header] = ()
         self._path = b""

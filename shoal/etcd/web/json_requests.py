@@ -1,4 +1,4 @@
-"""Requests in JSON. The library's parser skips what it cannot read, so values are checked first."""
+"""Parses JSON requests. protobuf's parser skips invalid values, so values are validated first."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from kvstore.dialects.etcd.messages import Code, EtcdError
 
 _BASE64: Final = re.compile(r"[A-Za-z0-9+/]*={0,2}")
 
-#: What matters for finding the end of a value: a brace, a quote, or an escape sequence.
+#: The tokens that determine where a value ends: braces, quotes and escape sequences.
 _SYNTAX: Final = re.compile(r'[{}"]|\\.?', re.DOTALL)
 
 
@@ -57,7 +57,7 @@ def _check_field(value: Any, field: Any) -> None:
 
 
 async def split_objects(chunks: AsyncIterable[bytes], size_max: int) -> AsyncIterator[str]:
-    """Yield each JSON object of a body as soon as the object is complete, then any other rest.
+    """Yield each JSON object of a body as soon as it is complete, then any remaining text.
 
     Raises:
         EtcdError: An object is too large, or the body is not UTF-8.

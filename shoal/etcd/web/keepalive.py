@@ -13,7 +13,7 @@ from typing import Final
 from shoal.etcd.http2.connection import Connection
 from shoal.etcd.settings import Keepalive
 
-#: Early pings that are tolerated between two responses.
+#: The number of too-frequent pings that are tolerated between two responses.
 STRIKES_MAX: Final = 2
 
 

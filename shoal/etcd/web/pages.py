@@ -59,7 +59,7 @@ def _alarm(backend: Backend, excluded: Sequence[str]) -> str:
 
 
 async def _trouble(backend: Backend, *, is_local: bool) -> str:
-    """Return why requests fail; "" if they don't."""
+    """Return the reason why requests fail, or "" if the server is healthy."""
     if is_local:
         return ""
     if not backend.node.raft.leader:

@@ -209,7 +209,7 @@ class PortConnection(asyncio.Protocol):
 
 
 def _common_name(certificate: dict[str, Any] | None) -> str:
-    """Return the common name in a client's certificate, as `ssl` describes it."""
+    """Return the common name from a client certificate in the `ssl` module's format."""
     for part in (certificate or {}).get("subject", ()):
         for name, value in part:
             if name == "commonName":

@@ -14,7 +14,7 @@ _VERSIONS: Final = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.T
 
 
 def tls_context(settings: Settings) -> ssl.SSLContext:
-    """Return the context for clients, which follows changes of the certificate files.
+    """Return the TLS context for the client port; it reloads changed certificate files.
 
     With a `trusted_ca_file`, clients need a certificate.
 

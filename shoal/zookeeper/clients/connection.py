@@ -30,17 +30,18 @@ from shoal.zookeeper.wire.requests import CHANGES, NODE_READS, Op
 #: Seconds in which a client has to complete its handshake.
 HANDSHAKE_TIMEOUT: Final = 10.0
 
-#: The minimum seconds for which a server of an ensemble tries to commit a handshake. Otherwise it
-#: gives up after half of the session timeout, so that the client can still try another server.
+#: The minimum time in seconds for which a server in an ensemble tries to commit a handshake. Above
+#: this minimum, the limit is half of the session timeout, so that the client can still try another
+#: server.
 COMMIT_TIMEOUT_MIN: Final = 2.0
 
-#: Seconds that a client that has seen a later zxid waits for this server to catch up.
+#: Seconds to wait for this server to catch up with a client that has seen a later zxid.
 CATCH_UP_TIMEOUT: Final = 1.0
 
 #: Bytes of queued requests above which the server stops reading from the client.
 QUEUED_SIZE_MAX: Final = 4 << 20
 
-#: The number of requests, and their bytes, at which an entry of the log is complete.
+#: The number of requests, and their total size in bytes, at which a batch is closed.
 BATCH_MAX, BATCH_SIZE_MAX = 1000, 1 << 20
 
 _HEAD: Final = struct.Struct(">ii")
@@ -118,7 +119,7 @@ class Connection(asyncio.Protocol):
             self._reject("too many connections", f"maxCnxns={settings.per_port}")
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
-        """Forget the connection; its session lasts until its timeout."""
+        """Unregister the connection; its session remains open until the session timeout."""
         sessions, session = self._sessions, self._grant.session
         sessions.ports[self._port] -= 1
         sessions.hosts[self._host] -= 1
@@ -144,7 +145,7 @@ class Connection(asyncio.Protocol):
         self._has_room.set()
 
     def close(self) -> None:
-        """Close the connection after what was sent, including the response to `closeSession`."""
+        """Close the connection after flushing output, including the `closeSession` response."""
         if not self._is_leaving:
             self._transport.close()
 
@@ -282,7 +283,7 @@ class Connection(asyncio.Protocol):
         return results[-1][0] != Code.SESSION_MOVED
 
     def _answer_locally(self, asker: Asker, xid: int, op: int, packet: bytes) -> None:
-        """Respond to a request from this server's copy."""
+        """Respond to a request from the local replica."""
         if op == Op.PING:
             self._reply(xid, 0)
             return

@@ -124,7 +124,7 @@ _PAGES: Final[dict[str, Callable[[Figures], dict[str, Any]]]] = {
 #: The commands that are also served without a leader.
 _ALWAYS: Final = frozenset({"configuration", "environment", "ruok"})
 
-#: The four letters of some commands.
+#: The four-letter aliases of some commands.
 _OTHER_NAMES: Final = {
     "conf": "configuration",
     "cons": "connections",

@@ -38,14 +38,14 @@ from shoal.zookeeper.state.replica import (
 
 LOGGER = logging.getLogger("shoal.zookeeper")
 
-#: The range of seconds between two renewals of sessions; within it, a quarter of the shortest
-#: session timeout.
+#: The minimum and maximum interval between session renewals, in seconds. Within these bounds, the
+#: interval is a quarter of the shortest session timeout.
 PULSE_MIN, PULSE_MAX = 0.01, 0.5
 
 #: Seconds between two checks of soft quotas.
 QUOTA_PAUSE: Final = 60.0
 
-#: Seconds for which a server without a leader keeps its clients.
+#: Seconds for which a server without a leader keeps its client connections open.
 LEADERLESS: Final = 2.0
 
 #: Seconds that a handshake waits for the leader to raise the version of the state.
@@ -80,11 +80,11 @@ class Client(Protocol):
 
 
 class Grant(NamedTuple):
-    """A session as one connection holds it.
+    """A session, as granted to one connection.
 
     Attributes:
         session: The session's ID.
-        timeout: Its timeout in milliseconds.
+        timeout: The session timeout in milliseconds.
         connected_at: The zxid of the handshake. It fences the connection's writes: they fail once
             the session has a later handshake.
     """
@@ -139,12 +139,12 @@ class Sessions:
 
     @property
     def copy(self) -> ZookeeperReplica:
-        """This server's copy of the state, which may lag."""
+        """The local replica, which may lag behind the leader."""
         return self.node.tree
 
     @property
     def zxid(self) -> int:
-        """The last transaction in this server's copy."""
+        """The zxid of the last transaction that the local replica has applied."""
         return self.copy.store.applied_index
 
     @property
@@ -162,7 +162,7 @@ class Sessions:
 
     @property
     def is_serving(self) -> bool:
-        """Whether the server has a leader, or had one a moment ago."""
+        """Whether the server has a leader, or lost its leader less than `LEADERLESS` ago."""
         return self._has_leader or self._loop.time() - self._had_leader_at < LEADERLESS
 
     @property
@@ -171,7 +171,7 @@ class Sessions:
 
     @property
     def accepts_handshakes(self) -> bool:
-        """Whether a new client should wait here; otherwise it should try another server."""
+        """Whether a new client should wait for this server instead of trying another server."""
         return self._has_leader or not self._settings.members
 
     @property
@@ -191,13 +191,14 @@ class Sessions:
     # --- requests
 
     async def wait_for(self, zxid: int) -> None:
-        """Wait until this server's copy has a transaction."""
+        """Wait until the local replica has applied a transaction."""
         await self.node.until(lambda: self.zxid >= zxid)
 
     async def wait_for_upgrade(self) -> None:
-        """Wait for the latest version of the state, if all servers support that.
+        """Wait for the upgrade to the latest state version, if all servers support it.
 
-        The wait is bounded, because the leader may know less about a failed server than this one.
+        The wait is bounded, because the leader may not know a failed server's version even if this
+        server does.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(UPGRADE_TIMEOUT):
@@ -267,7 +268,7 @@ class Sessions:
             self._configure()
 
     def send_events(self) -> None:
-        """Send all waiting events. Call this before any response that shows their cause."""
+        """Send all pending events. Call this before a response that reveals their changes."""
         watches = self.copy.zookeeper.watches
         for session in watches.waiting:
             client = self.clients.get(session)
@@ -311,7 +312,7 @@ class Sessions:
         elif not self.accepts_handshakes:
             self._end_handshakes()
         if self._heard:
-            # Without waiting for earlier renewals: a slow disk must not stretch their interval.
+            # Do not wait for earlier renewals, because a slow disk must not delay the next renewal.
             self._propose(RENEW, tuple(self._heard))
             self._heard = {}
         if self.node.leads:
@@ -320,7 +321,7 @@ class Sessions:
             self._check_quotas(now)
 
     def _check_cluster(self) -> None:
-        """Stop serving if the same `zoo.cfg` has led to two clusters and this is the minority."""
+        """Stop serving if one `zoo.cfg` formed two clusters and this cluster is the minority."""
         members = self._settings.members.items()
         participants = [f"server.{number}" for number, member in members if member.votes]
         if not self._is_outnumbered and self.node.is_outnumbered(participants):
@@ -333,7 +334,7 @@ class Sessions:
             )
 
     def _propose(self, kind: int, *fields: object) -> asyncio.Task[None]:
-        """Replicate a request in the background. If that fails, a later pulse proposes another."""
+        """Replicate a request in the background. After a failure, a later round proposes again."""
 
         async def propose() -> None:
             try:

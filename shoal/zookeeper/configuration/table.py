@@ -1,7 +1,7 @@
 """Every setting of ZooKeeper 3.8 and 3.9, and how this server treats it.
 
-The parser, the manual and the tests all use this table. A setting has the name that it has in
-`zoo.cfg`; where the administrator's guide uses another name, both are listed.
+The parser, the manual and the tests all use this table. Settings are listed under their `zoo.cfg`
+names. Where the administrator's guide uses another name, both are listed.
 
 Source: ZooKeeper's administrator's guide, QuorumPeerConfig.java, the system properties it reads.
 """
@@ -25,9 +25,9 @@ class Setting(NamedTuple):
     """A group of settings.
 
     Attributes:
-        treatment: What the server does with them.
-        names: Their names; `*` matches any text.
-        note: Their effect, or the reason why they have none or are rejected.
+        treatment: How the server treats these settings.
+        names: The settings' names; `*` matches any text.
+        note: The settings' effect, or the reason why they are ignored or rejected.
     """
 
     treatment: Treatment
@@ -35,7 +35,7 @@ class Setting(NamedTuple):
     note: str
 
 
-#: The values, in lower case, with which a rejected setting is switched off and therefore accepted.
+#: The lower-case values that disable a feature. A rejected setting is accepted with these values.
 OFF: Final = frozenset({"", "false", "0", "-1"})
 
 _SUPPORTED: Final = {

@@ -61,7 +61,7 @@ class QuorumTls:
     trusted: KeyStore
 
     def credentials(self) -> ssl.SSLContext | tuple[str, str, str]:
-        """Return a node's `tls` argument: the files if the node can reload them, else a context.
+        """Return a node's `tls` argument: file paths if they are reloadable, else a context.
 
         Raises:
             CannotStart: A file cannot be used.

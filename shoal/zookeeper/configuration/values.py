@@ -21,8 +21,8 @@ _PREFIX: Final = "zookeeper."
 _EXTENSIBLE: Final = (_PREFIX, "admin.", "metricsProvider.", "ssl.quorum.")
 
 
-#: ZooKeeper ignores a key with the prefix in `zoo.cfg`. This server honours such a key, except
-#: for these, which would grant access that the same file does not grant in ZooKeeper.
+#: ZooKeeper ignores prefixed keys in `zoo.cfg`. This server honours prefixed keys, except for the
+#: keys listed here, which would grant access that the same file does not grant in ZooKeeper.
 _GRANTING: Final = re.compile(r"zookeeper\.(skipACL|admin\..*|.*\.super(Digest|User))")
 
 
@@ -138,7 +138,7 @@ class Values:
         return tuple(self.text(key).replace(",", " ").split())
 
     def number(self, key: str, default: int, *, least: int = -1) -> int:
-        """Return a number; -1, where it is allowed, stands for the default."""
+        """Return a number; -1, where allowed, selects the default."""
         text = self.text(key)
         value = parse_int(key, text) if text else default
         if value < least:

@@ -1,5 +1,5 @@
-"""The import of an Apache ZooKeeper's data.
+"""Imports data from Apache ZooKeeper.
 
-`files` reads its snapshots and transaction logs, `tree` replays the transactions, and `importing`
-writes the result into the data directory of a new server.
+`files` reads ZooKeeper's snapshots and transaction logs, `tree` replays the transactions, and
+`importing` writes the result into the data directory of a new server.
 """

@@ -33,12 +33,12 @@ class NotReadable(ValueError):
 
 @define
 class Recovered:
-    """The tree that a ZooKeeper's files describe.
+    """The tree recovered from ZooKeeper's files.
 
     Attributes:
         tree: The nodes.
         epoch: The highest epoch that the ZooKeeper server knew of.
-        report: What was read and verified, one line each.
+        report: One line for each item that was read or verified.
     """
 
     tree: Tree
@@ -130,7 +130,7 @@ def _verify(found: Recovered, *, skip_digest: bool) -> None:
 
 
 def _load_snapshot(found: Recovered, snapshots: list[tuple[int, Path]]) -> bool:
-    """Load the newest valid snapshot; return whether it shows that there must be a log, too."""
+    """Load the newest valid snapshot; return whether it implies that a log must exist."""
     for zxid, path in reversed(snapshots):
         try:
             found.tree, needs_log = _read_snapshot(_decompress(path), zxid)
@@ -165,8 +165,8 @@ def _read_snapshot(data: bytes, zxid: int) -> tuple[Tree, bool]:
         zxids_and_times = [reader.long() for _ in range(4)]
         versions = [reader.int() for _ in range(3)]
         stat = [*zxids_and_times, *versions, reader.long(), reader.long()]
-        # ZooKeeper writes the ACL table first. A node whose ACL is newer gets it from the log,
-        # and until then it is closed.
+        # ZooKeeper writes the ACL table first. A node with a newer ACL denies all access until the
+        # log replay supplies that ACL.
         tree.put(path or "/", Znode(content, acls.get(acl, ()), *stat))
     if zlib.adler32(memoryview(data)[: len(data) - reader.remaining]) != reader.long():
         raise NotReadable("wrong checksum")
@@ -233,7 +233,7 @@ def _transactions(path: Path, report: list[str]) -> Iterator[tuple[Transaction, 
 
 
 def _has_record(data: bytes, start: int, end: int) -> bool:
-    """Return whether a valid record ends the data, which shows that the log is not merely torn."""
+    """Return whether the data ends with a valid record, which rules out a torn write."""
     for match in re.compile(rb"(?=\0\0\0\0(....)(....))", re.DOTALL).finditer(data, start, end):
         body = match.start() + 12
         if body + int.from_bytes(match[2], "big") + 1 == end and body + 1 < end:

@@ -28,7 +28,7 @@ from shoal.zookeeper.wire.requests import REQUEST_SIZE_LIMIT, Acl
 #: Bytes of the tree in one entry of the log.
 ENTRY_SIZE: Final = 2 << 20
 
-#: Seconds that one entry may take, including the last, which builds the whole tree.
+#: The timeout in seconds for each entry, including the last entry, which builds the whole tree.
 ENTRY_TIMEOUT: Final = 3600.0
 
 
@@ -45,7 +45,7 @@ async def import_directory(
     Args:
         directory: ZooKeeper's `dataDir`.
         settings: The settings of the new server.
-        log_directory: ZooKeeper's `dataLogDir`. By default that of `settings` is used, if
+        log_directory: ZooKeeper's `dataLogDir`. Defaults to the log directory in `settings` if
             `directory` has no transaction log.
         snapshot_only: See `read_directories`.
         skip_digest: See `read_directories`.
@@ -63,7 +63,8 @@ async def import_directory(
         found = read_directories(directories, snapshot_only=snapshot_only, skip_digest=skip_digest)
         tree, report = found.tree, found.report
         report += _warnings(tree, settings)
-        # Like a new ZooKeeper leader, start a new epoch: no client can have seen one of its zxids.
+        # Start a new epoch, as a new ZooKeeper leader does, so that no client has seen the new
+        # zxids.
         zxid = found.epoch + 1 << 32
         await _write(encode_tree(_persistent_nodes(tree, zxid), zxid), settings)
     except (NotReadable, OSError) as error:

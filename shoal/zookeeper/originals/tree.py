@@ -1,8 +1,8 @@
 """The data tree of an Apache ZooKeeper, and the effect of each logged transaction on it.
 
 ZooKeeper writes a snapshot while the tree changes, so a snapshot contains an arbitrary part of the
-transactions after the zxid in its name. Transactions state results, not differences, so replaying
-all of them converges on the true tree.
+transactions after the zxid in its name. Transactions record resulting values, not deltas, so
+replaying all of them produces the correct tree.
 
 Source: ZooKeeper DataTree.java (processTxn), DigestCalculator.java, zookeeper.jute.
 """

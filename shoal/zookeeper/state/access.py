@@ -1,4 +1,4 @@
-"""Access control lists (ACLs): which identities may do what with a node.
+"""Access control lists (ACLs), which define each identity's permissions on a node.
 
 Source: ZooKeeper PrepRequestProcessor.java (checkACL, fixupACL), the AuthenticationProviders.
 """
@@ -41,7 +41,8 @@ Identities: TypeAlias = Sequence[tuple[str, str]]
 #: The identity of a client that passes every ACL check.
 SUPER: Final = ("super", "")
 
-#: The scheme of a certificate's subject as version 0.1 spelled it. It matches stored x509 entries.
+#: The scheme for a certificate subject in the format of version 0.1. Identities in this scheme
+#: match stored x509 entries.
 FORMER_X509: Final = "x509.former"
 
 #: The schemes that the "auth" entry of a new ACL expands to.
@@ -191,7 +192,7 @@ class AccessLists:
             self._stored.pop(path, None)
 
     def on_event(self, event: WatchedEvent) -> Acl | None:
-        """Follow a change of the tree; return the ACL that guards its event, or None if open."""
+        """Update the ACLs after a tree change; return the event's ACL, or None if it is open."""
         if event.type is EventType.DELETED:
             stored = self._stored.pop(event.path, None)
         else:
@@ -211,7 +212,7 @@ class AccessLists:
         return bytes(msgpack.packb(rows))
 
     def restore(self, data: bytes) -> None:
-        """Replace all ACLs by what `export` returned."""
+        """Replace all ACLs with the result of `export`."""
         self._stored = {
             path: _Stored(czxid, version, tuple(Entry(*entry) for entry in entries))
             for path, czxid, version, entries in msgpack.unpackb(data, use_list=False)
@@ -219,15 +220,15 @@ class AccessLists:
 
 
 class Permits:
-    """Checks the requests of one transaction in order, each with the effects of those before it.
+    """Checks a transaction's requests in order, including the effects of earlier requests.
 
     Args:
         lists: The ACLs of the existing nodes.
         identities: The client's identities.
         changes: The requests.
         allows_ttl: Whether nodes with a time to live may be created.
-        is_current: False to apply the rules of version 1 of the state, in which system nodes can
-            be deleted and a sequential node counts under its requested name.
+        is_current: False to apply the rules of version 1 of the state, in which system nodes can be
+            deleted and a sequential node is tracked under its requested name.
 
     Attributes:
         aversions: For each checked request, the `aversion` of its node.
@@ -247,7 +248,7 @@ class Permits:
         self._changes = changes
         self._is_current = is_current
         self._allows_ttl = allows_ttl
-        # The ACLs of the nodes that earlier requests created; None for those that they deleted.
+        # The ACLs of nodes that earlier requests created; None for nodes that they deleted.
         self._new: dict[str, Acl | None] = {}
         self.aversions: list[int] = []
 
@@ -273,7 +274,7 @@ class Permits:
         self.aversions.append(0 if path in self._new else self._lists.version(path))
 
     def on_result(self, result: Result) -> None:
-        """Record the ACL of a created node under its actual path, which may have a number."""
+        """Record a created node's ACL under its actual path, including any sequence number."""
         if self._is_current and isinstance(result, CreateResult):
             self._new[result.path] = self._lists.pending[-1]
 

@@ -20,7 +20,7 @@ from shoal.zookeeper.wire.requests import OPEN, REQUEST_SIZE_LIMIT, Acl, Entry
 
 
 def encode_tree(nodes: Iterable[tuple[str, Node, Acl]], zxid: int) -> bytes:
-    """Return a state in which the nodes have exactly their stats, and whose last zxid is `zxid`."""
+    """Return a state that preserves the nodes' stats exactly, and whose last zxid is `zxid`."""
     empty = Store(evolve(CONFIG, value_size_max=REQUEST_SIZE_LIMIT))
     lists = AccessLists(empty)
     keys: list[tuple[str, bytes, int, int, int, int]] = []
@@ -70,12 +70,12 @@ def load(store: Store, lists: AccessLists, rows: Iterable[Row]) -> int:
         before = read_node(store, path)
         writes = 0 if before is None else before.writes
         created = creates if before is None else max(creates, before.creates)
-        # Without children yet, `cversion` is twice their number.
+        # The node has no children yet, so `cversion` is twice the number ever created.
         numbers = max(version, writes), 2 * created, 0, 0, len(data or b""), 0
         stat = Stat(zxid, zxid, ctime, mtime, *numbers, zxid)
         node = Node(data, stat, lifetime, writes)
         operations += changes(path, before, node, zxid)
-        # That version did not protect the built-in nodes.
+        # Version 0.1 did not protect the built-in nodes.
         acls[path] = tuple(Entry(*entry) for entry in acl) if before is None else OPEN
     applied = store.apply(Txn(then=tuple(operations)))
     assert applied.ok, applied.result

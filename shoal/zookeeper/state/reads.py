@@ -52,7 +52,7 @@ class Asker:
     notify: Callable[[WatchedEvent], None]
 
     def require(self, permission: int, path: str) -> None:
-        """Raise NoAuth if the client may not do something with a node."""
+        """Raise NoAuth if the client lacks a permission on a node."""
         self.replica.lists.require(permission, path, self.identities)
 
 
@@ -180,7 +180,7 @@ def _remove_watches(asker: Asker, reader: Reader) -> bytes:
 
 
 def _missed(node: Node | None, kind: int, seen: int) -> EventType | None:
-    """Return what a watch of data, of existence or of children has missed since a zxid."""
+    """Return the event that a data, exists or child watch has missed since a zxid."""
     if kind == 1:
         return None if node is None else EventType.CREATED
     if node is None:
@@ -201,7 +201,7 @@ def _set_watches(asker: Asker, reader: Reader) -> bytes:
                 watch(asker.session.id, path)
             else:
                 asker.notify(WatchedEvent(missed, path))
-    if not reader.is_at_end:  # those of `setWatches2`
+    if not reader.is_at_end:  # the additional watches of `setWatches2`
         for mode in AddWatchMode:
             for path in reader.vector(reader.text):
                 asker.session.add_watch(path, mode)

@@ -1,12 +1,13 @@
-"""One server's copy of the tree. It runs the clients' requests when their log entries are applied.
+"""One server's replica of the tree, which runs client requests as log entries are applied.
 
     request    its kind and its fields, in msgpack
     snapshot   length of the header (8 bytes), the header in msgpack, the base class's snapshot
 
 All servers must apply an entry identically, also during a rolling upgrade, and an old log must
-replay as it first ran. The state therefore has a version. It starts as 1, and the leader raises it
-with `CONFIGURE` once every server supports version 2. Version 2 adds `WRITE`, which replaces
-`CHANGE`: it is fenced by the session's connection, protects `/zookeeper`, and allows large nodes.
+replay with the original results. The state therefore has a version. The version starts at 1, and
+the leader raises it with `CONFIGURE` once every server supports version 2. Version 2 adds `WRITE`,
+which replaces `CHANGE`. `WRITE` is fenced by the session's connection, protects `/zookeeper`, and
+allows large nodes.
 """
 
 from __future__ import annotations
@@ -67,8 +68,8 @@ VERSION: Final = 2
 #: The node that lists the servers of the ensemble.
 CONFIG_NODE: Final = "/zookeeper/config"
 
-#: Bytes of a request from which the store's history is dropped immediately. The store otherwise
-#: keeps about a thousand overwritten values, which ZooKeeper's API cannot read.
+#: The request size in bytes at which the store's history is dropped immediately. The store
+#: otherwise keeps about a thousand overwritten values, which ZooKeeper's API cannot read.
 LARGE_REQUEST: Final = 8 << 10
 
 _LENGTH: Final = 8
@@ -229,7 +230,7 @@ class ZookeeperReplica(FrontendReplica):
         self.store.apply(SessionRenew(living), now=now)
 
     def _close(self, now: int, session: int, connected_at: int | None = None) -> None:
-        """End a session, unless the request comes from a connection that the session has left."""
+        """Close a session, unless the request comes from a superseded connection."""
         is_stale = connected_at is not None and self.has_moved(session, connected_at)
         if session in self.passwords and not is_stale:
             applied = self.store.apply(SessionClose(session_id(session)), now=now)
@@ -358,7 +359,7 @@ class ZookeeperReplica(FrontendReplica):
     # --- data of an Apache ZooKeeper
 
     def _import(self, now: int, part: bytes) -> None:
-        """Collect a part of an encoded tree; an empty part replaces the state by that tree."""
+        """Buffer a part of an encoded tree; an empty part replaces the state with that tree."""
         if part:
             self._imported.append(part)
             return

@@ -24,7 +24,7 @@ class JuteError(Exception):
 
 
 class Reader:
-    """Reads values one after the other; each raises `JuteError` if there are too few bytes."""
+    """Reads values sequentially; each method raises `JuteError` if the data is truncated."""
 
     def __init__(self, data: bytes, at: int = 0) -> None:
         self._data = data
@@ -47,14 +47,14 @@ class Reader:
         return self._unpack(_LONG)
 
     def bool(self) -> Any:
-        """Return whether a byte is set."""
+        """Read a boolean."""
         if self._at >= len(self._data):
             raise JuteError("too short")
         self._at += 1
         return self._data[self._at - 1] != 0
 
     def buffer(self) -> bytes | None:
-        """Return bytes, or None."""
+        """Read a length-prefixed buffer, which may be None."""
         size = self._unpack(_INT)
         if size < 0:
             return None
@@ -103,7 +103,7 @@ def pack_long(value: int) -> bytes:
 
 
 def pack_buffer(value: bytes | None) -> bytes:
-    """Return bytes with their length.
+    """Encode a length-prefixed buffer.
 
     >>> Reader(pack_buffer(b"abc")).buffer(), Reader(pack_buffer(None)).buffer()
     (b'abc', None)
