@@ -1,4 +1,4 @@
-r"""The messages of etcd's version 3 API as classes of protocol buffers.
+r"""Protobuf classes for the messages of etcd's v3 API.
 
 >>> pb.PutRequest(key=b"a", value=b"1").SerializeToString()
 b'\n\x01a\x12\x011'

@@ -1,8 +1,8 @@
 """Builds protobuf message classes from definitions in `.proto` syntax.
 
-It reads what `definitions` uses: messages, enumerations, `oneof` and `repeated`. The classes belong
-to a pool of our own, so that a client of etcd in the same process can have messages of the same
-names.
+The parser supports only the syntax that `definitions` uses: messages, enumerations, `oneof` and
+`repeated`. The classes belong to a private descriptor pool, so that another etcd client in the same
+process can define messages with the same names.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from google.protobuf.descriptor_pb2 import (
 )
 from google.protobuf.descriptor_pool import DescriptorPool
 
-#: A class of protocol buffers; their fields are known only at run time.
+#: A protobuf message class; its fields are known only at run time.
 MessageClass: TypeAlias = Any
 
 _SCALARS: Final = {
@@ -38,7 +38,8 @@ _WORD: Final = re.compile(r"[\w.]+|[{}=;]")
 def message_classes(packages: Mapping[str, str]) -> dict[str, MessageClass]:
     """Return a class for each message of all packages, by its name without the package."""
     pool = DescriptorPool()
-    # protobuf 3 has another name for it, and PyPI's `etcd3` in the same process needs that release.
+    # protobuf 3 calls this function `GetPrototype`. PyPI's `etcd3` requires protobuf 3, and may run
+    # in the same process.
     make = getattr(message_factory, "GetMessageClass", None)
     make = make or message_factory.MessageFactory(pool).GetPrototype
     classes: dict[str, MessageClass] = {}
@@ -59,7 +60,7 @@ class _Parser:
         self._enums: set[str] = set()
 
     def fill(self, file: FileDescriptorProto) -> None:
-        """Add all definitions of the text to a file."""
+        """Add all definitions in the source text to a file descriptor message."""
         for kind in self._words:
             if kind == "enum":
                 self._enum(file.enum_type.add())
@@ -94,7 +95,7 @@ class _Parser:
         if word in _SCALARS:
             field.type = _SCALARS[word]
         else:
-            # The pool finds out where the name belongs, as it does for the compiler's output.
+            # The pool resolves the type name, as it does for the output of `protoc`.
             field.type_name = word
             field.type = (
                 FieldDescriptorProto.TYPE_ENUM

@@ -1,7 +1,8 @@
-"""The messages of etcd's version 3 API, in the notation of protocol buffers.
+"""The messages of etcd's v3 API, in `.proto` syntax.
 
-Names, numbers and types are the wire's, as clients have them: of etcd 3.4, 3.5 and 3.6. `classes`
-makes them into classes. A message that only repeats the header or has no field stands in a list.
+The names, field numbers and types match the wire format of etcd 3.4, 3.5 and 3.6. `classes` builds
+message classes from these definitions. Messages that have only a header, or no fields, are listed
+by name.
 
 Source: etcd api/etcdserverpb/rpc.proto, api/mvccpb/kv.proto, api/authpb/auth.proto,
 server/lease/leasepb/lease.proto, and server/etcdserver/api/{v3lock,v3election}; gRPC's
@@ -182,7 +183,7 @@ message ProclaimRequest { LeaderKey leader=1; bytes value=2; }
 message ProclaimResponse { etcdserverpb.ResponseHeader header=1; }
 """
 
-# Of gRPC itself.
+# gRPC's own messages.
 _HEALTH: Final = """
 message HealthCheckRequest { string service=1; }
 message HealthCheckResponse {
@@ -204,7 +205,7 @@ message ServerReflectionResponse { string valid_host=1; ServerReflectionRequest 
   ListServiceResponse list_services_response=6; ErrorResponse error_response=7; } }
 """
 
-#: The definitions by their packages; a package uses only earlier ones.
+#: The definitions by package; a package depends only on earlier packages.
 PACKAGES: Final = {
     "mvccpb": _KEYS,
     "authpb": _AUTHENTICATION,

@@ -1,4 +1,4 @@
-"""Between the wire's messages and the values of `kvstore.dialects.etcd`."""
+"""Converts between protobuf messages and the values of `kvstore.dialects.etcd`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def _member(names: Any, number: int) -> Any:
     """Return a member of an enumeration.
 
     Raises:
-        EtcdError: It has no such number.
+        EtcdError: The enumeration has no member with this number.
     """
     if not 0 <= number < len(names):
         raise values.EtcdError(values.Code.INVALID_ARGUMENT, "etcdserver: invalid sort option")
@@ -30,7 +30,7 @@ def _member(names: Any, number: int) -> Any:
 
 
 def range_request(message: Any) -> values.RangeRequest:
-    """Return a read of keys."""
+    """Convert a `RangeRequest` message."""
     return values.RangeRequest(
         message.key,
         message.range_end,
@@ -48,7 +48,7 @@ def range_request(message: Any) -> values.RangeRequest:
 
 
 def put_request(message: Any) -> values.PutRequest:
-    """Return a write of a key."""
+    """Convert a `PutRequest` message."""
     return values.PutRequest(
         message.key,
         message.value,
@@ -60,12 +60,12 @@ def put_request(message: Any) -> values.PutRequest:
 
 
 def delete_range_request(message: Any) -> values.DeleteRangeRequest:
-    """Return a deletion."""
+    """Convert a `DeleteRangeRequest` message."""
     return values.DeleteRangeRequest(message.key, message.range_end, message.prev_kv)
 
 
 def txn_request(message: Any) -> values.TxnRequest:
-    """Return a transaction."""
+    """Convert a `TxnRequest` message."""
     return values.TxnRequest(
         tuple(map(_compare, message.compare)),
         tuple(map(_operation, message.success)),
@@ -99,7 +99,7 @@ def _operation(message: Any) -> values.RequestOp:
 
 
 def watch_create_request(message: Any) -> values.WatchCreateRequest:
-    """Return a request for a watch."""
+    """Convert a `WatchCreateRequest` message."""
     return values.WatchCreateRequest(
         message.key,
         message.range_end,
@@ -115,7 +115,7 @@ def watch_create_request(message: Any) -> values.WatchCreateRequest:
 
 
 def key_value(kv: values.KeyValue) -> Any:
-    """Return a key and its value."""
+    """Return a `KeyValue` message."""
     return pb.KeyValue(
         key=kv.key,
         create_revision=kv.create_revision,
@@ -156,7 +156,7 @@ def txn_response(response: values.TxnResponse) -> Any:
 
 
 def _response(response: values.ResponseOp) -> Any:
-    """Return the response to an operation of a transaction, whose header has only the revision."""
+    """Return the response to one transaction operation; its header has only the revision."""
     if isinstance(response, values.RangeResponse):
         name, message = "response_range", range_response(response)
     elif isinstance(response, values.PutResponse):

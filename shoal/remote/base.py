@@ -1,4 +1,4 @@
-"""The base class of a remote client's backends, which run on the background thread."""
+"""The base class of the remote client's backends. A backend runs on the background thread."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class RemoteStore(Store):
     """A store that a `Client` opens and closes.
 
     Attributes:
-        engine: Runs the recipes; None unless the client is running.
+        engine: The background thread that runs the recipes; None unless the client is running.
         runs_inline: Whether `read` and `write` support `shoal.remote.inline`.
         stopped: Why calls fail; "" while the client is running.
     """
@@ -39,7 +39,7 @@ class RemoteStore(Store):
 
     @abstractmethod
     async def open(self) -> None:
-        """Connect to the store; called on the engine.
+        """Connect to the store; called on the background thread.
 
         Raises:
             Unreachable: No server responded.
@@ -47,10 +47,10 @@ class RemoteStore(Store):
 
     @abstractmethod
     async def disconnect(self) -> None:
-        """Close all connections; called on the engine, also after `open` has failed."""
+        """Close all connections. Called on the background thread, even if `open` has failed."""
 
     async def close(self) -> None:
-        """Lose all holds, stop the background tasks, and disconnect."""
+        """Mark all held locks as lost, stop the background tasks, and disconnect."""
         self.stopped = CLOSED
         tasks = tuple(self._tasks)
         self.end(CLOSED)

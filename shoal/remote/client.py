@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-#: Seconds after which a request fails, by default.
+#: The default request timeout in seconds.
 REQUEST_TIMEOUT = 30.0
 
 
@@ -75,11 +75,11 @@ class Client(CoordinationAPI, PublicObject):
             await store.run(store.open())
         except BaseException:
             await self.stop()
-            store.stopped = before  # it may be started again
+            store.stopped = before  # allow another `start`
             raise
 
     async def stop(self) -> None:
-        """Close the client. Its holds are lost, and the store frees them after their `ttl`."""
+        """Close the client. Held locks are lost, and the store releases them after their `ttl`."""
         store = self._backend
         engine = store.engine
         if engine is None or engine.is_forked or store.stopped:
@@ -130,8 +130,8 @@ def connect(
         timeout: Seconds after which a request fails.
         key: For `shoal://`: the cluster's encryption key.
         tls: Three PEM files: the certificate authority, the client's certificate, and its private
-            key. For `etcds://`, the file of the certificate authority alone is also accepted; the
-            default is gRPC's list of public authorities. For `shoal://`, so is an `ssl.SSLContext`.
+            key. `etcds://` also accepts the CA file alone, and defaults to gRPC's list of public
+            CAs. `shoal://` also accepts an `ssl.SSLContext`.
         user: For etcd: the user's name. The URL may contain it instead: `etcd://USER:PASSWORD@...`.
         password: For etcd: the user's password.
 
@@ -143,7 +143,7 @@ def connect(
         raise ValueError(f"timeout must be a finite number of seconds, not {timeout}")
     name = f"{socket.gethostname()}-{os.getpid()}" if name is None else check_name("client", name)
     login = _login(target, user, password)
-    # Each backend takes longer to load than a short command takes to run.
+    # Import lazily, because importing a backend takes longer than running a short command.
     if target.scheme == "shoal":
         if login is not None:
             raise ValueError("user and password apply to etcd: shoal:// takes key= or tls=")

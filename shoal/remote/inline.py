@@ -1,7 +1,8 @@
-"""Starts a request on the thread of a blocking caller, which saves four switches between threads.
+"""Starts a request on a blocking caller's thread, which saves four thread switches.
 
-The coroutine makes blocking calls while `is_inline()` is true. Before it needs an event loop, as
-after a failure, it awaits `move_to_loop()`, and the caller lets the background thread finish it.
+The coroutine makes blocking calls while `is_inline()` is true. When the coroutine needs an event
+loop, for example after a failure, it awaits `move_to_loop()`. The background thread then runs the
+rest of the coroutine.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The backend for `shoal://`: any member lists the servers, and the client does not join."""
+"""The `shoal://` backend. The client fetches the server list from any member, without joining."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ from shoal.node.wire.tls import TlsStream
 from shoal.remote.base import CLOSED, RemoteStore, Tls
 from shoal.remote.url import Url
 
-#: Seconds to wait for a member that is just starting, and between two attempts to reach it.
+#: Seconds to wait for a member that is starting, and seconds between connection attempts.
 START, AGAIN = 10.0, 0.1
 
-#: Seconds between two updates of the list of servers. The first ones come sooner, as servers that
-#: were just started may not have met.
+#: Seconds between updates of the server list. The first updates come sooner, because newly started
+#: servers may not have discovered each other yet.
 REFRESH = 5.0
 
 #: Seconds after which the next address is tried while the previous one has not responded.
@@ -102,12 +102,12 @@ class ShoalServers(ShoalStore, RemoteStore):
         """Advance the store's revision beyond every revision of any cluster that it replaces.
 
         Returns:
-            The names of the servers that prevent this, because they are unreachable or run an
-            earlier release. Nothing has changed unless the list is empty.
+            The names of the servers that prevent this, because they are unreachable or run a
+            release without this feature. Nothing has changed unless the list is empty.
         """
         client = self._running_client()
         await client.read(SKIP)  # waits for a leader
-        await self._discover(self._url.addresses)  # servers may have joined while there was none
+        await self._discover(self._url.addresses)  # servers may have joined during the wait
         servers = {id_: it for id_, it in self._servers.items() if it.status is not Status.LEFT}
         for id_ in tuple(servers):
             with suppress(ConnectionError):
@@ -147,7 +147,8 @@ class ShoalServers(ShoalStore, RemoteStore):
                 f"no member that {format_address(address)} knows is a server of a store: "
                 "start one by `shoal serve`, or as a `shoal.Node` with a directory"
             )
-        # A member that was cut off for a while has forgotten others, which may lead again by now.
+        # A partitioned member may have forgotten other servers, and one of them may be the leader
+        # by now.
         names = {known.name for known in found.values()}
         lost = {id_: known for id_, known in self._servers.items() if known.name not in names}
         self._servers = found | {id_: it._replace(status=Status.FAILED) for id_, it in lost.items()}
@@ -168,7 +169,7 @@ def _encrypting(key: bytes | None, tls: Tls) -> Callable[[ServerInfo], TlsStream
     """Return a function that encrypts a connection to a server."""
     if key is None and tls is None:
         return lambda _: None
-    # `cryptography` takes longer to load than a short command takes to run.
+    # Import lazily, because importing `cryptography` takes longer than a short command.
     from shoal.node.wire.certificates import KeyCertificates, encrypting, read_tls  # noqa: PLC0415
 
     if tls is not None:

@@ -16,7 +16,7 @@ _ADVICE: Final = {"http": "for etcd, write etcd://", "https": "for etcd with TLS
 
 
 class Url(NamedTuple):
-    """A parsed URL. Its text never contains the user or the password."""
+    """A parsed URL. Its string form never contains the user or the password."""
 
     scheme: str
     addresses: tuple[Address, ...]

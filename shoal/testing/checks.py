@@ -1,4 +1,4 @@
-"""The checks of a `Cluster`: common invariants, each as one line of a test.
+"""The checks of a `Cluster`, which assert common invariants in one line each.
 
 The checks raise `AssertionError` explicitly, so they also work under `python -O`.
 """
@@ -76,7 +76,7 @@ class Checks:
     ) -> None:
         r"""Assert that nothing acknowledged is lost: every value of the pattern still exists.
 
-        Lines that are printed after `cluster.run` has returned do not count.
+        Lines that are printed after `cluster.run` has returned are ignored.
 
         Args:
             pattern: Matches an acknowledgement, such as `r"accepts (\S+)"`.
@@ -149,23 +149,24 @@ class Checks:
         )
 
     def check_one_holder(self, begins: str, ends: str, *, step: float = 0.0) -> None:
-        r"""Assert mutual exclusion: no two processes hold the same thing at the same time.
+        r"""Assert mutual exclusion: no two processes hold the same resource at the same time.
 
         A process holds something from a line that matches `begins` until a line that matches
-        `ends`, or until the process dies. The time in which it is paused does not count, nor does
-        the tenth of a second after, in which it cannot yet know that it has lost a lock. If the
-        patterns have a group, the threads and tasks of one process are also checked.
+        `ends`, or until the process dies. Time during which the process is paused is excluded. The
+        first 0.1 s after a pause is also excluded, because the process cannot yet know that it has
+        lost a lock. If the patterns have a group, the threads and tasks of one process are also
+        checked.
 
         Args:
-            begins: Matches the start, such as `r"leads (\w+)"` or `"leads"`. A group names what is
-                held, not the holder.
+            begins: Matches the start, such as `r"leads (\w+)"` or `"leads"`. A group must capture
+                the resource, not the holder.
             ends: Matches the end. Print that line before the lock is released, in a `finally` block
                 inside the lock's block, because the block is cancelled when the lock is lost.
             step: For a program that checks `lock.is_held` before each step and is not cancelled:
                 the duration of the longest step, which may overlap the next holder.
 
         Raises:
-            ValueError: `begins` matches the name of the holder instead of what is held.
+            ValueError: `begins` matches the name of the holder instead of the resource.
         """
         holders = self._holders(begins, ends)
         if holders.are_named():
@@ -185,15 +186,15 @@ class Checks:
             self._fail_overlap(f"two threads or tasks of {both[0].host}", *both)
 
     def check_at_most(self, most: int, begins: str, ends: str, *, step: float = 0.0) -> None:
-        r"""Assert a concurrency limit: at most `most` things are in progress at the same time.
+        r"""Assert a concurrency limit: at most `most` activities are in progress at the same time.
 
         Pauses are treated as in `check_one_holder`.
 
         Args:
             most: The limit.
-            begins: Matches the start of one thing, such as `r"begins (\w+)"`. Without a group, each
-                process counts at most once.
-            ends: Matches the end of the same thing.
+            begins: Matches the start of one activity, such as `r"begins (\w+)"`. Without a group,
+                each process counts at most once.
+            ends: Matches the end of the same activity.
             step: See `check_one_holder`.
         """
         active: list[Span] = []
@@ -211,8 +212,8 @@ class Checks:
 
         Args:
             request: The operation in the terms of the model; see `kvstore.testing`.
-            work: Performs the operation and returns its result. If it raises, the operation may or
-                may not have taken effect.
+            work: Performs the operation and returns its result. If `work` raises, the operation may
+                or may not have taken effect.
         """
         here = HERE.get()
         client = "test" if here is None else f"{here.process.host}.{here.process.life}"

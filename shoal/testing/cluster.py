@@ -97,8 +97,8 @@ class Cluster(Checks):
         """Run a program on every host while faults are injected, and return when the time is up.
 
         A process is restarted if it is killed, exits with a non-zero code, or raises a
-        `ShoalError`, an `OSError` or a timeout. Any other exception fails the test, and so does a
-        crash loop. The programs keep running after this method has returned.
+        `ShoalError`, an `OSError` or a timeout. Any other exception, or a crash loop, fails the
+        test. The programs keep running after this method has returned.
 
         If the test calls `run` again with the same program, that program keeps running. If it
         passes a different program, the new one replaces it.
@@ -182,7 +182,7 @@ class Cluster(Checks):
     # --- used by the runner
 
     def _verify(self) -> None:
-        """Fail a test that has returned without having tested what it claims to."""
+        """Fail a test that returned without actually testing its program."""
         for work in self._coroutines:
             name, state = work.__name__, getcoroutinestate(work)  # type: ignore[attr-defined]
             if state == CORO_CREATED or (state != CORO_CLOSED and name != "run"):
@@ -210,7 +210,8 @@ class Cluster(Checks):
         """Record the output of a program."""
         world = self._world
         speaker = self._speaker() if speaker is None else speaker
-        if part.busy_until > self.now:  # it appears after the blocking call, if the process lives
+        # the output appears after the blocking call, unless the process dies
+        if part.busy_until > self.now:
             world.later(part.busy_until - self.now, self._capture, part, text, is_error, speaker)
         elif not world.loop.is_ending and not part.process.is_dead:
             kind = Kind.STDERR if is_error and not self._merges_stderr else Kind.STDOUT

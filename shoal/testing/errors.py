@@ -1,4 +1,4 @@
-"""The exceptions of a simulation, and the rule for which errors of a program are tolerated."""
+"""The exceptions of a simulation, and the rule that decides which program errors are tolerated."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from shoal.errors import ShoalError
 
 _INJECT: Final = "pass a function to the program that the test replaces"
 
-#: What cannot be simulated, and the advice for each case.
+#: The features that cannot be simulated, and the advice for each feature.
 _ADVICE: Final = {
     "a blocking call in an async function": "await the asynchronous equivalent, or run the call "
     "with `asyncio.to_thread`",
@@ -63,7 +63,7 @@ def refuse(what: str, loop: Any = None, *, where: str = "") -> NoReturn:
 
     Args:
         what: The feature that cannot be simulated: a key of `_ADVICE`.
-        loop: The simulation's event loop; required in other threads than the loop's.
+        loop: The simulation's event loop; required outside the loop's thread.
         where: The address or source line, if the traceback does not show it.
     """
     place = f" ({where})" if where else ""

@@ -1,4 +1,4 @@
-"""Derives from the trace which process holds what, and for how long."""
+"""Derives from the trace which process holds each resource, and for how long."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ def named(match: re.Match[str]) -> str:
 
 @frozen
 class Span:
-    """A period in which a running process holds something.
+    """A period in which a running process holds a resource.
 
     Attributes:
-        what: What is held.
+        what: The resource.
         since: The start of the period.
         until: The end of the period.
-        line: The line with which the process announced that it holds it.
+        line: The output line in which the process announced that it holds the resource.
     """
 
     what: str
@@ -42,7 +42,7 @@ class Span:
 
 
 class Holders:
-    """The periods in which each process holds something, without the times when it is paused."""
+    """The periods in which each process holds a resource, excluding pauses."""
 
     def __init__(self, begins: str, ends: str, events: Iterable[Event], now: float) -> None:
         self._begins, self._ends = re.compile(begins), re.compile(ends)
@@ -84,16 +84,17 @@ class Holders:
                     self.spans.append(Span(what, since, at, line))
 
     def are_named(self) -> bool:
-        """Return whether everything that is held contains the name of its holder."""
+        """Return whether every resource name contains the name of its holder."""
         return all(re.search(rf"\b{re.escape(span.host)}\b", span.what) for span in self.spans)
 
 
 def overlap_within_process(  # noqa: C901 - one pass over the trace
     begins: str, ends: str, events: Iterable[Event], notice: float
 ) -> tuple[Span, Span] | None:
-    """Return two periods in which threads or tasks of one process hold the same thing.
+    """Return two periods in which threads or tasks of one process hold the same resource.
 
-    A thread counts only if it prints both lines itself; otherwise it may speak for its process.
+    A thread is checked only if it prints both lines itself. Otherwise a line may refer to the whole
+    process.
     """
     begin, end = re.compile(begins), re.compile(ends)
     if not (begin.groups and end.groups):

@@ -1,6 +1,7 @@
 r"""Hypothesis strategies that generate faults and calls, and shrink both.
 
-This is the only module of `shoal.testing` that needs `hypothesis`, so nothing else imports it.
+This is the only module of `shoal.testing` that needs `hypothesis`, so no other module imports this
+one.
 
     async def take(node, stock):
         ...
@@ -80,7 +81,7 @@ class Scenario:
     """One run that Hypothesis has generated.
 
     Attributes:
-        seed: Decides everything except the calls and faults, such as network delays.
+        seed: The seed for all random choices except the calls and faults, such as network delays.
         calls: The calls, in order of time.
         faults: The faults, in order of time.
         servers: The number of hosts.
@@ -147,7 +148,7 @@ def _block(node: shoal.sync.Node, call: Call) -> None:
 
 
 def _times(begin: float, end: float) -> SearchStrategy[float]:
-    """Return a strategy for tenths of seconds, which shrink to the beginning."""
+    """Return a strategy for times in tenths of a second, which shrink towards the start."""
     return st.integers(0, max(0, int(10 * (end - begin)))).map(lambda tenths: begin + tenths / 10)
 
 
@@ -225,7 +226,7 @@ def scenarios(
 
 
 def _bearable(drawn: list[Fault]) -> tuple[Fault, ...]:
-    """Return faults in order of time, without losses of disks that leave no majority."""
+    """Return faults in time order, without disk losses that would destroy a quorum's data."""
 
     def is_alone(disk: Fault) -> bool:
         return all(

@@ -1,4 +1,4 @@
-"""Opens channels through `grpcio`. `shoal.testing` has another `Dialer`."""
+"""Opens channels through `grpcio`. `shoal.testing` substitutes a simulated `Dialer`."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def read_certificates(tls: object) -> tuple[bytes | None, ...]:
             " authority, certificate, key. gRPC cannot use an ssl.SSLContext"
         )
     contents: list[bytes | None] = [None] * 3
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # gRPC would fail later, without a reason
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # gRPC would fail later, with no explanation
     try:
         for number, file in enumerate(files):
             contents[number] = Path(file).read_bytes().removeprefix(b"\xef\xbb\xbf")

@@ -1,7 +1,7 @@
-"""The endpoints of an etcd cluster: failover, authentication, and repetition of requests.
+"""The endpoints of an etcd cluster: failover, authentication, and retries.
 
-Requests go to one endpoint, which has completed a linearizable read since it last failed. A write
-is sent again only after an error that proves that etcd has not proposed it.
+Requests go to one endpoint, which has completed a linearizable read since its last failure. A write
+is retried only if the error proves that etcd did not propose the write.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from shoal.remote.inline import is_inline, move_to_loop
 
 LOGGER = logging.getLogger("shoal.remote")
 
-#: Seconds for the first attempt of a request that may be repeated; later attempts get more.
+#: The timeout in seconds for the first attempt of a retryable request; later attempts get longer.
 ATTEMPT_TIME: Final = 1.0
 
-#: Seconds for a write. By default etcd reports a timeout after 7.
+#: The timeout of a write in seconds. By default, etcd itself times out after 7 seconds.
 WRITE_TIME: Final = 10.0
 
-#: Seconds for the verification of a password.
+#: The timeout in seconds for password authentication.
 LOGIN_TIME: Final = 5.0
 
 #: Seconds between two rounds over all endpoints.
@@ -61,7 +61,7 @@ PROBE: Final[bytes] = pb.RangeRequest(key=b"shoal", count_only=True).SerializeTo
 #: Makes a member without a leader reject requests and end watches.
 _REQUIRE_LEADER: Final[Metadata] = (("hasleader", "true"),)
 
-#: The status codes with which etcd rejects a request for what it contains.
+#: The status codes with which etcd rejects a request because of its content.
 _REJECTIONS: Final = frozenset(
     {"INVALID_ARGUMENT", "NOT_FOUND", "OUT_OF_RANGE", "PERMISSION_DENIED", "FAILED_PRECONDITION"}
 )
@@ -89,7 +89,7 @@ def _is_rejection(error: RpcError) -> bool:
 
 
 class Link:
-    """An endpoint that is believed to work.
+    """A connection to an endpoint that is considered healthy.
 
     Attributes:
         address: The endpoint's address.
@@ -112,7 +112,7 @@ class Link:
 
 
 class Endpoints:
-    """Sends requests to an endpoint that works, from any event loop.
+    """Sends requests to a healthy endpoint, from any event loop.
 
     Attributes:
         link: The current endpoint; None after a failure.
@@ -154,7 +154,7 @@ class Endpoints:
         Raises:
             RpcError: etcd has rejected the request.
             NoAnswer: The request was not applied.
-            OutcomeUnknown: The request is not repeatable, and may have been applied.
+            OutcomeUnknown: The request cannot be retried safely, and may have been applied.
         """
         now = time.monotonic if is_inline() else asyncio.get_running_loop().time
         until, is_sent = now() + self.timeout, False
@@ -198,7 +198,9 @@ class Endpoints:
                 LOGGER.info("%s: %s: %s", self._store.name, format_address(link.address), error)
 
     async def connect(self, timeout: float) -> Link | None:
-        """Wait for an endpoint that works; return None after `timeout`. Call this on the engine.
+        """Wait for a healthy endpoint; return None after `timeout`.
+
+        Call this on the background thread.
 
         Raises:
             Refused: etcd has rejected the user or the password.

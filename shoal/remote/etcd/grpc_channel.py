@@ -1,7 +1,8 @@
 """A `Channel` on `grpcio`.
 
 `grpc.aio` is the fastest API for an event loop, but does not support several loops in one process.
-So only the loop of the main thread uses it. Other loops, including Shoal's, use the threaded API.
+Only the main thread's loop therefore uses `grpc.aio`. Other loops, including Shoal's, use the
+threaded API.
 """
 
 from __future__ import annotations
@@ -21,10 +22,11 @@ from shoal.net.addresses import format_address
 from shoal.remote.etcd.transport import Metadata, RpcError, Stream
 from shoal.remote.inline import is_inline
 
-#: Bytes of a response. Listings are paged, but a watch response has up to 1,000 revisions.
+#: The maximum response size in bytes. Listings are paged, but a watch response has up to 1,000
+#: revisions.
 RESPONSE_MAX: Final = 2**31 - 1
 
-#: Messages of a stream that may wait for the event loop.
+#: The maximum number of stream messages queued for the event loop.
 BACKLOG: Final = 64
 
 _OPTIONS: Final = (
@@ -40,7 +42,7 @@ _OPTIONS: Final = (
     ("grpc.keepalive_timeout_ms", 10_000),
 )
 
-#: How gRPC's messages begin if a call has never had a connection.
+#: The prefixes of gRPC's error messages for a call that never had a connection.
 _UNSENT: Final = ("failed to connect to all addresses", "DNS resolution failed", "errors resolving")
 
 
@@ -166,7 +168,7 @@ class _MainChannel:
 
 
 class _Stream:
-    """A stream whose responses a thread reads."""
+    """A stream whose responses are read by a dedicated thread."""
 
     def __init__(
         self, method: Any, metadata: Metadata, receive: Callable[[bytes | RpcError], None]

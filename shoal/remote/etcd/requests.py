@@ -9,7 +9,7 @@ from kvstore.commands import Check, Count, Delete, DeleteRange, Get, Keep, Put, 
 from shoal.errors import Refused
 from shoal.etcd_api import pb
 
-#: As a `key`, the first of all keys; as a `range_end`, no end.
+#: As a `key`, this value means the lowest key; as a `range_end`, it means no upper bound.
 EDGE: Final = b"\0"
 
 _SORTS: Final = {"key": 0, "version": 1, "create": 2, "mod": 3, "value": 4}
@@ -29,14 +29,14 @@ def unsupported(what: str) -> Refused:
 
 
 def encode_key(key: str) -> bytes:
-    """Return a key in UTF-8. Surrogate escapes stand for the bytes of a binary key."""
+    """Return a key in UTF-8. Surrogate escapes represent the bytes of a binary key."""
     if not isinstance(key, str):
         raise TypeError(f"a key must be a string, not {type(key).__name__}")
     return key.encode(errors="surrogateescape")
 
 
 def lease_of(session: str) -> int | None:
-    """Return the lease of a session ID; 0 for no session, and None for an ID that is no lease."""
+    """Return a session ID's lease: 0 for no session, or None if the ID is not a lease ID."""
     if len(session) != 16 or session.strip("0123456789abcdef"):
         return None if session else 0
     return int.from_bytes(bytes.fromhex(session), signed=True)
@@ -108,14 +108,14 @@ def put_request(put: Put, leases: Mapping[int, int]) -> Any:
     if isinstance(put.owner, str):
         if isinstance(put.ttl, int):
             raise unsupported("a key with both an owner and a ttl")
-        lease = lease_of(put.owner) or -1  # etcd reports that it does not exist
+        lease = lease_of(put.owner) or -1  # etcd reports the lease as not found
     elif isinstance(put.ttl, int):
         lease = leases[put.ttl]
     return pb.PutRequest(
         key=encode_key(put.key),
         value=b"" if put.keep_value else put.value,
         lease=lease,
-        prev_kv=True,  # the new entry's version and creation revision follow from it
+        prev_kv=True,  # gives the new entry's version and creation revision
         ignore_value=put.keep_value,
         ignore_lease=put.keep_value and put.owner is put.ttl is Keep.KEEP,
     )
@@ -152,7 +152,7 @@ def walk(command: object) -> Iterator[object]:
 
 
 def conditions(operation: object) -> Iterator[Check]:
-    """Yield the conditions of an operation, whose failure refuses the whole transaction."""
+    """Yield an operation's conditions. If a condition fails, the whole transaction is rejected."""
     if isinstance(operation, Check):
         yield operation
     elif isinstance(operation, Put | Delete):
@@ -170,12 +170,13 @@ def guarded(operations: Sequence[object]) -> list[int]:
 class TxnBuilder:
     """Builds the request for a transaction.
 
-    etcd has no conditions on single operations. A branch that has some becomes a nested
-    transaction, which runs the branch if they all hold, and otherwise reads the keys.
+    etcd has no conditions on single operations. A branch with such conditions becomes a nested
+    transaction, which runs the branch if all conditions hold, and otherwise reads the keys.
 
     Attributes:
         leases: A lease for each TTL in milliseconds.
-        absent: Keys with a conditional deletion that are expected to be absent, which satisfies it.
+        absent: The keys of conditional deletions that are expected to be absent. An absent key
+            satisfies the condition.
     """
 
     def __init__(self) -> None:
@@ -231,7 +232,10 @@ class TxnBuilder:
 
 
 def _check_order(operation: Put | Delete | Check, earlier: Sequence[object]) -> None:
-    """Reject a condition on a key that the transaction may have changed: etcd checks it first."""
+    """Reject a condition on a key that the transaction may already have changed.
+
+    etcd evaluates all conditions before any operation.
+    """
     for each in walk(Txn(then=tuple(earlier))):  # type: ignore[arg-type]
         if isinstance(each, DeleteRange) and operation.key is not None:
             key, end = bounds(each)

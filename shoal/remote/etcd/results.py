@@ -31,7 +31,7 @@ from shoal.remote.etcd.transport import RpcError
 
 @attrs.frozen(eq=False, repr=False)
 class Rejected(Refusal):
-    """etcd has rejected a request, as when it exceeds a limit.
+    """etcd rejected a request, for example because the request exceeds a limit.
 
     Attributes:
         reason: etcd's message.
@@ -111,7 +111,7 @@ class TxnReader:
         self._revision = revision
 
     def read(self, txn: Txn, response: Any) -> TxnOk | TxnFailed | None:
-        """Return the result; None if nothing was applied, and the request must be built again."""
+        """Return the result, or None if nothing was applied and the request must be rebuilt."""
         operations = txn.then if response.succeeded else txn.otherwise
         responses = response.responses
         if guarded(operations):
@@ -168,7 +168,7 @@ class TxnReader:
 
 
 def refusal(command: object, error: RpcError) -> Refusal:  # noqa: PLR0911
-    """Return the refusal for an error with which etcd has rejected a command."""
+    """Convert etcd's error for a rejected command to a `Refusal`."""
     text, operations = error.text, list(walk(command))
     puts = [each for each in operations if isinstance(each, Put)]
     revisions = (getattr(each, "revision", None) for each in operations)

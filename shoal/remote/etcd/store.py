@@ -32,10 +32,10 @@ CONNECT_TIME = 10.0
 #: Seconds between two checks of the current endpoint and of the watches.
 CHECK_INTERVAL: Final = 2.0
 
-#: Keys in the first page of a listing, and the bytes that later pages aim at.
+#: The number of keys in a listing's first page, and the target size of later pages in bytes.
 FIRST_PAGE, PAGE_BYTES = 256, 4 << 20
 
-#: Attempts of a request that starts again after a concurrent change or a compaction.
+#: The maximum attempts of a request that restarts after a concurrent change or a compaction.
 ATTEMPTS: Final = 10
 
 _HANDSHAKE: Final = {
@@ -158,7 +158,7 @@ class EtcdStore(RemoteStore):
         raise NoAnswer("the keys of the conditional deletions keep changing", sent=True)
 
     async def _keys(self, command: Keys, stale: bool) -> Result:
-        """List names. All keys are read, because etcd cannot skip those inside a directory."""
+        """List key names. All keys are read, because etcd cannot skip a subdirectory's keys."""
         selection = Range(
             command.prefix, after=command.after, revision=command.revision, keys_only=True
         )
@@ -203,13 +203,14 @@ class EtcdStore(RemoteStore):
             entries += found.entries
             if found.next is None or len(entries) == limit:
                 return entries, found.revision
-            # etcd counts the remaining keys for each page, so small pages would be quadratic.
+            # etcd counts the remaining keys for each page, so small pages would take quadratic
+            # time.
             used = sum(len(each[0]) + len(each[1]) + 32 for each in found.records)
             size = max(1, min(8 * size, size * PAGE_BYTES // used))
             selection = evolve(selection, after=found.next, revision=found.revision)
 
     async def revision(self) -> int:
-        """Return the current revision, whichever keys the user may read."""
+        """Return the current revision, regardless of the user's read permissions."""
         return int((await self._header()).revision)
 
     async def _header(self) -> Any:
@@ -233,12 +234,12 @@ class EtcdStore(RemoteStore):
     # --- leases
 
     async def _grant(self, milliseconds: int) -> int:
-        """Grant a lease. A repetition is harmless, because an unused lease expires."""
+        """Grant a lease. A retry is harmless, because an unused lease expires."""
         request = pb.LeaseGrantRequest(TTL=-(-milliseconds // 1000))
         return int((await self._checked(endpoints.GRANT, request)).ID)
 
     async def open_session(self, ttl: float, name: str) -> str:
-        """Grant a lease of whole seconds; etcd has no name for it."""
+        """Grant a lease with a TTL in whole seconds. etcd does not store a session name."""
         del name
         return requests.session_of(await self._grant(round(ttl * 1000)))
 
@@ -249,7 +250,7 @@ class EtcdStore(RemoteStore):
             response = await self._checked(endpoints.KEEP_ALIVE, request)
             if response.TTL <= 0:
                 return False
-            # A leader renews a lease without a quorum, so it may have been deposed already.
+            # A leader renews leases without a quorum, so a deposed leader may have responded.
             if (await self._header()).raft_term <= response.header.raft_term:
                 return True
         raise NoAnswer("the leader keeps changing", sent=True)
@@ -367,7 +368,8 @@ class EtcdStore(RemoteStore):
         """Wait for a change; see `Store.wait_for_change`.
 
         etcd serves a watch that starts in the past only every 100 ms, which would delay each
-        handoff of a lock. A single key is therefore watched from now on, and read for the past.
+        handoff of a lock. A single key is therefore watched from the current revision, and a read
+        detects earlier changes.
         """
         bounds = requests.bounds(selection)
         if matches is not None or bounds[1] or selection.start is None:

@@ -1,8 +1,8 @@
 """All watches of a client, on one stream to the current endpoint.
 
 `Store.changes` is a request for the next changes after a position. A `Subscription` outlives that
-request for a few seconds, so that the next request from the same position continues it. Whenever a
-subscription fails, the next request creates another one from its position.
+request for a few seconds, so that the next request from the same position reuses the subscription.
+If a subscription fails, the next request creates a new subscription from the request's position.
 """
 
 from __future__ import annotations
@@ -25,22 +25,22 @@ WATCH: Final = "/etcdserverpb.Watch/Watch"
 #: Seconds for which a subscription without a reader is kept.
 IDLE_TIME: Final = 5.0
 
-#: Bytes of events that a subscription buffers. A slower reader continues from etcd's history.
+#: A subscription's event buffer size in bytes. A slower reader continues from etcd's history.
 BUFFER_MAX: Final = 16 << 20
 
 _PROGRESS: Final[bytes] = pb.WatchRequest(progress_request={}).SerializeToString()
 
 
 class Subscription:
-    """One watcher in etcd.
+    """One etcd watch.
 
     Attributes:
-        selection: Its `key` and `range_end`.
+        selection: The watch's `key` and `range_end`.
         revision: The revision up to which all events were received.
-        header: The header of the response that confirmed it; None before.
+        header: The header of etcd's confirmation; None until the watch is confirmed.
         events: The events that were received and not yet taken.
-        end: Why no more events will arrive; None while some may.
-        is_compacted: Whether it ended because etcd no longer has the events.
+        end: The reason why the subscription ended; None while it is active.
+        is_compacted: Whether the subscription ended because etcd no longer has the events.
     """
 
     def __init__(self, selection: tuple[bytes, bytes], revision: int) -> None:
@@ -71,13 +71,13 @@ class Subscription:
             resolve(self._waiter)
 
     def take(self) -> list[Event]:
-        """Return and forget the buffered events."""
+        """Remove and return the buffered events."""
         events, self.events, self.size = self.events, [], 0
         return events
 
 
 class WatchStream:
-    """The subscriptions at one endpoint; used on the engine only.
+    """The subscriptions at one endpoint; used on the background thread only.
 
     Attributes:
         link: The endpoint.
@@ -96,7 +96,7 @@ class WatchStream:
         self._stream = link.channel.stream(WATCH, link.metadata, self._receive)
 
     def subscribe(self, selection: tuple[bytes, bytes], after: int | None) -> Subscription:
-        """Create a subscription to the changes after a revision; None for the current one."""
+        """Subscribe to the changes after a revision; None means the current revision."""
         subscription = Subscription(selection, after or 0)
         start = 0 if after is None else after + 1
         create = pb.WatchCreateRequest(
@@ -138,7 +138,7 @@ class WatchStream:
                 del self._idle[key]
         if self._active:
             self._stream.send(_PROGRESS)
-        elif not self._creating and not self._was_used:  # its threads slow down other calls
+        elif not self._creating and not self._was_used:  # the stream's threads slow other calls
             self.close(RpcError("CANCELLED", "the stream is unused"))
         self._was_used = False
 
@@ -199,7 +199,7 @@ class WatchStream:
         """Handle a progress report.
 
         In older etcd releases, a report can overtake events. A subscription therefore trusts a
-        report only when a later one arrives, a second or more afterwards, with no event in between.
+        report only when another report arrives at least a second later, with no event in between.
         """
         now = self._loop.time()
         if now >= self._progress_at + 1.0:

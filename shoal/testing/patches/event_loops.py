@@ -1,4 +1,4 @@
-"""`asyncio.run` and its relatives inside a simulation.
+"""`asyncio.run` and related functions inside a simulation.
 
 All programs share the simulation's event loop. Each program may treat the loop as its own: run it,
 stop it, close it and list its tasks. The program's thread waits while the loop runs its coroutine.
@@ -47,7 +47,7 @@ async def _run_task(work: Awaitable[_T], tasks: Tasks, context: Context) -> _T:
     async def main() -> Any:
         try:
             return await work, None
-        except (SystemExit, KeyboardInterrupt) as error:  # they would stop the shared loop
+        except (SystemExit, KeyboardInterrupt) as error:  # these would stop the shared loop
             return None, error
 
     context = _loop().adopt(context)

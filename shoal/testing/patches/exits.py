@@ -81,7 +81,7 @@ def _raise(number: int = signal.SIGINT) -> None:
 
 
 def _kill(process: int, number: int) -> None:
-    """Send a signal to the running process; its host has no other."""
+    """Send a signal to the running process, which is the only process on its host."""
     if process not in (0, -1, os.getpid()):
         raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
     if number:

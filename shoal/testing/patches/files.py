@@ -73,8 +73,9 @@ def _host() -> Host:
 def _is_killed() -> bool:
     """Return whether the running process was killed.
 
-    Reads then go straight to the real system. They change nothing, and tools such as coverage read
-    source files on whichever stack is running, including the one that is killing the process.
+    A killed process's reads go directly to the real file system, because reads have no side
+    effects. Tools such as coverage read source files from any call stack, including the stack that
+    is killing the process.
     """
     process = program()
     return process is not None and process.is_dead

@@ -1,7 +1,8 @@
 """Gives each simulated process its own copies of the program's modules.
 
 The program consists of all source modules outside the standard library, Shoal and installed
-packages, except tests, and of the installed distribution that contains its `main` function.
+packages, excluding tests. The program also includes the installed distribution that contains its
+`main` function.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from shoal.testing.patches.mocks import patches, watch
 from shoal.testing.patches.stdio import Logs
 from shoal.testing.sim.process import HERE, Process
 
-#: Where Python's own modules lie, and Shoal's.
+#: The directories of the standard library and of Shoal.
 _PYTHON: Final = tuple(f"{sysconfig.get_path(name)}{os.sep}" for name in ("stdlib", "platstdlib"))
 _SHOAL: Final = tuple(
     f"{Path(spec.origin).parent}{os.sep}"
@@ -55,7 +56,7 @@ def is_installed(path: str) -> bool:
 
 @cache
 def is_python(path: str) -> bool:
-    """Return whether a file is of the standard library."""
+    """Return whether a file belongs to the standard library."""
     return path.startswith(_PYTHON) and not is_installed(path)
 
 
@@ -186,7 +187,7 @@ class Modules:
         return None if known is None else copy_of(known.__spec__)
 
     def place(self, function: object) -> tuple[str, str] | None:
-        """Return the module of the program that has a function by name, and that name."""
+        """Return the program module that exposes a function, and the function's name there."""
         known = self._test.modules
         name = getattr(function, "__qualname__", "")
         home = known.get(getattr(function, "__module__", ""))
@@ -217,7 +218,7 @@ class Modules:
         self._test_names.update(self._running.names)
 
     def copied(self, value: Any) -> Any:
-        """Return a module, class, function or member of an enumeration as the process has it."""
+        """Return this process's copy of a module, class, function or enumeration member."""
         kind = type(value)
         if issubclass(kind, Enum):
             copied = self.copied(kind)
@@ -236,12 +237,12 @@ class Modules:
         return value
 
     def patch(self) -> None:
-        """Patch the running process's copies as the test has patched its own."""
+        """Apply the test's patches to the running process's module copies."""
         for name, module in self._test.modules.items():
             for owner, key, value in patches(module, self._test_module):
                 copy = import_module(name)
                 self.note()
-                with suppress(AttributeError):  # of an object that only the test's module has
+                with suppress(AttributeError):  # the object exists only in the test's module
                     setattr(getattr(copy, owner) if owner else copy, key, self.copied(value))
 
     def close(self) -> None:
@@ -253,7 +254,7 @@ class Modules:
 
 
 def _lock(name: str) -> Any:
-    """Return the lock of a module's import; each process has its own."""
+    """Return a module's import lock; each process has separate locks."""
     here = HERE.get()
     if here is not None:
         name = f"{name} of {here.process.host}.{here.process.life}"
@@ -261,7 +262,7 @@ def _lock(name: str) -> Any:
 
 
 def _code(loader: SourceFileLoader, name: str) -> Any:
-    """Return the code of a module; the program's are imported often, so their loaders keep it."""
+    """Return a module's code. Program modules are imported often, so their code is cached."""
     if HERE.get() is None or not (is_program_file(loader.path) or _is_registry(name)):
         return _REAL_CODE(loader, name)
     kept = vars(loader)

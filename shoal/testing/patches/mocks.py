@@ -11,8 +11,8 @@ from weakref import WeakKeyDictionary
 #: Marks a missing value.
 _NOTHING: Final = object()
 
-#: The types that count as a patch on any object, and those that count only for a class's constants.
-#: Other attributes change in normal operation.
+#: The value types that are treated as patches on any object, and the types that are treated as
+#: patches only for class constants. Other attributes change in normal operation.
 _FUNCTIONS: Final = (FunctionType, staticmethod, classmethod, property, NonCallableMock)
 _CONSTANTS: Final = (int, float, str, bytes, tuple, frozenset, type(None))
 
@@ -22,7 +22,7 @@ class _Seen:
 
     Attributes:
         values: The original values of the globals that were set from outside.
-        objects: The original attributes of its classes and other objects, by name.
+        objects: The original attributes of the module's classes and other objects, by name.
     """
 
     def __init__(self, module: ModuleType) -> None:
@@ -38,7 +38,7 @@ _seen: WeakKeyDictionary[ModuleType, _Seen] = WeakKeyDictionary()
 
 
 class _Watched(ModuleType):
-    """A module that records assignments from outside; its own assignments are not patches."""
+    """A module that records assignments by other modules; its own assignments are not patches."""
 
     def __setattr__(self, name: str, value: object) -> None:
         _note(self, name, value)
@@ -51,7 +51,7 @@ class _Watched(ModuleType):
 
 def _note(module: ModuleType, name: str, value: object) -> None:
     is_part = isinstance(value, ModuleType) and value.__name__ == f"{module.__name__}.{name}"
-    if not is_part and not name.startswith("__"):  # which imports set
+    if not is_part and not name.startswith("__"):  # the import system sets those
         _seen[module].values.setdefault(name, vars(module).get(name, _NOTHING))
 
 
@@ -64,7 +64,7 @@ def watch(modules: Iterable[ModuleType]) -> None:
 
 
 def _inside(value: object, module: ModuleType) -> Mapping[str, object] | None:
-    """Return the attributes of a module's own class or object; None for shared ones."""
+    """Return the attributes of a class or object of the module; None if it is shared."""
     kind = type(value)  # attribute access on a proxy has side effects
     if issubclass(kind, type):
         return vars(value) if value.__module__ == module.__name__ else None
@@ -95,5 +95,6 @@ def patches(module: ModuleType, test_module: str) -> Iterator[tuple[str, str, An
             kinds = _FUNCTIONS + _CONSTANTS if is_constant else _FUNCTIONS
             if before.get(name) is value or not issubclass(type(value), kinds):
                 continue
-            if getattr(value, "__module__", "") != module.__name__:  # else it did that by itself
+            # otherwise the module set the value itself
+            if getattr(value, "__module__", "") != module.__name__:
                 yield owner, name, value

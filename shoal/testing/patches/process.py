@@ -1,4 +1,4 @@
-"""The state that each simulated process has to itself: environment, host name, ID and hash seed."""
+"""Per-process state in a simulation: environment, host name, process ID and hash seed."""
 
 from __future__ import annotations
 

@@ -233,7 +233,7 @@ class SimulatedSocket(socket.socket):
         """Connect to a simulated host."""
         endpoint = self._open
         if self._kind == socket.SOCK_DGRAM:
-            # Programs "connect" to a public address to learn their own; nothing is sent.
+            # Programs "connect" to a public address to learn their local address; nothing is sent.
             endpoint.connect(address[:2] if _is_ipv4(address[0]) else self._parse(address))
             return
         endpoint.connect(self._parse(address))
@@ -263,7 +263,7 @@ class SimulatedSocket(socket.socket):
             endpoint.close()
 
     def detach(self) -> int:
-        """Give up the descriptor without closing it."""
+        """Release ownership of the descriptor without closing it."""
         descriptor, self._endpoint, self._closed = self.fileno(), None, True
         return descriptor
 
@@ -488,7 +488,7 @@ class _Poll:
 
 
 def _subclass_init(self: socket.socket, *args: Any, **options: Any) -> None:
-    """Refuse the subclasses of `socket.socket`, which would own a real descriptor."""
+    """Reject subclasses of `socket.socket`, which would own a real descriptor."""
     if _is_simulated():
         _refuse("a socket made from a descriptor", type(self).__name__)
     _REAL_INIT(self, *args, **options)

@@ -1,4 +1,4 @@
-"""The running simulation, as the replacements of the standard library find it."""
+"""Gives the standard library replacements access to the running simulation."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Running:
     """The simulation that is running.
 
     Attributes:
-        world: Its `World`; None between simulations.
+        world: The simulation's `World`; None between simulations.
         rng: The source of all randomness that programs see.
         key: Makes `hash` differ between seeds.
     """

@@ -26,10 +26,10 @@ def speaker() -> Part | None:
 class Stream:
     """Replaces `sys.stdout` or `sys.stderr`.
 
-    Loggers may keep it for longer than a simulation.
+    Loggers may keep a reference to this stream after the simulation has ended.
 
     Attributes:
-        name: Its name in `sys`.
+        name: The stream's name in `sys`.
     """
 
     def __init__(self, name: str) -> None:
@@ -116,7 +116,7 @@ class Logs:
     """The loggers and handlers of each process; the test's handlers also get all records.
 
     Args:
-        test: The test's process, which has those that are there already.
+        test: The test's process, which owns the existing loggers and handlers.
     """
 
     #: The test's loggers while a simulation runs; libraries register theirs here.

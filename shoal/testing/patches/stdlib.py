@@ -87,7 +87,7 @@ class _Patches:
         return removed[::-1]
 
     def load(self, spec: ModuleSpec) -> Any:
-        """Import a module: the program's inside the simulation, any other outside of it."""
+        """Import a program module inside the simulation, and any other module outside it."""
         if not is_simulated() or imports.is_program_spec(spec):
             return _LOAD(spec)
         had_uvloop, state = "uvloop" in sys.modules, random.getstate()
@@ -148,7 +148,7 @@ def simulated(world: World, rng: Random, listener: Listener) -> Iterator[None]:
 
 @contextmanager
 def _no_resource_warnings() -> Iterator[None]:
-    """Ignore unclosed resources: a killed process has no chance to close its own."""
+    """Suppress `ResourceWarning`, because a killed process cannot close its resources."""
     filters: Any = warnings.filters
     entry = ("ignore", None, ResourceWarning, None, 0)
     filters.insert(0, entry)

@@ -31,11 +31,11 @@ class Lock:
     """A `threading.Lock` that a host's threads wait for in virtual time."""
 
     def __new__(cls) -> Any:
-        """Return a real one outside of a simulation."""
+        """Return a real `threading.Lock` outside a simulation."""
         return super().__new__(cls) if is_simulated() else _thread.allocate_lock()
 
     def __init__(self) -> None:
-        self._lock = _thread.allocate_lock()  # it may outlive the simulation
+        self._lock = _thread.allocate_lock()  # the lock may outlive the simulation
         self._waiters: list[asyncio.Future[None]] = []
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
@@ -86,7 +86,7 @@ class RLock(threading._PyRLock):  # type: ignore[name-defined,misc]  # noqa: SLF
     """A `threading.RLock` that waits in virtual time."""
 
     def __new__(cls) -> Any:
-        """Return a real one outside of a simulation."""
+        """Return a real `threading.RLock` outside a simulation."""
         return super().__new__(cls) if is_simulated() else _RLOCK()
 
 
@@ -94,7 +94,7 @@ class SimpleQueue(queue._PySimpleQueue):  # type: ignore[name-defined,misc]  # n
     """A `queue.SimpleQueue` that waits in virtual time."""
 
     def __new__(cls) -> Any:
-        """Return a real one outside of a simulation."""
+        """Return a real `queue.SimpleQueue` outside a simulation."""
         return super().__new__(cls) if is_simulated() else _SIMPLE_QUEUE()
 
 
@@ -178,7 +178,7 @@ async def join_threads(process: Process) -> None:
 
 
 def forget_pools() -> None:
-    """Forget the threads of pools that a simulation had: Python would wait for them at its end."""
+    """Unregister the simulation's pool threads, which Python would otherwise join at exit."""
     known: Any = pools._threads_queues  # noqa: SLF001 - there is no other way
     for thread in list(known):
         if _simulated(thread) is not None:
@@ -211,7 +211,7 @@ def _substitute(lock: object) -> object:
 
 
 def _get(cached: Any, instance: object, owner: type | None = None) -> Any:
-    """Return a cached property; until Python 3.12 they have locks."""
+    """Return a cached property's value. Before Python 3.12, `cached_property` uses a lock."""
     if type(getattr(cached, "lock", None)) is LOCKS[1] and HERE.get() is not None:
         cached.lock = _substitute(cached.lock)
     return _GET(cached, instance, owner)

@@ -37,11 +37,13 @@ DETERMINISM: Final = "SHOAL_CHECK_DETERMINISM"
 #: The environment variable that fixes the hashes of strings, and thereby the order of sets.
 HASHES: Final = "PYTHONHASHSEED"
 
-#: The limits of shrinking: the number of attempts, and the CPU seconds after which none starts.
+#: The limits of shrinking: the number of attempts, and the CPU seconds after which no new attempt
+#: starts.
 TRIES: Final = 24
 SHRINK_TIME: Final = 15.0
 
-#: The threshold of the garbage collector in a run. It is high because most objects live to the end.
+#: The garbage collection threshold during a run. It is high because most objects survive until the
+#: end of the run.
 GARBAGE: Final = 100_000
 
 #: The name of the host on which the test itself runs.
@@ -163,7 +165,7 @@ def play(
 
     Args:
         test: The test.
-        seed: Decides everything that is random.
+        seed: The seed for all random choices.
         names: The names of the hosts.
         kept: The numbers of the faults to inject; None for all.
         picture: The path of the replay to write if the test fails, and the time to show.

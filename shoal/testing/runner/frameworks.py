@@ -52,7 +52,7 @@ def formed(test: Test, run: Callable[[Test, str], None]) -> Callable[..., None]:
     @wraps(test)
     def called(*args: Any, **options: Any) -> None:
         __tracebackhide__ = True
-        given = rest.bind_partial(*args, **options)  # `mock.patch` below us adds some
+        given = rest.bind_partial(*args, **options)  # `mock.patch` adds arguments
         kept = FixtureSnapshot([*args, *options.values()])
 
         @wraps(test)
@@ -78,7 +78,7 @@ def formed(test: Test, run: Callable[[Test, str], None]) -> Callable[..., None]:
 
 
 def _place(taken: Signature) -> str | None:
-    """Return the parameter that gets the cluster: the one of that name, or the first."""
+    """Return the parameter that receives the cluster: `cluster`, or else the first parameter."""
     names = [
         name
         for name, each in taken.parameters.items()
@@ -102,7 +102,7 @@ def is_failure(error: BaseException) -> bool:
             error, pytest.skip.Exception | pytest.xfail.Exception | pytest.exit.Exception
         ):
             return False
-        if isinstance(error, pytest.fail.Exception):  # also of `pytest.raises`; no `Exception`
+        if isinstance(error, pytest.fail.Exception):  # includes `pytest.raises`; not an `Exception`
             return True
     return isinstance(error, Exception | CannotSimulate) and not isinstance(error, SkipTest)
 
@@ -119,13 +119,13 @@ def _command(test: Test, args: tuple[Any, ...]) -> str:
     else:
         which = test.__qualname__.replace(".", "::")
     command = ["pytest", f"{file}::{which}"]
-    if Path(sys.argv[0]).name == "__main__.py":  # this folder is in `sys.path` by `-m` alone
+    if Path(sys.argv[0]).name == "__main__.py":  # only `-m` puts this directory in `sys.path`
         command[:0] = [sys.orig_argv[0], "-m"]
     return shlex.join(command)
 
 
 def _found(name: str, near: Path) -> Path:
-    """Find a file whose name is relative to pytest's root directory."""
+    """Find a file whose path is relative to pytest's root directory."""
     here = Path.cwd()
     for folder in (here, *here.parents, *near.parents):
         if (file := folder / name).is_file():

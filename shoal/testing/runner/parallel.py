@@ -1,6 +1,7 @@
 """Runs seeds in parallel, with one share of the seeds for each core.
 
-One share stays in this process. Forks run the others, because a test cannot be pickled.
+This process runs one share. Forked processes run the other shares, because a test cannot be
+pickled.
 """
 
 from __future__ import annotations
@@ -69,9 +70,9 @@ def check_all(
 
 
 def _processes(seeds: int) -> int:
-    """Return how many processes share the seeds: one where a fork is not safe, or not wanted."""
+    """Return the number of processes to use; 1 if forking is unsafe or disabled."""
     is_safe = sys.platform == "linux" and threading.active_count() == 1
-    if not is_safe or "PYTEST_XDIST_WORKER" in os.environ:  # which has a process for each core
+    if not is_safe or "PYTEST_XDIST_WORKER" in os.environ:  # xdist already uses every core
         return 1
     return max(1, min(len(os.sched_getaffinity(0)), seeds // SHARE_MIN))
 

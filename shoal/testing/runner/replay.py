@@ -83,7 +83,7 @@ def _records(event: Event) -> Iterator[Record]:
 
 
 def _message(method: str, args: tuple[Any, ...]) -> Record:
-    """Return the contents of a message between servers, or of a packet of the gossip."""
+    """Return the contents of a message between servers, or of a gossip packet."""
     return raft.testing.tracing.message(args[0]) if method == "receive" else packet(args[0])
 
 

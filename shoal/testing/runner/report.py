@@ -14,7 +14,8 @@ from shoal.testing.sim.world import World
 #: The maximum number of events in a report, apart from the marked events and their context.
 EVENTS_MAX: Final = 40
 
-#: The lines of output before and after an important event, and the store calls before it.
+#: The number of output lines shown before and after an important event, and the number of store
+#: calls shown before the event.
 CONTEXT: Final = 2
 CALLS: Final = 4
 
@@ -66,7 +67,7 @@ def _format(event: Event) -> str:
 
 
 def mark(trace: Trace, error: BaseException) -> None:
-    """Mark the lines that mention the subject of a test's error, unless a check has marked any."""
+    """Mark the lines that mention the error's subject, unless a check has already marked lines."""
     if trace.marked:
         return
     written: dict[str, list[Event]] = {}

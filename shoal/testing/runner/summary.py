@@ -1,4 +1,4 @@
-"""What a test has covered over all its seeds: the injected faults, and `sometimes`."""
+"""A test's coverage across all seeds: the injected faults and the `sometimes` conditions."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ PREFIX: Final = "shoal.testing: "
 def sometimes(condition: object, name: str) -> None:
     """Require that a condition is true at least once, in at least one seed of the test.
 
-    Use it to prove that the test reaches the situation that it is meant to test. It can be called
-    from the test or from the program; outside a simulation it does nothing. A call that is never
-    executed is not noticed. To require such a call, declare its name in the test with
-    `sometimes(False, name)`: all calls with one name count as one condition.
+    Use `sometimes` to prove that the test reaches the intended situation. Both the test and the
+    program may call it, and it does nothing outside a simulation. A call that is never executed is
+    not detected. To require such a call, declare its name in the test with
+    `sometimes(False, name)`. All calls with the same name form one condition.
 
         shoal.testing.sometimes(cluster.found("retries"), "a write is retried")
 
     Args:
-        condition: Any value; its truth counts.
+        condition: Any value; only its truth value is used.
         name: Identifies the condition in the summary and in the error.
 
     Raises:
@@ -42,7 +42,7 @@ def sometimes(condition: object, name: str) -> None:
 
 @frozen
 class Coverage:
-    """What one seed has covered.
+    """The coverage of one seed.
 
     Attributes:
         seconds: The virtual duration.

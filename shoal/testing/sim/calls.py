@@ -32,7 +32,7 @@ _SPECIAL: Final = {
     "__next__": "next",
 }
 
-#: Public methods that only pass a call on.
+#: Public methods that only delegate to another method.
 _FORWARDING: Final = frozenset({"run_core", "run", "wait_core"})
 
 

@@ -1,4 +1,4 @@
-"""Connects the etcd client to a simulated etcd. Only that etcd needs `protobuf`."""
+"""Connects the etcd client to a simulated etcd. Only the simulated etcd needs `protobuf`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from shoal.testing.sim.nodes import PATIENCE
 class SimulatedDialer(Dialer):
     """Opens simulated channels. Certificates are not read, and any password is accepted."""
 
-    is_thread_safe = False  # so that faults can strike between a call and its result
+    is_thread_safe = False  # so that faults can occur between a call and its result
 
     def __init__(self, tls: object, *, is_encrypted: bool) -> None:
         del tls, is_encrypted
@@ -23,7 +23,7 @@ class SimulatedDialer(Dialer):
         return timeout if self._host.process.is_test else min(timeout, PATIENCE)
 
     def open(self, address: Address) -> Channel:
-        """Return a channel to the server that an address stands for."""
+        """Return a channel to the simulated server that is assigned to an address."""
         from shoal.testing.sim.etcd import EtcdCluster, SimulatedChannel  # noqa: PLC0415
 
         world = self._host.world

@@ -3,7 +3,7 @@
 The directory is a real temporary directory, so every library can use it. `Disk` records what
 `fsync` has made durable, and rewrites the directory after a power cut. The rules are those of ext4:
 
-- The content of a file is durable after `fsync` of the file. So is the file's current name.
+- A file's content and current name are durable after `fsync` of the file.
 - A rename or deletion is durable after `fsync` of the directory.
 
 Directories themselves, and files that Python code did not open for writing, are always durable.
@@ -191,7 +191,7 @@ class Disk:
     def cut_power(self, rng: Random) -> list[str]:
         """Discard what was not synced, and return a description of each loss.
 
-        In half of the cuts, the renames and a first part of each file's unsynced data survive.
+        In half of the power cuts, the renames and a prefix of each file's unsynced data survive.
         """
         if not self._files:
             return []
@@ -241,7 +241,7 @@ def _inode(path: Path) -> int | None:
 
 
 def _torn(file: _File, rng: Random) -> bytes:
-    """Return a file's content if only a first part of its unsynced changes reached the disk."""
+    """Return a file's content if only a prefix of its unsynced changes reached the disk."""
     old, new = b"" if file.is_truncated else file.durable, file.link.read_bytes()
     same = len(old) if new.startswith(old) else len(os.path.commonprefix([old, new]))  # noqa: RUF071
     end = rng.randint(same, len(new))
@@ -249,7 +249,7 @@ def _torn(file: _File, rng: Random) -> bytes:
 
 
 def _restore(path: Path, content: bytes | None, *, is_same: bool) -> str:
-    """Give a path its content after a power cut, and describe the change, if there is one."""
+    """Restore a path's content after a power cut, and describe any change."""
     before = path.read_bytes() if path.exists() else None
     if before == content:
         return ""

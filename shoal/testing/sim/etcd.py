@@ -1,8 +1,9 @@
 """A simulated etcd cluster, behind the transport interface of the real client.
 
-One `kvstore.dialects.etcd.Etcd` has the keys, leases, watches and errors. Three members decide when
-it is available: a member needs a quorum, the loss of the leader causes an election, and a new
-leader renews all leases. A write in flight during a failure may be applied, lost or delayed.
+A single `kvstore.dialects.etcd.Etcd` implements the keys, leases, watches and errors. Three
+simulated members determine its availability. A member needs a quorum, the loss of the leader causes
+an election, and a new leader renews all leases. A write in flight during a failure may be applied,
+lost or delayed.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ class EtcdCluster(ExternalStore):
                 exchange.fail(RpcError("UNAVAILABLE", _RESET))
 
     def share_fault(self, kind: str, at: float, host: str, seconds: float) -> None:
-        """Let a fault strike members too, or reset the connections of a host."""
+        """Apply a host's fault to etcd members too, or reset the host's connections."""
         super().share_fault(kind, at, host, seconds)
         for exchange in tuple(self.exchanges):
             if kind == "reset" and exchange.host.name == host:
@@ -186,7 +187,7 @@ class _Exchange:
         self.cluster.exchanges.pop(self, None)
 
     def flush(self) -> None:
-        """Send what the server has produced meanwhile."""
+        """Send the server's pending responses."""
         if self.process.is_dead or self.process.has_ended:
             self.close()
 

@@ -20,13 +20,14 @@ Start = Callable[[Host], None]
 #: Injects a fault on a host for some seconds, and returns whether it took effect.
 Inject = Callable[[World, Host, float, Start], bool]
 
-#: Seconds without faults at the start of a run (except for one in half of the runs) and at its end.
+#: The fault-free seconds at the start and at the end of a run. Half of the runs have one fault
+#: during the initial period.
 CALM: Final = (10.0, 30.0)
 
 #: After a disk loss, no fault starts for this many seconds, so that the host can catch up.
 CATCH_UP: Final = 10.0
 
-#: How many calls or sends a fault that waits for a program lets pass.
+#: The number of calls or sends that a triggered fault skips before it is injected.
 SKIPS: Final = (0, 0, 1, 1, 2, 3)
 
 
@@ -39,7 +40,7 @@ class Fault:
         kind: The name of the kind, such as "pause" or "power".
         host: The name of the affected host. Some kinds ignore it.
         seconds: The duration; for the kind "clock", the offset of the clock.
-        skip: For a kind that waits for a program, how many opportunities it lets pass.
+        skip: For a fault that a program's action triggers, the number of such actions to skip.
     """
 
     at: float
@@ -101,7 +102,7 @@ def plan(rng: Random, names: Sequence[str], seconds: float) -> list[Fault]:
 def _first_faults(rng: Random, names: Sequence[str], seconds: float) -> list[Fault]:
     faults: list[Fault] = []
     at = over = CALM[0] + rng.uniform(0.0, 5.0)
-    # What a program does only at its first start may take less than a second.
+    # A program's first-start initialisation may take less than a second.
     if at < seconds - CALM[1] and rng.random() < 0.5:
         first, lasts = 10 ** rng.uniform(-1.0, 1.0), rng.uniform(0.1, 10.0)
         faults.append(Fault(round(first, 3), rng.choice(WORST), rng.choice(names), round(lasts, 3)))
@@ -127,7 +128,7 @@ def _first_faults(rng: Random, names: Sequence[str], seconds: float) -> list[Fau
 def _second_faults(
     rng: Random, names: Sequence[str], first: Sequence[Fault], end: float
 ) -> list[Fault]:
-    """Return faults that strike while the cluster recovers from one of the first faults."""
+    """Return faults that occur while the cluster recovers from an earlier fault."""
     disks = [fault for fault in first if fault.kind == "disk"]
     faults = []
     for fault in first:
@@ -177,7 +178,7 @@ def _disk(world: World, host: Host, seconds: float, start: Start) -> bool:
 
 
 def _twice(world: World, host: Host, seconds: float, start: Start) -> bool:
-    """Cut the power, and cut it again within the first moments of the new process."""
+    """Cut the power, then cut it again just after the process has restarted."""
     down = seconds / 4
     up = min(10 ** host.rng.uniform(-2.5, 0.0), down)
     world.later(down + up, _power, world, host, seconds - down - up, start)
@@ -367,9 +368,9 @@ KINDS: Final = {
     ),
 }
 
-#: The kinds that strike during the recovery from another fault, and the kinds of that other fault.
+#: The fault kinds that are injected during a recovery, and the kinds whose recovery they interrupt.
 SECOND: Final = ("power", "late power", "sync power", "twice", "terminate", "reset", "watch", "all")
 FIRST: Final = tuple(kind for kind in KINDS if kind == "all" or kind not in SECOND)
 
-#: The kinds that find the most mistakes; they are chosen three times as often as the others.
+#: The fault kinds that find the most bugs; they are chosen three times as often as other kinds.
 WORST: Final = ("late process", "late pause")

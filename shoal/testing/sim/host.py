@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-#: The points at which a fault can wait for a program.
+#: The points in a program's execution that can trigger a fault.
 BEFORE: Final = "before a call"
 AFTER: Final = "between a call and its result"
 SYNCING: Final = "during fsync"
@@ -52,7 +52,7 @@ class Directory:
 
     @property
     def stored(self) -> Stored:
-        """The log as a server starts from it."""
+        """The stored log from which a server starts."""
         return self.disk.stored()
 
     def write(self, what: Any) -> Any:
@@ -85,13 +85,13 @@ class Writer:
 
     def _finish(self) -> None:
         function, argument = self._work[0]
-        function(argument)  # it may submit what comes next
+        function(argument)  # may submit the next call
         self._work.popleft()
         if self._work:
             self._begin()
 
     def cut(self) -> None:
-        """Crash: only a first part of the pending writes is kept."""
+        """Simulate a crash, in which only a prefix of the pending writes is persisted."""
         for _, argument in self._work:
             if isinstance(argument, list) and argument and isinstance(argument[0], Persist):
                 for persist in argument:
@@ -101,13 +101,13 @@ class Writer:
 
 
 class Host:
-    """A simulated host. It is also the engine on which its process's members and nodes run.
+    """A simulated host, which also acts as the I/O thread for its process's members and nodes.
 
     Args:
         world: The `World` that the host belongs to.
         name: The host's name.
         number: Determines the host's address.
-        rng: Decides how long a sync takes, and what a crash loses.
+        rng: The source of randomness for sync durations and for data loss in a crash.
 
     Attributes:
         address: The host's IP address.
@@ -143,7 +143,7 @@ class Host:
 
     @property
     def runs(self) -> bool:
-        """Whether its process runs."""
+        """Whether the host's process is running."""
         return not self.process.is_dead
 
     @property
@@ -302,7 +302,7 @@ async def _limited(work: Coroutine[Any, Any, _T], until: float) -> _T:
 
 
 def current() -> Host:
-    """Return the host whose code runs."""
+    """Return the host whose code is running."""
     host = CHOSEN.get()
     assert isinstance(host, Host)
     return host

@@ -232,7 +232,7 @@ class Loop(BaseSelectorEventLoop):
             self._failure = self._failure or error
 
     def keep(self) -> None:
-        """Keep the tasks of a killed process alive: collecting them would run `finally` blocks."""
+        """Keep a killed process's tasks alive, so that their `finally` blocks never run."""
         self._ghosts |= all_tasks(self)
 
     def end(self) -> None:

@@ -1,6 +1,6 @@
 """The simulated network: gossip by datagrams and streams, and connections to the store.
 
-`memberlist.testing` runs the machines and has the faults of links.
+`memberlist.testing` runs the state machines and implements the link faults.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class Network(Cluster):
     """The links between hosts, and the state machines of their members.
 
     Args:
-        seed: Decides delays and losses.
+        seed: The seed for delays and losses.
         on_output: Called with each output of a member that is not gossip.
         on_message: Called with a server's name and a tuple of the sender's ID, the sender's
             cluster and a Raft message.
@@ -76,7 +76,7 @@ class Network(Cluster):
         return self._duplication > 0.0 and self.rng.random() < self._duplication
 
     def listen(self, name: str, at: Address, make: Callable[[Address, float], Any]) -> Any:
-        """Start a machine, and return it."""
+        """Start a state machine, and return it."""
         self._maker = make
         self.add(name, address=at)
         return self.machines[name]
@@ -117,7 +117,7 @@ class Network(Cluster):
             )
 
     def owner(self, member: str) -> str | None:
-        """Return the simulation's name of a member that runs."""
+        """Return the name that the simulation uses for a running member."""
         name = self._labels.get(member)
         return name if name in self.machines else None
 

@@ -42,8 +42,8 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-#: How many heartbeats a follower gets before it misses its leader. In production there are more,
-#: but most of a simulation's time would pass with them.
+#: The number of heartbeat intervals per election timeout. Production uses more, but simulating
+#: those heartbeats would take most of the run time.
 HEARTBEATS = 3
 
 #: Seconds between two runs of the reconciler; longer than in production for the same reason.
@@ -56,7 +56,7 @@ PATIENCE = 3.0
 
 
 class SimulatedDriver(Driver[Any]):
-    """Runs a machine on the simulated network."""
+    """Runs a state machine on the simulated network."""
 
     def __init__(self, host: Host, name: str, address: Address) -> None:
         self.address = address
@@ -75,7 +75,7 @@ class SimulatedDriver(Driver[Any]):
             self._network.pump(self._name)
 
     def wake_by(self, at: float | None) -> None:
-        """Have `handle_timeout` called in time."""
+        """Schedule `handle_timeout` for the given deadline or earlier."""
         self._network.wake_by(self._name, at)
 
     async def close(self) -> None:
@@ -88,10 +88,10 @@ class SimulatedDriver(Driver[Any]):
 
 @define
 class Member:
-    """A member that runs.
+    """A running member.
 
     Attributes:
-        host: Its host.
+        host: The member's host.
         core: Itself.
     """
 
@@ -103,7 +103,7 @@ class Simulated(MemberCore):
     """The base class of simulated members and nodes."""
 
     def hear(self, output: object) -> None:
-        """Handle an output of the machine."""
+        """Handle an output of the state machine."""
         self._on_output(output)
 
     @property
@@ -116,7 +116,7 @@ class Simulated(MemberCore):
         address = host.address, at[1] or 7946
         if self.name in host.world.members:
             raise OSError(errno.EADDRINUSE, "Address already in use")
-        # What is sent is the same for programs, and would take a twentieth of their time.
+        # Compression is invisible to programs, and would take about 5% of the run time.
         self._gossip = evolve(self._gossip, compression=False)
         driver = SimulatedDriver(host, self.name, address)
         host.world.members[self.name] = Member(host, self)
@@ -145,7 +145,7 @@ class SimulatedMember(Simulated):
 
 
 class _Memory:
-    """The memory file of a server."""
+    """A simulated file with a server's bootstrap state."""
 
     def __init__(self, directory: Directory) -> None:
         self.directory = directory
@@ -160,7 +160,7 @@ class _Memory:
 
 
 class _Listener:
-    """Where a server's store is served."""
+    """A simulated listener for a server's store port."""
 
     def __init__(self, address: Address) -> None:
         self._address = address
@@ -232,7 +232,7 @@ class SimulatedObjects(ObjectService):
 
 
 def _create(host: Host, directory: Path) -> None:
-    """Create a node's directory for the program's own files, unless it is a permanent one."""
+    """Create a node's directory for the program's own files, unless the directory is permanent."""
     if host.process.is_test and not Path(directory).is_absolute():
         return  # the test runs in the real working directory
     if Path(directory).resolve().is_relative_to(Path(gettempdir()).resolve()):
@@ -245,7 +245,7 @@ class SimulatedNode(NodeCore, Simulated):
     service = SimulatedService
     log_writer = SimulatedLogWriter
     object_service = SimulatedObjects
-    #: Seldom, as in production, a server that starts would spend its time on its old log.
+    #: Compact more often than in production, so that a restarted server has little log to replay.
     compact_every = 100
 
     @property
@@ -305,7 +305,7 @@ class SimulatedRequests(StoreClient):
     """Sends a node's requests to other servers over the simulated network."""
 
     async def read(self, *arguments: Any, **options: Any) -> bytes:
-        """Send a read request, unless a fault makes it a lost watch."""
+        """Send a read request, unless a "watch" fault turns the request into a lost watch."""
         if options.get("kind") is RequestKind.WATCH and await _loses_watch():
             return NO_HISTORY.result
         return await super().read(*arguments, **options)

@@ -44,7 +44,7 @@ class Process:
         signal_waiters: One future for each thread in `signal.pause`.
         stops: One future for each thread in `loop.run_forever`.
         modules: The process's copies of the program's modules.
-        names: The globals of the test's module that have another value in this process.
+        names: The globals of the test's module that have a different value in this process.
         watches_lost_until: Until this time, the process's watches fall behind and are then lost.
         leave: Ends the process immediately with an exit code.
     """
@@ -103,7 +103,7 @@ class Part:
         busy_until: The time until which a blocking call occupies the event loop.
         waiting: Callbacks that are due but cannot run yet.
         looked_at: The time of the last clock reading.
-        looks: How often the clock has returned that time.
+        looks: The number of clock readings that returned that time.
         mailbox: Receives results from other threads.
     """
 
@@ -137,7 +137,7 @@ def detached() -> Context:
 
 @contextmanager
 def outside() -> Iterator[None]:
-    """Run the body as code of no process, so that it uses the real operating system."""
+    """Run the body outside any simulated process, so that it uses the real operating system."""
     token = HERE.set(None)
     try:
         yield

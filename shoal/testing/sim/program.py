@@ -76,10 +76,10 @@ class Program:
 
 
 def fresh(main: Callable[..., Any], modules: Modules) -> Callable[..., Any]:
-    """Return a program's function from new copies of its modules, as a new process has them.
+    """Return a program's function from fresh copies of its modules, as in a new process.
 
-    Functions of the test's own module, those that no module has by name, and methods of objects
-    stay as they are.
+    Three kinds of callables are returned unchanged: functions of the test's module, functions that
+    no module exposes by name, and bound methods.
     """
     if isinstance(main, partial):
         function = fresh(main.func, modules)
@@ -99,7 +99,7 @@ def fresh(main: Callable[..., Any], modules: Modules) -> Callable[..., Any]:
 
 
 def call(main: Callable[..., Any], given: Sequence[Any]) -> Any:
-    """Call a program with arguments; one that takes none finds them in `sys.argv`."""
+    """Call a program with arguments; a program without parameters reads them from `sys.argv`."""
     taken = signature(main)
     first = next(iter(taken.parameters.values()), None)
     if first is not None and given and isinstance(given[0], str):
@@ -107,7 +107,7 @@ def call(main: Callable[..., Any], given: Sequence[Any]) -> Any:
             if not (isroutine(main) or isinstance(main, partial)):
                 return main()  # a command of `click` or `typer`
         elif _ARGV.search(f"{first.name}: {first.annotation}"):
-            is_set = isinstance(first.default, list)  # from `sys.argv`, when it was defined
+            is_set = isinstance(first.default, list)  # a default read from `sys.argv` at definition
             return main() if is_set else main(sys.argv[1:])
     for args in (given, ()):
         try:

@@ -1,7 +1,7 @@
 """The stores that `shoal.connect` reaches in a simulation.
 
 A store has three servers outside the program's hosts, and starts at the first connection. About
-half of the faults that crash, pause or partition a host also strike one of these servers.
+half of the faults that crash, pause or partition a host also affect one of these servers.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from shoal.testing.sim.trace import Kind
 
 SERVERS: Final = 3
 
-#: What each kind of fault does to a server of the store.
+#: The effect of each fault kind on a store server.
 _EFFECTS: Final = {
     **dict.fromkeys(("process", "power", "twice", "terminate"), "kill"),
     **dict.fromkeys(("pause", "sleep"), "pause"),
@@ -52,7 +52,10 @@ class ExternalStore(ABC):
         return self._addresses.setdefault(address, self.names[len(self._addresses) % SERVERS])
 
     def share_fault(self, kind: str, at: float, host: str, seconds: float) -> None:
-        """Let a fault strike servers too. Its time decides, so that a replay does the same."""
+        """Apply a fault to servers too.
+
+        The fault's time selects the server, so that replays are deterministic.
+        """
         del host
         number, is_spared = divmod(round(at * 1000), 2)
         if kind == "all":

@@ -1,7 +1,7 @@
 """TCP and UDP between simulated hosts: the kernel's side of a socket.
 
-No operation blocks; one that would raises `BlockingIOError`. Packets use the same links as Shoal's
-own traffic, so the same partitions, delays and losses affect them.
+No operation blocks; an operation that would block raises `BlockingIOError`. Packets use the same
+links as Shoal's own traffic, so the same partitions, delays and losses affect them.
 """
 
 from __future__ import annotations

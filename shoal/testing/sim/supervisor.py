@@ -1,4 +1,4 @@
-"""The process supervisor: it starts the program on each host, and judges how the program ends."""
+"""The process supervisor, which starts the program on each host and classifies its exit."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ USAGE_ERROR: Final = 2
 #: This many failed starts in a row, without any fault, are a crash loop.
 CRASH_LOOP: Final = 3
 
-#: Seconds that a program gets to retrieve a task's exception before it is killed, and before the
-#: test ends.
+#: Seconds that a program has to retrieve a task's exception. One limit applies before a kill, and
+#: the other before the end of the test.
 RETRIEVAL_BEFORE_KILL: Final = 5.0
 RETRIEVAL_BEFORE_END: Final = 1.0
 
@@ -105,7 +105,7 @@ class Supervisor:
             self._fail(error)
             return
         why = "" if error is None else describe(error)
-        if why and process.threads:  # they may keep the process alive for a long time
+        if why and process.threads:  # threads may delay the exit for a long time
             world.record(host.name, Kind.STDERR, why)
         with suppress(asyncio.CancelledError):  # by a signal handler that raises
             await join_threads(process)

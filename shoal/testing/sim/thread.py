@@ -1,7 +1,8 @@
 """Simulated threads: each is a real thread that runs only while the event loop waits for it.
 
-One thread runs at a time. It yields where the program blocks, and the loop decides which thread or
-task continues. A seed therefore repeats exactly, and a program can be killed wherever it blocks.
+One thread runs at a time. The running thread yields where the program blocks, and the loop decides
+which thread or task continues. A seed therefore repeats exactly, and a program can be killed
+wherever it blocks.
 """
 
 from __future__ import annotations
@@ -28,16 +29,17 @@ __tracebackhide__ = True  # pytest shows the program's frames, not the simulator
 
 _T = TypeVar("_T")
 
-#: How often a program may catch `Killed`, for example to release locks.
+#: The number of times that a program may catch `Killed`, for example to release locks.
 CATCHES_MAX: Final = 100
 
-#: After that, the maximum number of lines that it may run between two attempts to end it.
+#: After `CATCHES_MAX` catches, the maximum number of lines that a program may run before `Killed`
+#: is raised again.
 LINES: Final = 50
 
-#: A thread that uses no CPU for twice this many real seconds is waiting for something real.
+#: A thread that uses no CPU for twice this many real seconds is blocked outside the simulation.
 STUCK = 5.0
 
-#: Real seconds that such a thread gets to end; it may be waiting for a thread that ends later.
+#: Real seconds to wait for a stuck thread to exit; it may be waiting for a thread that exits later.
 JOIN_TIMEOUT: Final = 1.0
 
 
@@ -61,9 +63,9 @@ class SimulatedThread(Generic[_T]):
     def __init__(self, function: Callable[[], _T], thread: threading.Thread | None = None) -> None:
         self._function = function
         self._thread = thread or threading.Thread(name="MainThread")
-        #: What `asyncio.get_event_loop` returns in a program's first thread.
+        #: The result of `asyncio.get_event_loop` in a program's main thread.
         self._loop = None if thread else asyncio.get_running_loop()
-        context = Context()  # as a new thread has it
+        context = Context()  # a new thread starts with an empty context
         context.run(HERE.set, HERE.get())
         context.run(CHOSEN.set, CHOSEN.get())
         self._thread.run = lambda: context.run(self._work)  # type: ignore[method-assign]
@@ -82,7 +84,7 @@ class SimulatedThread(Generic[_T]):
     # --- on the loop's thread
 
     async def run(self) -> _T:
-        """Run the function to its end; return or raise what it does."""
+        """Run the function to completion; return its result or raise its exception."""
         task = asyncio.current_task()
         assert task is not None
         self._start()
@@ -107,7 +109,7 @@ class SimulatedThread(Generic[_T]):
         return result
 
     def _interruption(self, task: asyncio.Task[Any]) -> BaseException | None:
-        """Return what a cancelled wait raises in the thread; None if the thread must end."""
+        """Return the exception for a cancelled wait, or None if the thread must exit."""
         if not task.cancelling():
             return futures.CancelledError()
         here = HERE.get()
@@ -119,7 +121,7 @@ class SimulatedThread(Generic[_T]):
         return error
 
     def _start(self) -> None:
-        """Start the thread, so that Python can end though it waits for something real."""
+        """Start the thread as a daemon, so that Python can exit even if the thread is stuck."""
         thread: Any = self._thread
         is_daemon = thread.daemon
         with outside():
@@ -130,12 +132,12 @@ class SimulatedThread(Generic[_T]):
                 thread._daemonic = is_daemon  # noqa: SLF001
 
     def _resume(self) -> Coroutine[Any, Any, Any] | None:
-        """Let the thread run until it waits for something, and return that; None at its end."""
+        """Run the thread until it blocks; return the awaited coroutine, or None on exit."""
         self._is_busy = True
         sys.argv = self._argv
         self._turn.release()
         used = -1.0
-        while not self._back.acquire(timeout=STUCK):  # Ctrl-C can end this, too
+        while not self._back.acquire(timeout=STUCK):  # Ctrl-C can interrupt this wait
             before, used = used, self._used()
             if used - before < STUCK / 1000:
                 self._refuse_real_wait()
@@ -144,20 +146,20 @@ class SimulatedThread(Generic[_T]):
         return wanted
 
     def _used(self) -> float:
-        """Return the seconds for which the thread has computed."""
+        """Return the thread's CPU time in seconds."""
         ident = self._thread.ident
         if ident is None or not hasattr(time, "pthread_getcpuclockid"):  # not on macOS and Windows
             return inf
         return clock_gettime(time.pthread_getcpuclockid(ident))
 
     def _refuse_real_wait(self) -> NoReturn:
-        """Fail the test, naming the line at which the thread waits for something real."""
+        """Fail the test, and report the line at which the thread blocks outside the simulation."""
         frame = sys._current_frames()[self._thread.ident or 0]  # noqa: SLF001
         where = f"{frame.f_code.co_filename}:{frame.f_lineno}"
         refuse("a wait outside of virtual time", where=where)
 
     def _end(self) -> None:
-        """End the thread, wherever it is."""
+        """Terminate the thread at its current position."""
         self._is_over = True
         if self._is_busy:
             ident = ctypes.c_ulong(self._thread.ident or 0)
@@ -199,7 +201,7 @@ class SimulatedThread(Generic[_T]):
             try:
                 raise error
             finally:
-                del error  # its traceback has this frame
+                del error  # its traceback references this frame
         result: _T = self._result
         return result
 
@@ -213,9 +215,9 @@ class SimulatedThread(Generic[_T]):
 
 
 def _raise_after(lines: int) -> None:
-    """Raise `Killed` in this thread after so many more lines of Python.
+    """Raise `Killed` in this thread after `lines` more lines of Python.
 
-    A loop that catches everything ends by it at the latest when that is a line outside its `try`.
+    Even a loop that catches every exception exits once `Killed` is raised outside its `try` block.
     """
     left = lines
 

@@ -62,7 +62,7 @@ class Trace:
         events: The events.
         story: The time, host and text of each event, except for store calls.
         printed: The lines that the programs wrote to standard output.
-        marked: The events that a failure is about.
+        marked: The events that are relevant to a failure.
     """
 
     def __init__(self) -> None:
@@ -72,7 +72,7 @@ class Trace:
         self.marked: list[Event] = []
 
     def add(self, event: Event) -> Event:
-        """Record an event, which may lie in the past, and return it."""
+        """Record an event, whose time may be in the past, and return it."""
         self.events.insert(bisect_right(self.events, event.at, key=lambda each: each.at), event)
         if event.kind is not Kind.CALL:
             position = bisect_right(self.story, event.at, key=lambda each: each[0])

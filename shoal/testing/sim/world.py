@@ -33,7 +33,7 @@ from shoal.testing.sim.trace import Event, Kind, Trace
 
 
 def directory_prefix(process: int) -> str:
-    """Return the start of the names of the temporary directories that a real process creates."""
+    """Return the name prefix of the temporary directories that a real process creates."""
     return f"shoal-hosts-{process}-"
 
 
@@ -78,17 +78,17 @@ class World:
     """The simulated world.
 
     Args:
-        seed: Decides everything that is random.
+        seed: The seed for all random choices.
         names: The names of the hosts.
 
     Attributes:
         network: The network; its `now` is the time.
         loop: Runs the code of all hosts, and of the test.
         hosts: The hosts by their names.
-        members: The members that run, by their names.
+        members: The running members, by name.
         stores: The stores that `shoal.connect` has started, by their scheme.
         sockets: The sockets that the programs open themselves.
-        trace: What has happened.
+        trace: The recorded events.
         ambushes: The faults that wait for the next program to reach a point such as `BEFORE`. Each
             is called with the program's host and a description of the place.
         calm: The time from which no fault is injected.
@@ -178,7 +178,7 @@ class World:
         host.process.is_dead = True
         self.release(host)
         for part in (host.process.engine, host.process.application):
-            self.loop.wake(part)  # what waited for the end of a pause ends with the others
+            self.loop.wake(part)  # callbacks held back by a pause are discarded too
 
     def end(self) -> None:
         """Kill all processes, and close the event loop."""
@@ -218,7 +218,7 @@ class World:
         return []
 
     def isolate(self, host: Host) -> None:
-        """Cut a host off from all others."""
+        """Partition a host from all other hosts."""
         members = [name for name in host.members if name in self.network.machines]
         self.network.partition([host.name, *members])
 
@@ -236,12 +236,12 @@ class World:
         data: bytes,
         answer: Callable[[Answer], object],
     ) -> Request:
-        """Send a server a request; `answer` is called on the thread that runs now."""
+        """Send a request to a server; `answer` is called on the current thread."""
         request = Request(self, source, to)
         context = copy_context()
 
         def arrive() -> None:
-            # A write that was sent is executed, though its caller was cancelled meanwhile.
+            # A write that was sent is executed even if its caller has since been cancelled.
             if request.is_alive() and (kind is RequestKind.WRITE or not request.is_over):
                 server = self.members[to]
                 self.inside(server.host, lambda: serve(server))

@@ -79,7 +79,7 @@ Packets = tuple[tuple[int, bytes], ...]
 
 
 class Option(IntFlag):
-    """Settings of the proposing server. They travel with a write, so all servers use the same."""
+    """The proposing server's settings, sent with each write so that all servers use them."""
 
     ENFORCE_QUOTAS = 1
     NO_TTL_NODES = 2
