@@ -7,14 +7,15 @@ import reprlib
 import sys
 import sysconfig
 from collections.abc import Coroutine
+from contextvars import Context, ContextVar
 from functools import cache
-from inspect import signature
+from inspect import CO_VARARGS, CO_VARKEYWORDS, signature
 from math import inf
 from pathlib import Path
 from types import CodeType, FrameType, FunctionType
 from typing import Any, Final
 
-from attrs import define
+from attrs import define, evolve
 
 from kvstore.codec.codec import decode_result
 
@@ -88,6 +89,11 @@ class Call:
         return f"{self.signature} -> {outcome}" if outcome else self.signature
 
 
+#: In a task that runs only Shoal's code: the call that created the task, if the program did not
+#: create it directly, and the program's source line.
+_ORIGIN: ContextVar[tuple[Call | None, str]] = ContextVar("origin", default=(None, ""))
+
+
 def _describe(outcome: object) -> str:
     if isinstance(outcome, BaseException):
         return type(outcome).__name__
@@ -144,12 +150,31 @@ def source_line() -> str:
     return _walk()[1]
 
 
+def record_origin(work: Coroutine[Any, Any, Any], context: Context) -> None:
+    """Record the program's call in the context of a new task whose stack will not show it."""
+    code = getattr(work, "cr_code", None)
+    if code is None or not code.co_filename.startswith(_SHOAL):
+        return
+    if not code.co_filename.startswith(_PLUMBING):
+        frame, source = _walk()
+        source = source or _ORIGIN.get()[1]
+        call = None if frame is None or _role(code) == "api" else _call_in(frame, source)
+        context.run(_ORIGIN.set, (call, source))
+
+
 def current_call(work: Coroutine[Any, Any, Any]) -> Call:
     """Describe the call on the stack that is about to run `work` on Shoal's I/O thread."""
     frame, source = _walk()
+    if not source:
+        origin, source = _ORIGIN.get()
+        if origin is not None:
+            return evolve(origin)
     frame = frame or getattr(work, "cr_frame", None)
-    if frame is None:
-        return Call("a method of Shoal", [], {}, source)
+    return Call("a method of Shoal", [], {}, source) if frame is None else _call_in(frame, source)
+
+
+def _call_in(frame: FrameType, source: str) -> Call:
+    """Describe the call that a frame executes."""
     code, values = frame.f_code, frame.f_locals
     names, count = code.co_varnames, code.co_argcount
     end = count + code.co_kwonlyargcount
@@ -160,7 +185,8 @@ def current_call(work: Coroutine[Any, Any, Any]) -> Call:
         name = f"{'take' if kind == 'Acquirable' else kind}.{_SPECIAL[code.co_name]}"
         return Call(name, [label] if isinstance(label, str) else [], {}, source)
     arguments = [values.get(name) for name in names[1:count]]
-    if code.co_flags & 0x04:  # CO_VARARGS
+    has_varargs = bool(code.co_flags & CO_VARARGS)
+    if has_varargs:
         arguments += values.get(names[end], ())
     defaults = getattr(getattr(type(owner), code.co_name, None), "__kwdefaults__", None) or {}
     options = {
@@ -168,4 +194,6 @@ def current_call(work: Coroutine[Any, Any, Any]) -> Call:
         for name in names[count:end]
         if (value := values.get(name)) is not defaults.get(name)
     }
+    if code.co_flags & CO_VARKEYWORDS:
+        options |= values.get(names[end + has_varargs], {})
     return Call(code.co_name, arguments, options, source)

@@ -27,6 +27,7 @@ from typing import Any, NoReturn, TypeVar
 from shoal.engine.backend import CHOSEN
 from shoal.engine.executor import Threads
 from shoal.testing.errors import Stuck, is_operational, refuse
+from shoal.testing.sim.calls import record_origin
 from shoal.testing.sim.network import Network
 from shoal.testing.sim.process import HERE, SCOPE, Part, Process, Tasks, detached, program
 from shoal.testing.sim.sockets import READ, WRITE, Endpoint, Sockets
@@ -181,10 +182,13 @@ class Loop(BaseSelectorEventLoop):
         self, coro: Coroutine[Any, Any, _T], *, context: Context | None = None, **options: Any
     ) -> asyncio.Task[_T]:
         """Create a task, and register a task of the application with its process."""
+        is_shared = context is not None
         context = self.adopt(context)
         part = context.get(HERE)
         if part is None or part is not part.process.application:
             return super().create_task(coro, context=context, **options)
+        if not is_shared:
+            record_origin(coro, context)
         task: asyncio.Task[_T]
         if self.get_task_factory() is None:
             self._check_closed()  # type: ignore[attr-defined]

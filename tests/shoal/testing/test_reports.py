@@ -3,6 +3,7 @@
 import asyncio
 import re
 import sys
+from dataclasses import dataclass
 from random import Random
 
 import pytest
@@ -142,6 +143,29 @@ def test_calls_name_their_queue_and_omit_default_fields():
         call.startswith("calls transact(Put(key='key', value=b'1', ttl=None))") for call in calls
     )
     assert any(call.startswith("calls take.exit('mail')") for call in calls)
+
+
+@dataclass
+class Tally:
+    total: int = 0
+
+    @shoal.writes
+    def add(self, amount: int) -> None:
+        self.total += amount
+
+
+def test_calls_that_run_in_another_task_have_their_name_and_line():
+    async def program(name):
+        async with shoal.Node(name, directory=name, expect=1, replicated={"tally": Tally}) as node:
+            tally = node.replicated("tally", Tally)
+            await tally.call(Tally.add, amount=1)
+            await asyncio.gather(tally.call(Tally.add, 2), node.put("key", b""))
+
+    calls = [event.text for event in simulate(program, seconds=9)._world.trace.of(Kind.CALL)]
+    first = program.__code__.co_firstlineno
+    for call, line in ("call(Tally.add, amount=1)", 3), ("call(Tally.add, 2)", 4), ("b'')", 4):
+        assert any(f"{call} at test_reports.py:{first + line}" in each for each in calls), calls
+    assert not any("send_write" in each for each in calls)
 
 
 @pytest.mark.parametrize("skip", [0, 1, 2])
