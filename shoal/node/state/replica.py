@@ -13,11 +13,12 @@ writes a new version only when all servers can read it.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import lru_cache
 from itertools import chain
 from typing import Final, TypeAlias, assert_never
 from zlib import crc32
 
-from kvstore.codec.codec import encode_command, encode_result, read_command
+from kvstore.codec.codec import Proposal, encode_command, encode_result, read_command
 from kvstore.commands import Command, Noop
 from kvstore.config import TIME_MAX
 from kvstore.errors import DecodeError
@@ -44,6 +45,12 @@ from shoal.node.wire.skip import SKIP, decode_skip
 #: Maximum size of a response in bytes, unless `answer_max` allows more. Responses are cached in the
 #: session table, which a single command could otherwise fill.
 ANSWER_BYTES_MAX: Final = 1 << 20
+
+#: Commands of up to this many bytes are cached after decoding. Every renewal of a session, and
+#: every poll of a key, has the same bytes.
+_CACHED_SIZE_MAX: Final = 128
+
+_read_cached: Final = lru_cache(maxsize=256)(read_command)
 
 
 class CannotRestore(ShoalError, ValueError):
@@ -127,7 +134,7 @@ class Replica(SessionState):
         """Execute a read against the current state."""
         if data.startswith(SKIP):
             return Done(SKIP)
-        command, _, actor = read_command(data)
+        command, _, actor = _read(data)
         # The store rejects commands that would modify it.
         largest = answer_max(self.store, data)
         return _done(_encode(self.store.query(command, actor=actor, answer_max=largest), largest))
@@ -197,7 +204,7 @@ class Replica(SessionState):
         if data.startswith(SKIP):
             self.store.apply(Noop(), index=max(index, decode_skip(data)))
             return SKIP
-        command, own_time, actor = read_command(data)
+        command, own_time, actor = _read(data)
         now = own_time if milliseconds is None else milliseconds
         if now is not None and now > TIME_MAX:
             # The timestamp is implausibly large, so leave the logical clock unchanged.
@@ -205,6 +212,12 @@ class Replica(SessionState):
         largest = answer_max(self.store, data)
         applied = self.store.apply(command, index=index, now=now, actor=actor, answer_max=largest)
         return _encode(applied.result, largest)
+
+
+def _read(data: bytes) -> Proposal:
+    """Decode a command. Commands are immutable, so that replicas and entries can share them."""
+    is_cached = len(data) <= _CACHED_SIZE_MAX and type(data) is bytes
+    return _read_cached(data) if is_cached else read_command(data)
 
 
 def answer_max(store: Store, request: bytes) -> int:
