@@ -114,7 +114,7 @@ class Checks:
             if self._world.network.now < until:
                 await asyncio.sleep(0.05)
             elif copies:
-                self._fail(f"the copies differ; the applied index and digest of each: {copies}")
+                self._fail(f"the copies differ: the servers' (applied index, digest) are {copies}")
             else:
                 self._fail("there is no store to check: no host runs a `Node` with a `directory`")
 
@@ -203,7 +203,8 @@ class Checks:
             if len(active) > most:
                 names = ", ".join(f"{each.host}: {each.what}" for each in active)
                 lines = [each.line for each in active]
-                self._fail(f"{len(active)} at a time, at {span.since:.3f} s: {names}", lines)
+                found = f"{len(active)} at a time, at {span.since:.3f} s: {names}"
+                self._fail(f"more than {most} concurrent holders; {found}", lines)
 
     async def call(self, request: object, work: Awaitable[_T]) -> _T:
         """Await an operation, and record it for `check_linearizable`.
@@ -239,7 +240,10 @@ class Checks:
         if not holders.spans and not self._lines(begins):
             self._fail_unmatched(begins)
         if not holders.spans:
-            self._fail(f"no process holds anything for more than {NOTICE} s after {begins!r}")
+            self._fail(
+                f"there is nothing to check: no hold that begins with a line matching {begins!r} "
+                f"lasts more than {NOTICE} s"
+            )
         return holders
 
     def _lines(self, pattern: str, value: str | None = None) -> list[Event]:

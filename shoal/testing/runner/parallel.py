@@ -108,7 +108,9 @@ def _collect(pending: list[int], results: list[_T], timeout: float | None) -> li
             try:
                 outcome = pickle.load(file)  # noqa: S301 - from our own fork
             except EOFError:
-                raise ChildProcessError("a process that ran some of the seeds was killed") from None
+                raise ChildProcessError(
+                    "a worker process was killed before it reported its seeds"
+                ) from None
         if isinstance(outcome, int):
             failed.append(outcome)
         else:

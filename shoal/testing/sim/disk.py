@@ -262,5 +262,5 @@ def _restore(path: Path, content: bytes | None, *, is_same: bool) -> str:
         return "reappears"
     path.chmod(mode)
     if not is_same:
-        return "is the file from before a rename"
+        return "reverts to the file that had this name before"
     return f"has {len(content)} bytes instead of {len(before or b'')}"

@@ -275,7 +275,9 @@ class _Watches(_Exchange):
         elif self._is_behind:
             world.injected["watch"] += 1
             world.healed = max(world.healed, world.network.now)
-            world.record(self.server, Kind.NOTE, f"compacts what {self.host.name} has not received")
+            world.record(
+                self.server, Kind.NOTE, f"compacts revisions that {self.host.name} has not received"
+            )
             self.fail(RpcError("UNAVAILABLE", _RESET))
             cluster.compact()
         else:

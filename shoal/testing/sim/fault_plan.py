@@ -51,7 +51,7 @@ class Fault:
 
     def __str__(self) -> str:
         text = KINDS[self.kind].text.format(self.seconds, host=self.host)
-        return f"{text} (skipping the first {self.skip})" if self.skip else text
+        return f"{text} (after letting {self.skip} of these calls pass)" if self.skip else text
 
     def happen(self, world: World, start: Start) -> None:
         """Inject the fault, and schedule its end."""
@@ -355,7 +355,7 @@ KINDS: Final = {
         "cut the power of the next host to call fsync for {:g} s", _power, (0.1, 5.0), SYNCING
     ),
     "twice": FaultKind(
-        "cut the power of {host}, and again while it recovers, for {:g} s in all",
+        "cut the power of {host}, and again while it recovers, for {:g} s in total",
         _twice,
         (1.0, 5.0),
     ),

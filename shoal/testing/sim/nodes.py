@@ -297,7 +297,7 @@ async def _loses_watch() -> bool:
     await asyncio.sleep(until - world.network.now)
     world.injected["watch"] += 1
     world.healed = max(world.healed, until)
-    world.record(host.name, Kind.NOTE, "loses a watch")
+    world.record(host.name, Kind.NOTE, "loses a watch that fell behind the store's history")
     return True
 
 
@@ -327,6 +327,6 @@ class SimulatedRequests(StoreClient):
                 if done:
                     return answer.result()
                 if self._over or not request.is_open():
-                    raise ConnectionError("the connection broke")
+                    raise ConnectionError("the connection to the server was lost")
         finally:
             request.forget()

@@ -164,7 +164,7 @@ class SimulatedServers(ShoalServers):
         is_linked = network.reaches(source, host.name) and network.reaches(host.name, source)
         if not is_linked or host.process.is_paused:
             await asyncio.sleep(self._timeout)
-            raise Unreachable(f"no answer from {where} within {self._timeout:g} s")
+            raise Unreachable(f"no response from {where} within {self._timeout:g} s")
         for name in host.members:
             if servers := getattr(network.machines.get(name), "servers", None):
                 others = (host.world.members.get(each.name) for each in servers.values())
