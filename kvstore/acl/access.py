@@ -208,7 +208,7 @@ class Acl:
             ValueError: There is no such operation.
         """
         if operation not in OPERATIONS:
-            raise ValueError(f"no operation is called {operation!r}")
+            raise ValueError(f"unknown operation {operation!r}")
         right = OPERATIONS[operation]
         if right is None:
             return Decision(True, "operator", "", Level.DENY, Cause.NOT_ASKED)
@@ -299,16 +299,16 @@ class Acl:
             if policy == MANAGEMENT_POLICY:
                 continue
             if policy.name in loaded._policies:
-                raise ValueError(f"the policy {policy.name!a} is there twice")
+                raise ValueError(f"the policy {policy.name!a} is defined twice")
             loaded._policies[policy.name] = policy
         loaded._roles = Table({role.name: role for role in roles})
         loaded._tokens = Table({token.accessor: token for token in tokens})
         loaded._by_secret = {token.secret: token.accessor for token in tokens if token.secret}
         with_secret = sum(bool(token.secret) for token in tokens)
         if (len(loaded._roles), len(loaded._tokens)) != (len(roles), len(tokens)):
-            raise ValueError("a role or a token is there twice")
+            raise ValueError("a role or a token is defined twice")
         if len(loaded._by_secret) != with_secret:
-            raise ValueError("two tokens have one secret")
+            raise ValueError("two tokens have the same secret")
         vars(self).update(vars(loaded))
 
     def _policies_of(self, token: Token) -> list[Policy]:

@@ -103,11 +103,11 @@ def read_maps(text: str) -> Iterator[tuple[int, dict[str, Value]]]:
             raise EdnError(begin, f"{_quoted(text, begin)} is not a map like {{:process 0, ...}}")
         items, place = _items(text, found, 1)
         if len(items) % 2:
-            raise EdnError(begin, "a map has a name without a value")
+            raise EdnError(begin, "a map has a key without a value")
         fields = zip(items[::2], items[1::2], strict=True)
         yield begin, {name: value for name, value in fields if isinstance(name, str)}
     if closing is not None:
-        raise EdnError(len(text), f"the text ends before the {closing!r} of its beginning")
+        raise EdnError(len(text), f"the text ends before the closing {closing!r}")
 
 
 def read_values(text: str) -> tuple[Value, ...]:
@@ -137,7 +137,7 @@ def _next(text: str, place: int) -> re.Match[str]:
         begin = _skip_blank(text, place)
         if begin == len(text):
             raise EdnError(begin, "the text ends too early")
-        raise EdnError(begin, f"{_quoted(text, begin)} does not end")
+        raise EdnError(begin, f"{_quoted(text, begin)} is not closed")
     return found
 
 
@@ -151,9 +151,9 @@ def _value(text: str, found: re.Match[str], depth: int) -> tuple[Value, int]:
         return _atom(found["atom"]), found.end()
     if found["open"] is None:
         closing = found.lastgroup or 0
-        raise EdnError(found.start(closing), f"{found[closing]!r} has nothing to close")
+        raise EdnError(found.start(closing), f"unmatched {found[closing]!r}")
     if depth == DEPTH_MAX:
-        raise EdnError(found.start("open"), f"collections are more than {DEPTH_MAX} deep")
+        raise EdnError(found.start("open"), f"collections are nested more than {DEPTH_MAX} deep")
     items, place = _items(text, found, depth + 1)
     return (tuple(items) if found["open"] in "[(" else OTHER), place
 
@@ -170,7 +170,7 @@ def _items(text: str, opened: re.Match[str], depth: int) -> tuple[list[Value], i
             if error.place < len(text):
                 raise
             begin = opened.start("open")
-            raise EdnError(begin, f"{_quoted(text, begin)} does not end") from None
+            raise EdnError(begin, f"{_quoted(text, begin)} is not closed") from None
         if found["close"] == closing:
             return items, found.end()
         if found["discard"] is not None:

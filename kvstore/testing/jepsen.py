@@ -163,7 +163,7 @@ def _nothing(text: str) -> str:
     if not text.strip():
         return "the history is empty"
     if text.startswith("JEPSEN"):
-        return "this is Jepsen's binary store: read the history.edn beside it"
+        return "this is Jepsen's binary store: read history.edn in the same directory"
     begin = text.strip().splitlines()[0][:40]
     return f"there is no step such as '4 :invoke :write 3'; the text begins with {begin!r}"
 
@@ -274,7 +274,7 @@ class _Reader:
             raise LogError(step.line, f"registers have no operation :{step.f[:40]}")
         if step.type == "invoke":
             if process in self._open:
-                raise LogError(step.line, f"process {process} has an operation open")
+                raise LogError(step.line, f"process {process} already has an open operation")
             if len(self.calls) >= OPERATIONS_MAX:
                 raise LogError(step.line, f"there are more than {OPERATIONS_MAX} operations")
             call = _Call(process, step.f, _request(step)[0], step.time)
@@ -297,7 +297,7 @@ def _complete(call: _Call, step: _Step) -> None:
         case Read(key):
             request, call.output = _request(step)
             if request.key != key:
-                raise LogError(step.line, "the answer is of another key")
+                raise LogError(step.line, "the response is for a different key than the invocation")
         case Write() | Append():
             call.output = None
         case CompareAndSet():

@@ -16,7 +16,7 @@ violation in another. The checker has no clock: pass `expired` to set a time lim
 <Verdict.ILLEGAL: 'illegal'>
 >>> print(report)
 The history is not linearizable.
-client bob, read -> None, from 5 to 9, has no place in any order.
+client bob, read -> None, from 5 to 9, cannot be linearized.
 At 5 the state could only be 1. From then on:
   client alice, write(1), from 0 to 10
   client bob, read -> None, from 5 to 9

@@ -199,7 +199,7 @@ class _Chart:
         first = max(0, len(lines) - STEPS_LISTED_MAX)
         if (stuck := self.part.stuck) is not None:
             label = short(f"client {stuck.client}: {self._label(stuck)}")
-            lines.append(f'<li class="stuck">{_escape(label)} — has no place</li>')
+            lines.append(f'<li class="stuck">{_escape(label)} — cannot be linearized</li>')
         return f"<ol start={first + 1}>\n" + "\n".join(lines[first:]) + "\n</ol>"
 
     # --- positions

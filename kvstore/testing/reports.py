@@ -100,9 +100,8 @@ class Report:
         if self.verdict is Verdict.LEGAL:
             return f"The history is linearizable: {count}."
         return (
-            f"The history is neither shown to be linearizable nor to violate it: {count}, "
-            f"{self._undecided()} undecided after {counted(self.steps, 'step')}. "
-            "More steps may decide it."
+            f"The check is inconclusive: {count}, {self._undecided()} undecided after "
+            f"{counted(self.steps, 'step')}. More steps may decide it."
         )
 
     def _undecided(self) -> str:
@@ -128,7 +127,7 @@ class Report:
         states = possible_states(self.model, window.states)
         first, rest = window.operations[:OPERATIONS_TOLD_MAX], len(window.operations)
         lines = [
-            f"{key}{self._described(stuck)}, has no place in any order.",
+            f"{key}{self._described(stuck)}, cannot be linearized.",
             f"At {window.begin} the state could only be {states}. From then on:",
             *(f"  {self._described(each)}" for each in first),
         ]
@@ -140,7 +139,7 @@ class Report:
         """Describe an operation with its client and its times."""
         label = short(self.model.describe_operation(operation.input, operation.output))
         label = label.replace("→", "->")  # for terminals without Unicode
-        until = "never answered" if operation.returned is None else f"to {operation.returned}"
+        until = "never returned" if operation.returned is None else f"to {operation.returned}"
         return f"client {short(str(operation.client))}, {label}, from {operation.called} {until}"
 
 

@@ -280,7 +280,7 @@ class Cluster(Network):
             config: The server's settings, instead of the default.
             origin: The time that the server's clock shows at the start of the simulation.
         """
-        assert name not in self.disks, f"{name} was there already"
+        assert name not in self.disks, f"server {name} already exists"
         self.disks[name] = self._make_disk(Random(self.rng.getrandbits(64)))
         if self._streaming:
             self.disks[name].snapshots = SnapshotFiles(SimulatedDisk(Random(0)))
@@ -411,7 +411,7 @@ class Cluster(Network):
 
     def _lead(self) -> str:
         leader = self.leader
-        assert leader is not None, "nobody leads: call `elect()` first"
+        assert leader is not None, "there is no leader: call `elect()` first"
         return leader
 
     # --- process startup

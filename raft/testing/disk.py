@@ -117,7 +117,9 @@ class Disk:
             self._keep_snapshot(persist.snapshot, persist.truncate_from)
         entries = persist.entries
         if entries.payloads:
-            assert entries.first_index <= self.last_index + 1, f"a gap before {entries!r}"
+            assert entries.first_index <= self.last_index + 1, (
+                f"the log has a gap before {entries!r}"
+            )
             self._cut(entries.first_index)
             self._entries.extend(entries)
 

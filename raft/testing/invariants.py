@@ -185,7 +185,7 @@ class Invariants:
         if len(self._watched) > WATCHED_MAX:
             watched, before = self._watched.popleft()
             if (after := describe(watched)) != before:
-                raise InvariantBroken("mutation", f"{before} became {after}")
+                raise InvariantBroken("mutation", f"an output was mutated: {before} became {after}")
 
     def _vote(self, name: str, term: int, to: str) -> None:
         voted = self._votes.setdefault((name, term), to)
@@ -219,7 +219,9 @@ class Invariants:
         life = self._lives[name]
         life.outputs += 1
         if persist.seq != life.seq + 1:
-            raise InvariantBroken("bounded", f"{name} numbers {persist.seq} after {life.seq}")
+            raise InvariantBroken(
+                "bounded", f"{name} uses the Persist sequence number {persist.seq} after {life.seq}"
+            )
         life.seq = persist.seq
         log, entries, state = life.log, persist.entries, persist.hard_state
         vote, life.vote = life.vote, (state.term, state.voted_for)
@@ -270,7 +272,8 @@ class Invariants:
                     self._witnesses.update(entry.configuration.witnesses)
             elif known[0] != before or not _same(known, entry, hidden=hidden):
                 raise InvariantBroken(
-                    "log-matching", f"{name} has {entry} after term {before}, others {known}"
+                    "log-matching",
+                    f"{name} has {entry} after term {before}, but other servers have {known}",
                 )
             elif known[1] is None:
                 table[key] = (before, payload, kind, entry.configuration)
@@ -301,7 +304,9 @@ class Invariants:
                     previous = self._entries[earlier, life.log[earlier]][3] or previous
                     if life.role is Role.LEADER:
                         raise InvariantBroken(
-                            "configuration-safety", f"{name} adds {index}, {earlier} is pending"
+                            "configuration-safety",
+                            f"{name} appends a configuration at {index} while the one at "
+                            f"{earlier} is pending",
                         )
                     break
                 earlier -= 1
@@ -358,7 +363,10 @@ class Invariants:
         """
         life = self._lives[name]
         if snapshot.index <= life.applied:
-            raise InvariantBroken("state-machine-safety", f"{name} goes back to {snapshot}")
+            raise InvariantBroken(
+                "state-machine-safety",
+                f"{name} restores {snapshot}, which is not after its last applied entry",
+            )
         self._check_snapshot(name, snapshot)
         life.applied = snapshot.index
 
@@ -394,7 +402,9 @@ class Invariants:
         """
         for index in range(ids.first, ids.last + 1):
             if self.committed.get(index) == ids.term:
-                raise InvariantBroken("outcomes", f"{name} gave up {ids.term}/{index}")
+                raise InvariantBroken(
+                    "outcomes", f"{name} reported the committed entry {ids.term}/{index} as lost"
+                )
             self._lost.add((index, ids.term))
 
     # --- reads
@@ -445,13 +455,18 @@ class Invariants:
         """
         life = self._lives[name]
         if is_late:
-            raise InvariantBroken("busy", f"{name} is still due after its timeout")
+            raise InvariantBroken(
+                "busy", f"{name}'s deadline is still due after its timeout was handled"
+            )
         if life.outputs > OUTPUTS_MAX:
             raise InvariantBroken("bounded", f"{life.outputs} outputs of {name} in one step")
         life.outputs = 0
         term, role, commit = machine.term, machine.role, machine.commit_index
         if term < life.term or commit < life.commit:
-            raise InvariantBroken("monotonic", f"{name} goes back to {term}, {commit}")
+            raise InvariantBroken(
+                "monotonic",
+                f"{name}'s term or commit index decreased: term {term}, commit index {commit}",
+            )
         led = life.role is Role.LEADER and life.term == term
         if role is Role.LEADER:
             self._check_leader(name, life_number, life, machine, led=led)
@@ -473,12 +488,14 @@ class Invariants:
         term, last = machine.term, machine.last_index
         if led:
             if last < life.last:
-                raise InvariantBroken("leader-append-only", f"{name} falls back to {last}")
+                raise InvariantBroken(
+                    "leader-append-only", f"the log of the leader {name} shrank to index {last}"
+                )
         else:
             leader = self.leaders.setdefault(term, (name, life_number))
             if leader != (name, life_number):
                 raise InvariantBroken(
-                    "election-safety", f"{name} and {leader[0]} both lead term {term}"
+                    "election-safety", f"{name} and {leader[0]} are both leaders in term {term}"
                 )
             # A leader need not have the entries that leaders of later terms committed.
             known = max((at for by, at in self._commits.items() if by < term), default=0)
@@ -486,7 +503,8 @@ class Invariants:
             if known > last or (found is not None and known and found != self.committed[known]):
                 raise InvariantBroken(
                     "leader-completeness",
-                    f"{name} leads term {term} with term {found} at {known} of {last}",
+                    f"{name} is the leader in term {term} but lacks the committed entry "
+                    f"{known}: its log has term {found} there and ends at {last}",
                 )
         life.last = last
 
@@ -510,7 +528,9 @@ class Invariants:
         term = self.committed[commit]
         if led and machine.role is Role.LEADER and term != machine.term:
             raise InvariantBroken(
-                "committed-is-durable", f"{name} counts term {term} at {commit} in {machine.term}"
+                "committed-is-durable",
+                f"{name}, the leader in term {machine.term}, commits entry {commit} of term "
+                f"{term} by counting replicas",
             )
         having = {server for server, at in self._lives.items() if at.disk.covers(commit, term)}
         in_force = (life.configuration, machine.configuration)

@@ -66,8 +66,10 @@ class WalDisk(Disk):
         self._bytes.crash()
         self._driver = self._recover()
         self._load(self._driver.load())
-        assert self.hard_state.term >= term, f"term {term} is gone: {self.hard_state}"
-        assert self.last_index >= floor, f"entries up to {floor} are gone: {self.last_index}"
+        assert self.hard_state.term >= term, f"term {term} was lost in the crash: {self.hard_state}"
+        assert self.last_index >= floor, (
+            f"entries up to {floor} were durable, but the recovered log ends at {self.last_index}"
+        )
 
     def _load(self, stored: Stored) -> None:
         """Set the durable state to the recovered one."""

@@ -74,7 +74,7 @@ def tls_files(options: argparse.Namespace) -> tuple[str, str, str] | None:
     """Return the files of the three TLS flags; None if none is given."""
     files = options.tls_ca_file, options.tls_cert_file, options.tls_key_file
     if any(files) and not all(files):
-        raise ValueError("--tls-ca-file, --tls-cert-file and --tls-key-file go together")
+        raise ValueError("--tls-ca-file, --tls-cert-file and --tls-key-file must be given together")
     return files if any(files) else None
 
 
@@ -295,15 +295,15 @@ def describe_bootstrap_wait(servers: Mapping[str, ServerInfo], expect: int) -> s
     """
     here = [known for known in servers.values() if known.is_alive]
     if not expect and len(here) < 2:
-        return "waits for a server of the cluster that it is to join; none is here"
+        return "waiting to join a cluster: no other server is reachable"
     if not expect or is_bootstrapped(servers):
-        return "waits until the cluster's leader adds it"
+        return "waiting for the leader to add this server to the cluster"
     others = [known.name for known in here if known.server.expect == expect]
     listed = ", ".join(sorted(others))
     if len(others) >= expect:
         return f"bootstrapping a cluster with {listed}"
     missing = f"{expect - len(others)} more of {expect} servers"
-    return f"waits for {missing} to found a cluster; here: {listed}"
+    return f"waiting for {missing} to bootstrap a cluster; alive: {listed}"
 
 
 def describe_leader_wait(
@@ -317,16 +317,16 @@ def describe_leader_wait(
         here: The ids of the servers that are alive.
 
     >>> describe_leader_wait({"a.1", "b.1", "c.1"}, {"a.1": "a", "b.1": "b"}, {"a.1"})
-    'waits for a leader; 2 of 3 servers must be there, and b, c are not'
+    'waiting for a leader; 2 of 3 servers must be reachable, and b, c are not'
     >>> known = {"a.1": "a", "b.2": "b", "c.2": "c"}
     >>> describe_leader_wait({"a.1", "b.1", "c.1"}, known, set(known))
-    'waits for a leader, but b, c restarted without data: if those are lost, see `shoal store`'
+    'waiting for a leader, but b, c restarted without data: if the data is lost, see `shoal store`'
     """
     gone, needed = voters - here, len(voters) // 2 + 1
     bare = {name_in(id_) for id_ in gone} & {names[id_] for id_ in here}
     if len(voters) - len(bare) < needed:
         lost = f"{', '.join(sorted(bare))} restarted without data"
-        return f"waits for a leader, but {lost}: if those are lost, see `shoal store`"
-    waits = f"waits for a leader; {needed} of {len(voters)} servers must be there"
+        return f"waiting for a leader, but {lost}: if the data is lost, see `shoal store`"
+    waits = f"waiting for a leader; {needed} of {len(voters)} servers must be reachable"
     missing = ", ".join(sorted(names.get(id_) or name_in(id_) for id_ in gone))
     return f"{waits}, and {missing} {'is' if len(gone) == 1 else 'are'} not" if gone else waits

@@ -56,7 +56,7 @@ def _data_directory(argument: str) -> Path:
 
 def _show(directory: Path) -> int:
     log = inspect(directory)
-    print(f"server {log.id} of cluster {log.cluster}, where {' '.join(log.voters)} vote")
+    print(f"server {log.id} of cluster {log.cluster}; voters: {' '.join(log.voters)}")
     print(f"has {_extent(log)}")
     if log.damage:
         print(f"is damaged: {log.damage}")
@@ -65,13 +65,16 @@ def _show(directory: Path) -> int:
 
 def _recover(directory: Path, *, accept_data_loss: bool) -> int:
     log = recover(directory, accept_data_loss=accept_data_loss)
-    print(f"server {log.id} is the only one of the new cluster {log.cluster}")
+    print(f"server {log.id} is the only voter of the new cluster {log.cluster}")
     print(f"It has {_extent(log)}. Writes that only other servers had are lost.")
     if log.damage:
-        print("So are the writes after the damage.")
+        print("Writes after the damaged part of the log are also lost.")
         print(f"The damaged files are kept in {directory / 'store.damaged-*'}.")
     print("Revisions and fencing tokens will continue above those of the lost cluster.")
-    print("Start it as before. Start the others with empty directories: they copy the store.")
+    print(
+        "Start this server as before. Start the other servers with empty directories: they copy "
+        "the store."
+    )
     return 0
 
 

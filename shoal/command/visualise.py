@@ -30,9 +30,14 @@ def main(arguments: Sequence[str], program: str) -> int:
     add = parser.add_argument
     add("what", nargs="+", metavar="SCENARIO|FILE", help="a scenario, or files of records")
     add("--seed", type=natural, default=1, metavar="N", help="seed of the run (default 1)")
-    add("--nodes", type=_nodes, metavar="N", help="how many nodes, 3 to 200")
-    add("--output", "-o", type=Path, metavar="FILE", help="the page (default SCENARIO.html)")
-    add("--records", type=Path, metavar="FILE", help="write the records there too, as JSON lines")
+    add("--nodes", type=_nodes, metavar="N", help="number of nodes, 3 to 200")
+    add("--output", "-o", type=Path, metavar="FILE", help="the output file (default SCENARIO.html)")
+    add(
+        "--records",
+        type=Path,
+        metavar="FILE",
+        help="also write the records to this file, as JSON lines",
+    )
     options = parser.parse_args(arguments)
     films = _films(options, parser)
     output = options.output or Path(f"{films[0].name if len(films) == 1 else 'scenarios'}.html")
@@ -63,7 +68,7 @@ def _films(options: argparse.Namespace, parser: Parser) -> list[Film]:
         return [shoot(name, seed=options.seed, nodes=options.nodes) for name in names]
     records = [record for name in names for record in _read(name, parser)]
     if not records:
-        parser.error("the files hold no records")
+        parser.error("the files contain no records")
     records.sort(key=lambda record: float(record["time"]))
     begin = records[0]["time"]  # real nodes record Unix time
     for record in records:
@@ -85,6 +90,6 @@ def _read(name: str, parser: Parser) -> list[Record]:
     except RecordError as error:
         parser.error(str(error))
     except UnicodeDecodeError:
-        parser.error(f"{name}: it is not text")
+        parser.error(f"{name}: not a text file")
     except OSError as error:
         parser.error(f"can't read {name}: {error.strerror}")

@@ -215,7 +215,7 @@ class Cache(Mapping[str, _T]):
         if follower.revision > after:
             return None
         if follower.stopped.is_set:
-            why = "its node has stopped" if follower.has_failed else "its block has ended"
+            why = "its node has stopped" if follower.has_failed else "its `with` block has exited"
             raise NotRunning(f"the view of {self._prefix!r} no longer changes: {why}")
         return changed
 

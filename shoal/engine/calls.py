@@ -66,7 +66,7 @@ class Call(ABC):
         """Start the call on the engine's thread."""
         if self._engine.is_over:
             self._work.close()
-            self._reply(None, NotRunning("it has left"))
+            self._reply(None, NotRunning("the member or node has left"))
         else:
             self.task = asyncio.get_running_loop().create_task(self._run())
             self._engine.calls.add(self)
@@ -122,7 +122,7 @@ class CallbackCall:
     def begin(self, function: Callable[..., Pending[Any]], arguments: tuple[Any, ...]) -> None:
         """Start the call on the engine's thread."""
         if self._engine.is_over:
-            self._reply(None, NotRunning("it has left"))
+            self._reply(None, NotRunning("the member or node has left"))
             return
         try:
             self._pending = function(*arguments)

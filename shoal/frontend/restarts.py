@@ -35,7 +35,7 @@ async def serve(make: Callable[[], ServerT], on_started: Callable[[ServerT], Non
         try:
             async with make() as server:
                 if is_waiting:
-                    LOGGER.warning("the disk has room again, and the server is back")
+                    LOGGER.warning("disk space is available again, and the server has restarted")
                 is_waiting = False
                 on_started(server)
                 try:
@@ -47,5 +47,5 @@ async def serve(make: Callable[[], ServerT], on_started: Callable[[ServerT], Non
         except ShoalError as error:
             if not is_waiting or core.is_disk_broken(error):
                 raise
-            LOGGER.debug("waiting until the disk has room: %s", error)
+            LOGGER.debug("waiting for free disk space: %s", error)
         await asyncio.sleep(core.ROOM_INTERVAL)

@@ -327,7 +327,7 @@ class MemberCore(Running):
     async def close(self) -> None:
         """Close immediately, without notifying other members. A second call does nothing."""
         self._handle_outputs()
-        self._end(NotRunning("it has left"), wanted=True)
+        self._end(NotRunning("the member has left"), wanted=True)
         self._discovery.stop()
         await self._halt()
 

@@ -374,7 +374,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     async def _free(self) -> None:
         self._handle_outputs()
-        self._end(NotRunning("it has left"), wanted=True)
+        self._end(NotRunning("the node has left"), wanted=True)
         # Detach everything before the first `await`, so a concurrent `close` finds nothing to
         # close.
         asker, self._client = self._client, None
@@ -428,7 +428,9 @@ class NodeCore(CoordinationAPI, MemberCore):
                 LOGGER.debug("%s: the server cannot restart yet: %s", self.name, error)
                 self._ended = reason
             else:
-                LOGGER.warning("%s: the disk has room again, and the server is back", self.name)
+                LOGGER.warning(
+                    "%s: disk space is available again, and the server has restarted", self.name
+                )
                 return
 
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:

@@ -32,7 +32,7 @@ def parse_key(key: str | bytes) -> bytes:
 
         compact = "".join(key.replace("\ufeff", "").split()).rstrip("=")
         if compact[:1] in ("'", '"'):
-            raise ValueError("the encryption key is in quotes: leave them out")
+            raise ValueError("the encryption key is in quotes: remove the quotes")
         try:
             padded = compact + "=" * (-len(compact) % 4)
             key = base64.b64decode(padded.translate(_PLAIN_ALPHABET), validate=True)

@@ -65,7 +65,9 @@ def utf8(value: str) -> str:
     try:
         value.encode()
     except UnicodeEncodeError:
-        raise argparse.ArgumentTypeError(f"it is not UTF-8: {os.fsencode(value)!r}") from None
+        raise argparse.ArgumentTypeError(
+            f"the value is not valid UTF-8: {os.fsencode(value)!r}"
+        ) from None
     return value
 
 
@@ -125,7 +127,7 @@ def parse_peers(text: str) -> dict[str, Address]:
         name, equals, address = part.partition("=")
         host, _, port = address.rpartition(":")
         if not (name and equals and host and port.isdecimal() and 0 < int(port) < 65536):
-            raise argparse.ArgumentTypeError(f"not id=host:port: {part!r}")
+            raise argparse.ArgumentTypeError(f"{part!r} is not of the form id=host:port")
         if name in peers:
             raise argparse.ArgumentTypeError(f"the id {name!r} is given twice")
         if (where := (host, int(port))) in peers.values():

@@ -41,7 +41,7 @@ async def supervise(line: Sequence[str], environment: Mapping[str, str]) -> int:
                 *line, env=environment, process_group=0 if hasattr(os, "killpg") else None
             )
         except FileNotFoundError:
-            print(f"there is no command {line[0]!r}", file=sys.stderr)
+            print(f"command not found: {line[0]!r}", file=sys.stderr)
             return NOT_FOUND
         except OSError as error:  # not an executable, or no permission
             print(f"{line[0]!r} can't be run: {describe_os_error(error)}", file=sys.stderr)

@@ -39,7 +39,7 @@ def run_and_report(command: Callable[[], int], program: str) -> int:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return UNREAD
     except Unreachable as error:
-        advice = "pass the address of a member by --at"
+        advice = "pass the address of a member with --at"
         print(f"{program}: {printable(str(error))}; {advice}", file=sys.stderr)
         return 1
     except (ShoalError, OSError) as error:

@@ -34,9 +34,11 @@ def choose(
             import difflib  # noqa: PLC0415 - needed only here
 
             close = difflib.get_close_matches(name, commands, 1)
-            complaint = f"no command {name!r}" + (f", but {close[0]!r}" if close else "")
+            complaint = f"unknown command {name!r}" + (
+                f"; did you mean {close[0]!r}?" if close else ""
+            )
         case _:
-            complaint = "which command?"
+            complaint = "a command is required"
     print(f"{program}: {complaint} (see {program} --help)", file=sys.stderr)
     return 2
 

@@ -16,8 +16,8 @@ except ImportError:  # on Windows
     fcntl = None  # type: ignore[assignment]
 
 _TWICE: Final = (
-    "give each a directory of its own. Flask and Django run a program twice to reload it: start "
-    "the node only where WERKZEUG_RUN_MAIN or RUN_MAIN is in the environment"
+    "give each process a separate directory. Flask and Django run a program twice to reload "
+    "it: start the node only where WERKZEUG_RUN_MAIN or RUN_MAIN is in the environment"
 )
 
 #: The lock files that are held, by device and inode, with the holder's process ID.
@@ -43,7 +43,7 @@ class DirectoryLock:
 
     def __init__(self, path: Path) -> None:
         if fcntl is None:
-            text = "only Linux, macOS and other kinds of Unix can keep a store; without directory= "
+            text = "a server requires Linux, macOS or another Unix system; without directory= "
             raise OSError(errno.ENOTSUP, f"{text}a node is a client of the servers")
         self._file = os.open(path / self.NAME, os.O_RDWR | os.O_CREAT, 0o644)
         status = os.fstat(self._file)
@@ -57,7 +57,7 @@ class DirectoryLock:
                 text = f"{path} is in use by this process: close the node that uses it, then retry"
                 text = f"{text}; if that node is lost, as in a notebook, restart the process"
             elif holder == b"%d" % os.getppid():
-                text = f"{path} is in use by the process that started this one: {_TWICE}"
+                text = f"{path} is in use by the parent process: {_TWICE}"
             else:
                 text = f"{path} is in use by another process"
             raise DirectoryInUse(text) from None

@@ -49,10 +49,13 @@ def test_every_command_has_help(name: str, capsys: Captured) -> None:
 @pytest.mark.parametrize(
     ("words", "complaint"),
     [
-        ([], "shoal: which command? (see shoal --help)\n"),
-        (["clutser"], "shoal: no command 'clutser', but 'cluster' (see shoal --help)\n"),
+        ([], "shoal: a command is required (see shoal --help)\n"),
+        (
+            ["clutser"],
+            "shoal: unknown command 'clutser'; did you mean 'cluster'? (see shoal --help)\n",
+        ),
         (["members", "--at", "host:x"], "shoal members: argument --at: not a port: 'x'"),
-        (["kv", "gt"], "shoal kv: no command 'gt', but 'get' (see shoal kv --help)"),
+        (["kv", "gt"], "shoal kv: unknown command 'gt'; did you mean 'get'? (see shoal kv --help)"),
         (["cluster", "--members"], "shoal cluster: argument --members: expected one argument"),
     ],
 )

@@ -220,7 +220,9 @@ def test_the_body_of_a_lock_that_is_taken_away_is_cancelled(tmp_path: Path) -> N
                     await server.delete("job")
                     await asyncio.sleep(PATIENCE)
 
-            with pytest.raises(shoal.LockLost, match="another client has deleted or taken it"):
+            with pytest.raises(
+                shoal.LockLost, match="another client has deleted or acquired its key"
+            ):
                 await work()
             assert not lock.is_held
             async with server.lock("job") as later:

@@ -173,7 +173,7 @@ def test_a_server_whose_disk_was_full_comes_back(
                     entry = await one.get("config")
                 await asyncio.sleep(0.05)
             assert entry == first
-            assert "the server is back" in caplog.text
+            assert "the server has restarted" in caplog.text
 
     play(story)
 

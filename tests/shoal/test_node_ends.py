@@ -83,7 +83,7 @@ def test_calls_during_close_report_that_the_node_has_left(tmp_path: Path) -> Non
         await asyncio.sleep(0.1)
         await asyncio.gather(one.close(), one.close())
         for each in users:
-            with pytest.raises(shoal.NotRunning, match="it has left"):
+            with pytest.raises(shoal.NotRunning, match="the node has left"):
                 await each
 
     play(story)
@@ -224,8 +224,8 @@ def test_closing_while_connecting_leaves_no_connection() -> None:
                 asking = asyncio.create_task(requests.read(b"a question"))
                 for _ in range(turns):
                     await asyncio.sleep(0)
-                requests.end("it has left")
-                with pytest.raises(shoal.NoAnswer, match="it has left"):
+                requests.end("the node has left")
+                with pytest.raises(shoal.NoAnswer, match="the node has left"):
                     await asking
             async with asyncio.timeout(PATIENCE):
                 await asyncio.gather(*ends, return_exceptions=True)

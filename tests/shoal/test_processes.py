@@ -162,7 +162,7 @@ def test_the_lock_error_tells_this_process_from_another_process(
 
     assert in_child(start_in_child) == 0
     # As under the reloaders of Flask and Django.
-    assert in_child(lambda: start("the process that started this one: .* RUN_MAIN")) == 0
+    assert in_child(lambda: start("the parent process: .* RUN_MAIN")) == 0
     assert server.get("config") is not None
 
 

@@ -209,9 +209,9 @@ def test_a_watch_ends_with_its_reader_though_nothing_changes(at: list[str]) -> N
 @pytest.mark.parametrize(
     ("words", "complaint"),
     [
-        (["get", "\udcff"], "argument KEY: it is not UTF-8: b'\\xff'"),
+        (["get", "\udcff"], "argument KEY: the value is not valid UTF-8: b'\\xff'"),
         (["delete", "a", "--prefix", "--if-revision", "3"], "not allowed with argument --prefix"),
-        (["put", "a", "v", "--file", "f"], "shoal kv put: either VALUE or --file, not both"),
+        (["put", "a", "v", "--file", "f"], "shoal kv put: pass either VALUE or --file, not both"),
         (
             ["put", "a", "v", "--if-revision", "9" * 19],
             "argument --if-revision: 9999999999999999999 ",
@@ -270,7 +270,7 @@ def test_an_import_reads_its_input_for_a_dash_and_names_a_missing_file(
         ("", "JSONDecodeError"),
         ('[{"key": "a", "value": "MQ=="}, {"key": "b", "value": "?"}]', "base64"),
         ('["a"]', "not a mapping"),
-        ('[{"key": "a", "value": "MQ==", "ttl": "x"}]', "not a key with its value"),
+        ('[{"key": "a", "value": "MQ==", "ttl": "x"}]', "not a key-value entry"),
     ],
 )
 def test_an_import_that_is_wrong_anywhere_writes_nothing(
@@ -321,7 +321,7 @@ def test_a_command_ends_when_its_lock_is_lost(at: list[str]) -> None:
     main(["kv", "delete", "mine", *at])
 
     holder.wait_for("ended")
-    holder.wait_for("^shoal kv: lock 'mine': another client has deleted or taken it$")
+    holder.wait_for("^shoal kv: lock 'mine': another client has deleted or acquired its key$")
     assert holder.wait() == (1, "")
 
 
@@ -331,13 +331,13 @@ def test_a_command_ends_when_its_lock_is_lost(at: list[str]) -> None:
 def test_servers_report_missing_peers_and_bootstrap_when_all_are_known(tmp_path: Path) -> None:
     first = serve(tmp_path / "1", "--name", "n1", "--expect", "2")
     place = first.wait_for(r"listens on ([\d.:]+)")[1]
-    first.wait_for("waits for 1 more of 2 servers to found a cluster; here: n1$")
+    first.wait_for("waiting for 1 more of 2 servers to bootstrap a cluster; alive: n1$")
     second = serve(tmp_path / "2", "--name", "n2", "--expect", "2", "--join", place)
 
     for server in (first, second):
         server.wait_for("the store is ready, and n[12] leads")
     assert second.end()[0] == 0
-    first.wait_for("waits for a leader; 2 of 2 servers must be there, and n2 is not")
+    first.wait_for("waiting for a leader; 2 of 2 servers must be reachable, and n2 is not")
     assert first.end(signal.SIGTERM)[0] == 0
 
 
@@ -399,5 +399,5 @@ def test_a_server_that_finds_no_cluster_to_join_says_so(tmp_path: Path) -> None:
     """As one does that is told to join itself."""
     server = serve(tmp_path, "--name", "n1", "--join", "127.0.0.1:1")
 
-    server.wait_for("waits for a server of the cluster that it is to join; none is here$")
+    server.wait_for("waiting to join a cluster: no other server is reachable$")
     assert server.end()[0] == 0

@@ -54,7 +54,7 @@ def test_a_key_may_be_in_the_alphabet_for_urls() -> None:
 @pytest.mark.parametrize(
     ("text", "complaint"),
     [
-        (f'"{KEY}"', "is in quotes: leave them out"),
+        (f'"{KEY}"', "is in quotes: remove the quotes"),
         ("caf\u00e9" * 6, "is not base64"),
         ("a passphrase!", "is not base64"),
         ("AAAAA", "is not base64"),

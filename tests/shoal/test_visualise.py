@@ -411,9 +411,9 @@ def test_records_that_an_editor_saved_again_are_read(encoding: str, tmp_path: Pa
         (["elections"], "'elections' is neither a scenario nor a file"),
         (["election", "--nodes", "2"], "'2' is not a number from 3 to 200"),
         (["election", "-o", "nowhere/x.html"], "can't write nowhere/x.html: No such file"),
-        (["empty"], "the files hold no records"),
+        (["empty"], "the files contain no records"),
         (["broken"], "broken, line 1: Expecting"),
-        (["binary"], "binary: it is not text"),
+        (["binary"], "binary: not a text file"),
     ],
 )
 def test_mistakes_are_one_line(

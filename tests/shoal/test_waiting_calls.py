@@ -26,7 +26,7 @@ def test_a_call_without_any_server_says_that_it_knows_none(
 
     with caplog.at_level("WARNING", logger="shoal"):
         play(story)
-    assert caplog.messages == ["web: a call waits for the store: no server is known"]
+    assert caplog.messages == ["web: a call is waiting for the store: no server is known"]
 
 
 @pytest.mark.slow

@@ -96,7 +96,10 @@ async def lock(store: Client, options: argparse.Namespace) -> int:
             held = await stack.enter_async_context(taken)
         if options.line:
             return await supervise(options.line, os.environ | {"SHOAL_FENCING": str(held.fencing)})
-        print(f"locked {options.name!r}, fencing {held.fencing}; Ctrl-C frees it", flush=True)
+        print(
+            f"locked {options.name!r}, fencing token {held.fencing}; Ctrl-C releases the lock",
+            flush=True,
+        )
         await asyncio.Event().wait()
     raise AssertionError("only an exception ends the wait")
 

@@ -120,7 +120,7 @@ def _put(row: Mapping[str, object]) -> Put:
         }:
             life = None if ttl is None else milliseconds("ttl", ttl)
             return Put(key, base64.b64decode(text or "", validate=True), flags=flags, ttl=life)
-    raise ValueError(f"not a key with its value: {shortened(row)}")
+    raise ValueError(f"not a key-value entry: {shortened(row)}")
 
 
 async def import_(store: Client, options: argparse.Namespace) -> int:

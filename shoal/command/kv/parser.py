@@ -72,8 +72,8 @@ def add_store(parser: Parser) -> None:
     )
     about = "the encryption key of a Shoal cluster (default: $SHOAL_KEY)"
     add("--key", type=secret, metavar="BASE64", help=about)
-    add("--user", metavar="NAME:PASSWORD", help="the user of etcd (default: $SHOAL_USER)")
-    add("--tls-ca-file", metavar="PEM", help="the certificate authority of the servers")
+    add("--user", metavar="NAME:PASSWORD", help="the etcd user (default: $SHOAL_USER)")
+    add("--tls-ca-file", metavar="PEM", help="the CA certificate that verifies the servers")
     add("--tls-cert-file", metavar="PEM", help="the client's certificate")
     add("--tls-key-file", metavar="PEM", help="the client's private key")
 
@@ -103,7 +103,7 @@ def read_credentials(options: argparse.Namespace) -> dict[str, Any]:
     files = options.tls_ca_file, options.tls_cert_file, options.tls_key_file
     if None in files and (any(files[1:]) or (files[0] and url.scheme == "shoal")):
         raise argparse.ArgumentTypeError(
-            "--tls-ca-file, --tls-cert-file and --tls-key-file go together"
+            "--tls-ca-file, --tls-cert-file and --tls-key-file must be given together"
         )
     return {
         "key": key,
@@ -136,7 +136,7 @@ def read_value(options: argparse.Namespace) -> None:
     """Set `options.value` to the bytes of the value, from the file or standard input if needed."""
     if options.file is not None:
         if options.value is not None:
-            raise argparse.ArgumentTypeError("either VALUE or --file, not both")
+            raise argparse.ArgumentTypeError("pass either VALUE or --file, not both")
         with open(options.file, "rb") as file:  # noqa: PTH123 - `pathlib` takes a while to load
             options.value = file.read()
     elif options.value is None:
@@ -177,7 +177,7 @@ def add_lock(parser: Parser) -> None:
     """Add the arguments of `lock`."""
     parser.usage = "%(prog)s [options] KEY [-- COMMAND ...]"
     add = parser.add_argument
-    add("line", metavar="COMMAND", nargs="*", help="run this (default: wait for Ctrl-C)")
+    add("line", metavar="COMMAND", nargs="*", help="the command to run (default: wait for Ctrl-C)")
     add(
         "--ttl",
         type=life,
@@ -254,7 +254,7 @@ COMMANDS = {
     ),
     "delete": Command(
         "delete a key",
-        "Delete a key. The exit code is 1 if there was none.",
+        "Delete a key. The exit code is 1 if the key did not exist.",
         add_delete,
     ),
     "watch": Command(

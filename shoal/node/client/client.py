@@ -387,7 +387,7 @@ class StoreClient:
         expect = max(tag.expect for tag in live)
         if len(live) < expect and not self.clusters:
             missing = expect - len(live)
-            return f"the cluster waits for {missing} more of {expect} servers to bootstrap"
+            return f"the cluster is waiting for {missing} more of {expect} servers to bootstrap"
         return why
 
     def _unreached(self, server: str, reason: str) -> str:
@@ -400,7 +400,9 @@ class StoreClient:
         now = self.clock.time()
         if now - since > TOLD_AFTER and now - self._told_at > TOLD_EVERY:
             self._told_at = now
-            LOGGER.warning("%s: a call waits for the store: %s", self._name, self._explained(why))
+            LOGGER.warning(
+                "%s: a call is waiting for the store: %s", self._name, self._explained(why)
+            )
 
     def _choose(self, kind: RequestKind, last: str) -> str:
         """Return the server to contact; "" if none is known."""

@@ -291,7 +291,7 @@ def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:
     if shape.container is None:  # a migration, or an annotation that has changed
         shape = _Shape(dict if kind == _DICT else list)
     elif shape.is_mapping != (kind == _DICT):
-        raise ValueError(f"the snapshot has another kind of container than {annotation}")
+        raise ValueError(f"the container type in the snapshot does not match {annotation}")
     assert shape.container is not None
     value: Any = shape.container()
     if isinstance(initial, shape.container) and type(initial) in (*_MAPPINGS, *_SEQUENCES):

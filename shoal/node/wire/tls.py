@@ -55,7 +55,7 @@ class TlsStream:
             except ssl.SSLWantReadError:
                 break
             if not part:
-                raise ssl.SSLZeroReturnError("the other side has ended the connection")
+                raise ssl.SSLZeroReturnError("the peer closed the connection")
             parts.append(part)
         return parts[0] if len(parts) == 1 else b"".join(parts)
 

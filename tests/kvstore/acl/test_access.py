@@ -182,7 +182,7 @@ def test_the_mode_decides_where_no_rule_does(acl: Acl, mode: AclMode) -> None:
 
 
 def test_an_unknown_operation_is_a_mistake(acl: Acl) -> None:
-    with pytest.raises(ValueError, match="no operation is called 'sudo'"):
+    with pytest.raises(ValueError, match="unknown operation 'sudo'"):
         acl.explain("alice", "sudo")
 
 
@@ -304,11 +304,11 @@ def test_tables_are_loaded_whole_with_links_that_lead_nowhere(acl: Acl) -> None:
 @pytest.mark.parametrize(
     ("tables", "reason"),
     [
-        (([WEB, WEB], [], []), "the policy 'web' is there twice"),
-        (([Policy(GLOBAL_MANAGEMENT)], [], []), "the policy 'global-management' is there twice"),
-        (([], [Role("a"), Role("a")], []), "a role or a token is there twice"),
-        (([], [], [Token("a"), Token("a")]), "a role or a token is there twice"),
-        (([], [], [Token("a", "s"), Token("b", "s")]), "two tokens have one secret"),
+        (([WEB, WEB], [], []), "the policy 'web' is defined twice"),
+        (([Policy(GLOBAL_MANAGEMENT)], [], []), "the policy 'global-management' is defined twice"),
+        (([], [Role("a"), Role("a")], []), "a role or a token is defined twice"),
+        (([], [], [Token("a"), Token("a")]), "a role or a token is defined twice"),
+        (([], [], [Token("a", "s"), Token("b", "s")]), "two tokens have the same secret"),
     ],
 )
 def test_tables_that_cannot_be_are_refused(

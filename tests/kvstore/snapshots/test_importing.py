@@ -274,9 +274,9 @@ BROKEN: list[tuple[str, Edit]] = [
     ("the policies are not in order", reorder("policies")),
     ("the roles are not in order", add("roles", Role("a"))),
     ("the tokens are not in order", add("tokens", Token("a"))),
-    ("is there twice",
+    ("is defined twice",
      lambda _, rows: rows["policies"].insert(1, Policy(GLOBAL_MANAGEMENT))),
-    ("two tokens have one secret", add("tokens", Token("z", "secret"))),
+    ("two tokens have the same secret", add("tokens", Token("z", "secret"))),
     ("a mark is not a pair", replace("marks", 0, 5)),
     ("a number is not", put("marks", 0, (0, None))),
     ("the marks are not in order", add("marks", (1, 0))),
@@ -391,7 +391,7 @@ BROKEN_ON: list[tuple[str, Edit]] = [
     ("the deadlines do not match the keys that have a TTL", drop("deadlines", 0)),
     ("a key refers to a session that does not exist", drop("sessions", 0)),
     ("a key refers to a session that does not exist", drop("sessions", -1)),
-    ("two tokens have one secret", add("tokens", Token("z", "secret"))),
+    ("two tokens have the same secret", add("tokens", Token("z", "secret"))),
 ]  # fmt: skip
 
 

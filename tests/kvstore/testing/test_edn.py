@@ -34,13 +34,13 @@ def test_what_a_register_holds_is_read_and_the_rest_is_other(
 @pytest.mark.parametrize(
     ("text", "place", "reason"),
     [
-        ("1 ]", 2, "']' has nothing to close"),
-        ("[1 }", 3, "'}' has nothing to close"),
-        ("#_", 0, "'#_' has nothing to close"),
-        ("1 [2", 2, "'[2' does not end"),
-        ('1 "ab', 2, "'\"ab' does not end"),
-        ('[1 "ab', 3, "'\"ab' does not end"),
-        ("[" * 101 + "]" * 101, 100, "collections are more than 100 deep"),
+        ("1 ]", 2, "unmatched ']'"),
+        ("[1 }", 3, "unmatched '}'"),
+        ("#_", 0, "unmatched '#_'"),
+        ("1 [2", 2, "'[2' is not closed"),
+        ('1 "ab', 2, "'\"ab' is not closed"),
+        ('[1 "ab', 3, "'\"ab' is not closed"),
+        ("[" * 101 + "]" * 101, 100, "collections are nested more than 100 deep"),
         ("#tag", 4, "the text ends too early"),
     ],
 )

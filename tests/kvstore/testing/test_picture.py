@@ -131,7 +131,7 @@ def test_every_order_ends_with_what_has_no_place_in_it() -> None:
     page = page_of(report)
 
     assert len(page.of("li", "stuck")) == len(report.parts[0].linearizations)
-    assert "client alice: read → 1 — has no place" in page.text
+    assert "client alice: read → 1 — cannot be linearized" in page.text
 
 
 def test_labels_are_drawn_over_the_lines_of_orders() -> None:

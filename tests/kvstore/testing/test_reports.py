@@ -13,9 +13,9 @@ def test_a_violation_reads_as_sentences() -> None:
 
     assert str(check(Registers(), history)).splitlines() == [
         "The history is not linearizable.",
-        "Key 'x': client carol, read -> 5, from 3 to 4, has no place in any order.",
+        "Key 'x': client carol, read -> 5, from 3 to 4, cannot be linearized.",
         "At 3 the state could only be 1 or 2. From then on:",
-        "  client bob, write(2) -> ?, from 2 never answered",
+        "  client bob, write(2) -> ?, from 2 never returned",
         "  client carol, read -> 5, from 3 to 4",
     ]  # fmt: skip
 
@@ -29,7 +29,7 @@ def test_what_is_legal_or_undecided_is_one_sentence() -> None:
         == "The history is linearizable: 1 operation."
     )
     assert str(check(Registers(), [*history, lie], steps=20)) == (
-        "The history is neither shown to be linearizable nor to violate it: 10 operations, "
+        "The check is inconclusive: 10 operations, "
         "1 key undecided after 20 steps. More steps may decide it."
     )
 

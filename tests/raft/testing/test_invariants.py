@@ -136,7 +136,7 @@ def test_two_leaders_in_a_term_are_found(world: World) -> None:
     world.step("a", role=Role.LEADER, term=2)
     world.step("a", role=Role.LEADER, term=2)
 
-    with breaks("election-safety", "b and a both lead term 2"):
+    with breaks("election-safety", "b and a are both leaders in term 2"):
         world.step("b", role=Role.LEADER, term=2)
 
 
@@ -177,9 +177,9 @@ def test_a_leader_without_a_committed_entry_is_found(world: World) -> None:
     world.write("c", entries(1, first=3))
 
     world.step("c", role=Role.LEADER, term=2)
-    with breaks("leader-completeness", "with term None at 2 of 1"):
+    with breaks("leader-completeness", "entry 2: its log has term None there and ends at 1"):
         world.step("b", role=Role.LEADER, term=3, last_index=1, terms={0: 0, 1: 1})
-    with breaks("leader-completeness", "with term 2 at 2 of 2"):
+    with breaks("leader-completeness", "entry 2: its log has term 2 there and ends at 2"):
         world.step("b", role=Role.LEADER, term=4, last_index=2, terms={0: 0, 1: 1, 2: 2})
 
 
@@ -195,7 +195,7 @@ def test_a_leader_of_an_earlier_term_need_not_have_what_later_ones_committed(wor
 def test_a_leader_whose_log_shrinks_is_found(world: World) -> None:
     world.step("a", role=Role.LEADER, term=2, last_index=7)
 
-    with breaks("leader-append-only", "falls back to 6"):
+    with breaks("leader-append-only", "shrank to index 6"):
         world.step("a", last_index=6)
 
 
@@ -279,7 +279,7 @@ def test_an_entry_of_an_earlier_term_committed_by_counting_is_found(world: World
         world.write(name, entries(1, 2), term=4)
     world.step("a", role=Role.LEADER, term=4)
 
-    with breaks("committed-is-durable", "counts term 2 at 2 in 4"):
+    with breaks("committed-is-durable", "in term 4, commits entry 2 of term 2"):
         world.step("a", commit_index=2)
 
 
@@ -329,7 +329,7 @@ def test_what_is_committed_and_said_to_be_lost_is_found(world: World) -> None:
     world.commit(1, 1)
 
     world.checks.lost("b", LogIds(2, 2, 2))
-    with breaks("outcomes", "b gave up 1/2"):
+    with breaks("outcomes", "b reported the committed entry 1/2 as lost"):
         world.checks.lost("b", LogIds(1, 2, 2))
 
 
@@ -398,7 +398,7 @@ def test_a_snapshot_that_takes_an_application_back_is_found(world: World) -> Non
     world.commit(1, 1)
     world.checks.installed("b", snapshot(2, 1))
 
-    with breaks("state-machine-safety", "b goes back"):
+    with breaks("state-machine-safety", "b restores Snapshot"):
         world.checks.installed("b", snapshot(1, 1))
 
 
@@ -429,7 +429,7 @@ def test_a_second_change_before_the_first_is_applied_is_found(world: World) -> N
     world.step("a", role=Role.LEADER)
     world.write("a", change(2, voters("a", "b", "c", "d")))
 
-    with breaks("configuration-safety", "adds 3, 2 is pending"):
+    with breaks("configuration-safety", "configuration at 3 while the one at 2 is pending"):
         world.write("a", change(3, voters("a", "b", "c", "d", "e")))
 
 
@@ -663,7 +663,7 @@ def test_a_flood_is_found(world: World) -> None:
 def test_writes_that_are_not_numbered_one_by_one_are_found(world: World) -> None:
     world.seqs["a"] = 1
 
-    with breaks("bounded", "numbers 2 after 0"):
+    with breaks("bounded", "sequence number 2 after 0"):
         world.write("a")
 
 

@@ -597,7 +597,7 @@ async def test_a_view_survives_bad_values_outages_and_compaction(node):
             assert (dict(view.items()), view.errors) == ({"n/a": 1, "n/bad": 2}, {})
             assert view.is_current
             assert first == {"n/a": 1, "n/gone": 3}
-        with pytest.raises(shoal.NotRunning, match="block has ended"):
+        with pytest.raises(shoal.NotRunning, match="block has exited"):
             await view.changed(after=view.revision)
         async with view:
             assert len(view) == 2

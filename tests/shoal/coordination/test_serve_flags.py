@@ -28,7 +28,7 @@ def test_the_flags_reach_the_node(monkeypatch):
     [
         ("--tag role", "NAME=VALUE"),
         ("--election-timeout 1000", "0.05 to 60 seconds"),
-        ("--tls-ca-file ca", "go together"),
+        ("--tls-ca-file ca", "must be given together"),
         ("--tls-ca-file ca --tls-cert-file cert --tls-key-file key", "can't use ca, cert, key"),
     ],
 )

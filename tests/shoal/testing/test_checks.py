@@ -283,7 +283,7 @@ def test_calls_are_linearizable(is_stale: bool) -> None:
     if is_stale:
         with pytest.raises(Failed) as failed:
             play(test, 1, ("n1",))
-        assert re.search(r"n1.1, read -> 1, .* has no place", str(failed.value.__cause__))
+        assert re.search(r"n1.1, read -> 1, .* cannot be linearized", str(failed.value.__cause__))
     else:
         play(test, 1, ("n1",))
 
