@@ -7,7 +7,7 @@
 | watches.py | all watches of a client, on one stream |
 | endpoints.py | failover, authentication, and which requests may be repeated |
 | transport.py | the interface to the network |
-| dialer.py, grpc_channel.py | its implementation on `grpcio` |
+| dialer.py, grpc_channel.py, grpc_calls.py | its implementation on `grpcio` |
 """
 
 from __future__ import annotations

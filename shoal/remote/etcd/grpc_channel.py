@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from queue import SimpleQueue
 from typing import Any, Final
@@ -19,6 +19,7 @@ import grpc
 from memberlist.node import Address
 from shoal.engine.mailbox import resolve
 from shoal.net.addresses import format_address
+from shoal.remote.etcd.grpc_calls import CHANNEL_CLOSED, AsyncCaller, BlockingCaller, convert_error
 from shoal.remote.etcd.transport import Metadata, RpcError, Stream
 from shoal.remote.inline import is_inline
 
@@ -38,19 +39,11 @@ _OPTIONS: Final = (
     ("grpc.enable_http_proxy", 0),
     ("grpc.enable_retries", 0),
     ("grpc.enable_channelz", 0),
+    ("grpc.minimal_stack", 1),  # omits optional filters, such as compression and tracing
+    ("grpc.enable_deadline_checking", 1),  # older releases count it among those filters
     ("grpc.keepalive_time_ms", 10_000),  # etcd tolerates a ping every 5 seconds
     ("grpc.keepalive_timeout_ms", 10_000),
 )
-
-#: The prefixes of gRPC's error messages for a call that never had a connection.
-_UNSENT: Final = ("failed to connect to all addresses", "DNS resolution failed", "errors resolving")
-
-
-def _error(error: Any) -> RpcError:
-    code, text = error.code().name, error.details() or error.code().name
-    if code == "UNAVAILABLE" and text.startswith(_UNSENT):
-        return RpcError(code, text.rpartition("last error: ")[2], is_sent=False)
-    return RpcError(code, text)
 
 
 class GrpcChannel:
@@ -66,7 +59,8 @@ class GrpcChannel:
         self._credentials = pem and grpc.ssl_channel_credentials(pem[0], pem[2], pem[1])
         self._channel = self._open(grpc)
         self._methods: dict[str, Any] = {}
-        self._main: _MainChannel | None = None
+        self._blocking = BlockingCaller(self._channel)
+        self._main: AsyncCaller | None = None
         self._is_closed = False
 
     def _open(self, api: Any) -> Any:
@@ -79,16 +73,24 @@ class GrpcChannel:
             method = self._methods[path] = self._channel.unary_unary(path)
         return method
 
-    async def call(self, path: str, request: bytes, metadata: Metadata, timeout: float) -> bytes:
+    def call(
+        self, path: str, request: bytes, metadata: Metadata, timeout: float
+    ) -> Awaitable[bytes]:
         """Call a method; see `Channel.call`."""
         if is_inline():
-            return self._call_blocking(path, request, metadata, timeout)
+            return self._blocking.call(path, request, metadata, timeout)
         loop = asyncio.get_running_loop()
         is_new = self._main is None and not self._is_closed
         if is_new and threading.current_thread() is threading.main_thread():
-            self._main = _MainChannel(self._open(grpc.aio))
+            self._main = AsyncCaller(self._open(grpc.aio))
         if (main := self._main) is not None and main.loop is loop:
-            return await main.call(path, request, metadata, timeout)
+            return main.call(path, request, metadata, timeout)
+        return self._call_threaded(path, request, metadata, timeout)
+
+    async def _call_threaded(
+        self, path: str, request: bytes, metadata: Metadata, timeout: float
+    ) -> bytes:
+        loop = asyncio.get_running_loop()
         done: asyncio.Future[None] = loop.create_future()
 
         def wake(_: object) -> None:
@@ -98,7 +100,7 @@ class GrpcChannel:
         try:
             call = self._method(path).future(request, timeout, metadata)
         except ValueError as error:
-            raise RpcError("CANCELLED", "the channel is closed", is_sent=False) from error
+            raise RpcError("CANCELLED", CHANNEL_CLOSED, is_sent=False) from error
         call.add_done_callback(wake)
         try:
             await done
@@ -108,20 +110,9 @@ class GrpcChannel:
         try:
             response: bytes = call.result()
         except grpc.RpcError as error:
-            raise _error(error) from None
+            raise convert_error(error) from None
         except grpc.FutureCancelledError:
-            raise RpcError("CANCELLED", "the channel is closed") from None
-        return response
-
-    def _call_blocking(
-        self, path: str, request: bytes, metadata: Metadata, timeout: float
-    ) -> bytes:
-        try:
-            response: bytes = self._method(path)(request, timeout, metadata)
-        except grpc.RpcError as error:
-            raise _error(error) from None
-        except ValueError as error:
-            raise RpcError("CANCELLED", "the channel is closed") from error
+            raise RpcError("CANCELLED", CHANNEL_CLOSED) from None
         return response
 
     def stream(
@@ -138,33 +129,6 @@ class GrpcChannel:
             self._main = None
             with suppress(RuntimeError):  # the loop is closed
                 main.loop.call_soon_threadsafe(main.close)
-
-
-class _MainChannel:
-    """A channel of `grpc.aio`, on the running event loop."""
-
-    def __init__(self, channel: Any) -> None:
-        self.loop = asyncio.get_running_loop()
-        self._channel = channel
-        self._methods: dict[str, Any] = {}
-        self._closing: asyncio.Task[None] | None = None
-
-    async def call(self, path: str, request: bytes, metadata: Metadata, timeout: float) -> bytes:
-        if (method := self._methods.get(path)) is None:
-            method = self._methods[path] = self._channel.unary_unary(path)
-        try:
-            response: bytes = await method(request, timeout=timeout, metadata=metadata)
-        except grpc.RpcError as error:
-            raise _error(error) from None
-        except asyncio.CancelledError:
-            task = asyncio.current_task()
-            if self._closing is None or task is None or task.cancelling():
-                raise
-            raise RpcError("CANCELLED", "the channel is closed") from None
-        return response
-
-    def close(self) -> None:
-        self._closing = self.loop.create_task(self._channel.close())
 
 
 class _Stream:
@@ -196,7 +160,7 @@ class _Stream:
                     self._room.acquire()
                     self._loop.call_soon_threadsafe(self._deliver, message)
             except grpc.RpcError as error:
-                end = _error(error)
+                end = convert_error(error)
             self._loop.call_soon_threadsafe(self._receive, end)
 
     def _deliver(self, message: bytes) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Protocol, TypeAlias
 
 Metadata: TypeAlias = tuple[tuple[str, str], ...]
@@ -37,7 +37,9 @@ class Stream(Protocol):
 class Channel(Protocol):
     """A connection to one endpoint, which reconnects automatically."""
 
-    async def call(self, path: str, request: bytes, metadata: Metadata, timeout: float) -> bytes:
+    def call(
+        self, path: str, request: bytes, metadata: Metadata, timeout: float
+    ) -> Awaitable[bytes]:
         """Call a method, on any event loop; raise `RpcError` if the call fails."""
 
     def stream(

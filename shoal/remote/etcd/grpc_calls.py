@@ -1,0 +1,161 @@
+"""Unary calls of `grpcio` with less overhead than its public wrappers.
+
+The wrappers create several objects for each call, and `grpc.aio` also creates a task. That costs 15
+to 25 % of the CPU time of a small request, so the callers here use the Cython channel directly. Its
+interface is private: each caller checks it once, and uses the public API if it has changed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from functools import cache
+from typing import Any, Final
+
+import grpc
+
+from shoal.remote.etcd.transport import Metadata, RpcError
+
+CHANNEL_CLOSED: Final = "the channel is closed"
+_NO_MESSAGE: Final = "the response has no message"
+
+#: The prefixes of gRPC's error messages for a call that never had a connection.
+_UNSENT: Final = ("failed to connect to all addresses", "DNS resolution failed", "errors resolving")
+
+_CODES: Final = {code.value[0]: code.name for code in grpc.StatusCode}
+
+
+def convert_error(error: Any) -> RpcError:
+    """Return the `RpcError` for a `grpc.RpcError`."""
+    return _make_error(error.code().name, error.details())
+
+
+def _make_error(code: str, details: str | None) -> RpcError:
+    text = details or code
+    if code == "UNAVAILABLE" and text.startswith(_UNSENT):
+        return RpcError(code, text.rpartition("last error: ")[2], is_sent=False)
+    return RpcError(code, text)
+
+
+def _call_options(channel: Any) -> tuple[int | None, ...] | None:
+    """Return the last arguments of the Cython channel's `call`; None for an unknown interface."""
+    for options in ((None, None), (None, None, 0)):  # credentials, wait_for_ready, method handle
+        with suppress(AttributeError, TypeError):
+            call = channel._channel.call(b"/", None, *options)  # noqa: SLF001 - is never sent
+            call.cancel(CHANNEL_CLOSED)
+            if all(hasattr(call, name) for name in ("unary_unary", "status", "is_ok")):
+                return options
+    return None
+
+
+def _run_batch(
+    channel: Any, path: str, request: bytes, metadata: Metadata, timeout: float
+) -> bytes:
+    """Make a blocking call on the Cython channel."""
+    core = grpc._cython.cygrpc  # noqa: SLF001
+    message, status = core.ReceiveMessageOperation(0), core.ReceiveStatusOnClientOperation(0)
+    operations = (
+        core.SendInitialMetadataOperation(metadata, 0),
+        core.SendMessageOperation(request, 0),
+        core.SendCloseFromClientOperation(0),
+        core.ReceiveInitialMetadataOperation(0),
+        message,
+        status,
+    )
+    flags, deadline = core.PropagationConstants.GRPC_PROPAGATE_DEFAULTS, time.time() + timeout
+    channel._channel.segregated_call(  # noqa: SLF001
+        flags, path.encode(), None, deadline, metadata, None, ((operations, None),), None
+    ).next_event()
+    if code := status.code():
+        raise _make_error(_CODES.get(code, "UNKNOWN"), status.details())
+    response: bytes | None = message.message()
+    if response is None:
+        raise RpcError("INTERNAL", _NO_MESSAGE)
+    return response
+
+
+@cache
+def _can_run_batch() -> bool:
+    """Return whether `_run_batch` works, by a call that fails because its channel is closed."""
+    channel = grpc.insecure_channel("localhost")
+    channel.close()
+    with suppress(AttributeError, TypeError):
+        try:
+            _run_batch(channel, "/", b"", (), 1.0)
+        except ValueError:
+            return True
+    return False
+
+
+class BlockingCaller:
+    """Makes calls that block the calling thread."""
+
+    def __init__(self, channel: Any) -> None:
+        self._channel = channel
+        self._is_direct = _can_run_batch()
+
+    async def call(self, path: str, request: bytes, metadata: Metadata, timeout: float) -> bytes:
+        """Call a method without suspending; see `Channel.call`."""
+        try:
+            if self._is_direct:
+                return _run_batch(self._channel, path, request, metadata, timeout)
+            response: bytes = self._channel.unary_unary(path)(request, timeout, metadata)
+        except grpc.RpcError as error:
+            raise convert_error(error) from None
+        except ValueError as error:
+            raise RpcError("CANCELLED", CHANNEL_CLOSED) from error
+        return response
+
+
+class AsyncCaller:
+    """Makes calls on a channel of `grpc.aio`, on the running event loop."""
+
+    def __init__(self, channel: Any) -> None:
+        self.loop = asyncio.get_running_loop()
+        self._channel = channel
+        self._options = _call_options(channel)
+        self._calls: set[Any] = set()
+        self._closing: asyncio.Task[None] | None = None
+
+    async def call(self, path: str, request: bytes, metadata: Metadata, timeout: float) -> bytes:
+        """Call a method; see `Channel.call`."""
+        if self._options is None:
+            return await self._call_public(path, request, metadata, timeout)
+        core = self._channel._channel  # noqa: SLF001
+        call = core.call(path.encode(), time.time() + timeout, *self._options)
+        self._calls.add(call)
+        try:
+            response: bytes | None = await call.unary_unary(request, metadata)
+        except asyncio.CancelledError:
+            call.cancel("the caller was cancelled")
+            raise
+        finally:
+            self._calls.remove(call)
+        if response is not None:
+            return response
+        if call.is_ok():
+            raise RpcError("INTERNAL", _NO_MESSAGE)
+        status = await call.status()
+        raise _make_error(_CODES.get(status.code(), "UNKNOWN"), status.details())
+
+    async def _call_public(
+        self, path: str, request: bytes, metadata: Metadata, timeout: float
+    ) -> bytes:
+        method = self._channel.unary_unary(path)
+        try:
+            response: bytes = await method(request, timeout=timeout, metadata=metadata)
+        except grpc.RpcError as error:
+            raise convert_error(error) from None
+        except asyncio.CancelledError:
+            task = asyncio.current_task()
+            if self._closing is None or task is None or task.cancelling():
+                raise
+            raise RpcError("CANCELLED", CHANNEL_CLOSED) from None
+        return response
+
+    def close(self) -> None:
+        """Close the channel; calls in flight fail."""
+        for call in self._calls:
+            call.cancel(CHANNEL_CLOSED)
+        self._closing = self.loop.create_task(self._channel.close())

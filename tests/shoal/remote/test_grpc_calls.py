@@ -1,0 +1,118 @@
+"""Calls through the Cython channel of `grpcio` behave like calls through its public API."""
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+
+import grpc
+import pytest
+
+from shoal.remote.etcd import grpc_calls
+from shoal.remote.etcd.grpc_channel import GrpcChannel
+from shoal.remote.etcd.transport import RpcError
+from shoal.remote.inline import run_inline
+from tests.shoal.ports import free_address
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def server():
+    started, ended = threading.Event(), threading.Event()
+
+    def respond(request, context):
+        if request == b"reject":
+            context.abort(grpc.StatusCode.NOT_FOUND, "no such key")
+        if request == b"hang":
+            context.add_callback(ended.set)
+            started.set()
+            ended.wait(30)
+        return request + dict(context.invocation_metadata()).get("token", "").encode()
+
+    methods = {"Call": grpc.unary_unary_rpc_method_handler(respond)}
+    with ThreadPoolExecutor(2) as pool:
+        server = grpc.server(pool, [grpc.method_handlers_generic_handler("Test", methods)])
+        address = "127.0.0.1", server.add_insecure_port("127.0.0.1:0")
+        server.start()
+        yield SimpleNamespace(address=address, started=started, ended=ended)
+        server.stop(0).wait()
+
+
+@pytest.fixture(params=["direct", "public"])
+def _interface(request, monkeypatch):
+    if request.param == "public":
+        monkeypatch.setattr(grpc_calls, "_call_options", lambda _: None)
+        monkeypatch.setattr(grpc_calls, "_can_run_batch", lambda: False)
+
+
+async def call_async(channel, request, metadata=(), timeout=30):
+    return await channel.call("/Test/Call", request, metadata, timeout)
+
+
+async def call_blocking(*arguments, **options):
+    return await asyncio.to_thread(run_inline, call_async(*arguments, **options), None)
+
+
+async def failure(work):
+    with pytest.raises(RpcError) as caught:
+        await work
+    return caught.value
+
+
+def test_the_installed_release_has_the_cython_interface_and_an_unknown_one_is_detected():
+    async def main():
+        async with grpc.aio.insecure_channel("127.0.0.1:1") as channel:
+            assert grpc_calls._call_options(channel) is not None
+
+    asyncio.run(main())
+    assert grpc_calls._can_run_batch()
+    assert grpc_calls._call_options(SimpleNamespace(_channel=object())) is None
+
+
+@pytest.mark.usefixtures("_interface")
+@pytest.mark.parametrize("call", [call_async, call_blocking])
+def test_responses_errors_and_timeouts(server, call):
+    async def main():
+        channel, unreachable = GrpcChannel(server.address, None), GrpcChannel(free_address(), None)
+        assert await call(channel, b"") == b""
+        assert await call(channel, b"a", (("token", "b"),)) == b"ab"
+        error = await failure(call(channel, b"reject"))
+        assert (error.code, error.text, error.is_sent) == ("NOT_FOUND", "no such key", True)
+        error = await failure(call(channel, b"hang", timeout=0.05))
+        assert (error.code, error.is_sent) == ("DEADLINE_EXCEEDED", True)
+        error = await failure(call(unreachable, b""))
+        assert (error.code, error.is_sent) == ("UNAVAILABLE", False)
+        channel.close()
+        unreachable.close()
+        assert (await failure(call(channel, b""))).code == "CANCELLED"
+
+    asyncio.run(main())
+
+
+@pytest.mark.usefixtures("_interface")
+@pytest.mark.parametrize("call", [call_async, call_blocking])
+def test_closing_the_channel_fails_a_call_in_flight(server, call):
+    async def main():
+        channel = GrpcChannel(server.address, None)
+        task = asyncio.create_task(call(channel, b"hang"))
+        assert await asyncio.to_thread(server.started.wait, 20)
+        channel.close()
+        error = await failure(task)
+        assert (error.code, error.is_sent) == ("CANCELLED", True)
+
+    asyncio.run(main())
+
+
+@pytest.mark.usefixtures("_interface")
+def test_cancelling_the_task_cancels_the_call_at_the_server(server):
+    async def main():
+        channel = GrpcChannel(server.address, None)
+        task = asyncio.create_task(call_async(channel, b"hang"))
+        assert await asyncio.to_thread(server.started.wait, 20)
+        task.cancel()
+        assert await asyncio.to_thread(server.ended.wait, 20)
+        assert task.cancelled()
+        channel.close()
+
+    asyncio.run(main())
