@@ -10,6 +10,7 @@ Source: the lock recipes of ZooKeeper and of etcd's `concurrency` package.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, TypeAlias
@@ -23,11 +24,15 @@ from kvstore.results import GetOk, PutOk, RangeOk, Result, TxnOk
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.coordination.session import Session
 from shoal.coordination.store import Store, expect, one_key, refusals, under
+from shoal.engine.latch import Latch
 from shoal.errors import Refused
 
 #: Maximum seconds between two linearizable reads by a contender. The reads are needed because the
 #: contender's watch may use a server that is partitioned from the leader.
 RECHECK_MAX: Final = 10.0
+
+#: Seconds for which a contender waits without a watch for a ticket of its own session.
+LOCAL_WAIT: Final = 0.25
 
 #: The suffix of the ticket of a shared lock.
 _SHARED: Final = ".shared"
@@ -174,6 +179,8 @@ class Claim(Ticket):
             found = expect(await self.store.read(self._line()), RangeOk)
             if self._blocker(found.entries) is not None:
                 return False
+        if self.store.has_costly_watches:
+            self.session.tickets[self.key] = Latch()
         written, line, *_ = (await self._enqueue()).results
         self.held = expect(written, PutOk).entry
         self._created = self.fencing = revision = self.held.create_revision
@@ -240,6 +247,8 @@ class Claim(Ticket):
             changed = await store.wait_for_change(
                 under(self.prefix), revision, self.recheck, lambda event: event.entry is None
             )
+        elif self._permits == 1 and await self._wait_for_local_release(blocker):
+            changed = revision
         else:  # only a semaphore's waiter uses a write to wake its successor
             changed = await store.wait_for_change(
                 one_key(blocker.key),
@@ -253,6 +262,15 @@ class Claim(Ticket):
         if self.key not in found.keys[:1]:
             raise TicketLost
         return found.entries[1:], found.revision
+
+    async def _wait_for_local_release(self, blocker: Entry) -> bool:
+        """Return whether this client releases a ticket within `LOCAL_WAIT`."""
+        if (released := self.session.tickets.get(blocker.key)) is None:
+            return False
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LOCAL_WAIT):
+                await released.wait()
+        return released.is_set
 
     async def _read_line(self, *, stale: bool) -> RangeOk:
         return expect(await self.store.read(self._line(), stale=stale), RangeOk)

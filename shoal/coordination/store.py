@@ -68,12 +68,14 @@ class Store(ABC):
 
     Attributes:
         has_key_locks: Whether the store has the commands `Lock` and `Unlock`, and hidden keys.
+        has_costly_watches: Whether a contender should avoid watching a ticket of its own session.
         resolves_writes: Whether `write` retries until its timeout before it raises
             `OutcomeUnknown`.
         sessions: The client's sessions.
     """
 
     has_key_locks = False
+    has_costly_watches = False
     resolves_writes = True
 
     def __init__(self, name: str) -> None:

@@ -11,6 +11,7 @@ import pytest
 import shoal
 from kvstore import Check, Count, Create, Put, Range, SessionOpen, Txn
 from shoal import txn
+from shoal.coordination.store import one_key
 from shoal.etcd_api import pb
 from shoal.net.addresses import format_address
 from shoal.remote.etcd.endpoints import Method
@@ -286,3 +287,48 @@ def test_the_command_line_moves_keys_in_both_directions(url, store, tmp_path):
         kv(f"shoal://{at}", "import", given=back)
         assert node.get("move/ttl").ttl == 600_000
     assert int(kv(url, "lock", "job", "--", "sh", "-c", "echo $SHOAL_FENCING").stdout) > 0
+
+
+def test_contenders_of_one_client_need_no_watch_for_a_short_hold(url, monkeypatch):
+    monkeypatch.setattr("shoal.coordination.claim.LOCAL_WAIT", 60)
+    monkeypatch.setattr("shoal.coordination.acquisition.MONITOR_DELAY", 60)
+    tokens = []
+
+    async def contend(store):
+        for _ in range(5):
+            async with store.lock("local", ttl=60, timeout=30) as hold:
+                tokens.append(hold.fencing)
+                await asyncio.sleep(0.001)
+                tokens.append(hold.fencing)
+
+    async def main():
+        async with shoal.connect(url) as store:
+            await asyncio.gather(*(contend(store) for _ in range(3)))
+            assert store._backend._stream is None
+            assert not store._backend.sessions._current[60].tickets
+
+    asyncio.run(main())
+    assert tokens == sorted(tokens)
+    assert len(set(tokens)) == 15
+
+
+def test_waiting_for_one_key_applies_the_filter_to_past_changes(url):
+    async def main():
+        async with shoal.connect(url) as store:
+            backend = store._backend
+
+            def deletion(after, timeout=30):
+                work = backend.wait_for_change(
+                    one_key("filtered"), after, timeout, lambda event: event.entry is None
+                )
+                return backend.run(work)
+
+            first = (await store.put("filtered", b"1")).mod_revision
+            second = (await store.put("filtered", b"2")).mod_revision
+            assert await deletion(first, 0.3) is None
+            await store.delete("filtered")
+            assert await deletion(first) == second + 1
+            await store.put("filtered", b"3")
+            assert await deletion(first) == second + 1
+
+    asyncio.run(main())

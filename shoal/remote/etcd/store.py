@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from attrs import evolve
 
-from kvstore.change import Event
+from kvstore.change import Cause, Event
 from kvstore.commands import Check, Command, Count, Get, Keys, Operation, Put, Range, Txn
 from kvstore.entry import Entry
 from kvstore.refusals import Compacted, Future, Malformed, TxnFailed
@@ -54,6 +54,7 @@ class EtcdStore(RemoteStore):
     """An etcd cluster; see `connect` for the arguments. A session is a lease."""
 
     resolves_writes = False
+    has_costly_watches = True
 
     def __init__(
         self, name: str, url: Url, dialer: Dialer, timeout: float, login: tuple[str, str] | None
@@ -363,7 +364,7 @@ class EtcdStore(RemoteStore):
         selection: Range,
         after: int,
         timeout: float,
-        matches: Callable[[Event], bool] | None = None,
+        matches: Callable[[Event], bool] = lambda _: True,
     ) -> int | None:
         """Wait for a change; see `Store.wait_for_change`.
 
@@ -372,41 +373,53 @@ class EtcdStore(RemoteStore):
         detects earlier changes.
         """
         bounds = requests.bounds(selection)
-        if matches is not None or bounds[1] or selection.start is None:
-            return await super().wait_for_change(
-                selection, after, timeout, matches or (lambda _: True)
-            )
+        if bounds[1] or selection.start is None:
+            return await super().wait_for_change(selection, after, timeout, matches)
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout):
                 stream, subscription = await self._subscribe(bounds, None)
                 try:
-                    return await self._next_change(subscription, selection, after, timeout)
+                    return await self._next_change(subscription, selection, after, timeout, matches)
                 finally:
                     stream.cancel(subscription)
         return None
 
     async def _next_change(
-        self, subscription: Subscription, selection: Range, after: int, timeout: float
+        self,
+        subscription: Subscription,
+        selection: Range,
+        after: int,
+        timeout: float,
+        matches: Callable[[Event], bool],
     ) -> int | None:
         assert selection.start is not None
         if subscription.header.revision > after:
             now = expect(await self.read(Get(selection.start), stale=True), GetOk)
             if now.revision < subscription.header.revision:
                 return None
-            if now.entry is None:
-                before = await self.read(Get(selection.start, after), stale=True)
-                if not isinstance(before, GetOk) or before.entry is not None:
-                    return now.revision
-                return await super().wait_for_change(selection, after, timeout)
-            if now.entry.mod_revision > after:
-                return now.entry.mod_revision
+            past = await self._past_change(selection.start, now, after)
+            if past is not None and matches(past):
+                return past.revision
+            if past is not None or now.entry is None:  # only the history can contain a match
+                return await super().wait_for_change(selection, after, timeout, matches)
         while True:
             for each in subscription.take():
-                if each.revision > after:
+                if each.revision > after and matches(each):
                     return each.revision
             if subscription.end is not None:
                 return None
             await subscription.wait(timeout)
+
+    async def _past_change(self, key: str, now: GetOk, after: int) -> Event | None:
+        """Return the change from a key's state at revision `after` to its state `now`, if any."""
+        if (entry := now.entry) is not None:
+            if entry.mod_revision <= after:
+                return None
+            return Event("put", key, entry.mod_revision, entry, None, Cause.COMMAND)
+        before = await self.read(Get(key, after), stale=True)
+        if isinstance(before, GetOk) and before.entry is None:
+            return None
+        return Event("delete", key, now.revision, None, None, Cause.COMMAND)
 
 
 def _is_plain(put: Put) -> bool:
