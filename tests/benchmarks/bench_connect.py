@@ -2,14 +2,16 @@
 
     python -m tests.benchmarks.bench_connect [ROUNDS]
 
-Each client runs in its own process, and the clients take turns. The table has the median operations
+Each library runs in its own process, and they take turns. The table has the median operations
 per second, and the client's CPU time per operation. `etcd3` runs on protobuf's pure-Python
-implementation, because its generated code does not load otherwise.
+implementation, because its generated code does not load otherwise. Its lock needs `tenacity` 6,
+which the `benchmarks` extra installs.
 """
 
 import asyncio
 import json
 import os
+import random
 import statistics
 import subprocess
 import sys
@@ -18,20 +20,44 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 #: Each workload's operation and number of concurrent callers.
-WORKLOADS = [("put", 1), ("get", 1), ("put", 16), ("get", 16), ("lock", 4)]
+#: The callers share one client, except for "lock, own clients".
+WORKLOADS = [
+    ("put", 1),
+    ("get", 1),
+    ("put", 16),
+    ("get", 16),
+    ("lock", 4),
+    ("lock, own clients", 4),
+]
 
+#: Seconds for each client in one round.
 SECONDS = 0.5
 
 VALUE = bytes(100)
 
 
-def measured(run):
+def measured(run, seconds):
     began, cpu = time.perf_counter(), time.process_time()
-    count = run(began + SECONDS)
+    count = run(began + seconds)
     return count / (time.perf_counter() - began), (time.process_time() - cpu) / count
 
 
-def in_threads(operations):
+def selector(connect):
+    """Return a function that returns the operation of each caller; `connect` adds a client."""
+    clients = [connect()]
+
+    def select(name, callers):
+        if name in clients[0]:
+            return [clients[0][name]] * callers
+        clients.extend(connect() for _ in range(callers - len(clients)))
+        return [each["lock"] for each in clients[:callers]]
+
+    return select
+
+
+def in_threads(connect):
+    select = selector(connect)
+
     def repeat(operation, end):
         count = 0
         while time.perf_counter() < end:
@@ -39,16 +65,19 @@ def in_threads(operations):
             count += 1
         return count
 
-    def workload(name, callers):
+    def workload(name, callers, seconds):
+        operations = select(name, callers)
         with ThreadPoolExecutor(callers) as pool:
-            return measured(
-                lambda end: sum(pool.map(repeat, [operations[name]] * callers, [end] * callers))
-            )
+            return measured(lambda end: sum(pool.map(repeat, operations, [end] * callers)), seconds)
 
     return workload
 
 
-def in_tasks(loop, operations):
+def in_tasks(connect):
+    loop = asyncio.new_event_loop()
+    asyncio.set_event_loop(loop)
+    select = selector(lambda: loop.run_until_complete(connect()))
+
     async def repeat(operation, end):
         count = 0
         while time.perf_counter() < end:
@@ -56,12 +85,14 @@ def in_tasks(loop, operations):
             count += 1
         return count
 
-    async def together(name, callers, end):
-        return sum(await asyncio.gather(*(repeat(operations[name], end) for _ in range(callers))))
+    async def together(operations, end):
+        return sum(await asyncio.gather(*(repeat(each, end) for each in operations)))
 
-    return lambda name, callers: measured(
-        lambda end: loop.run_until_complete(together(name, callers, end))
-    )
+    def workload(name, callers, seconds):
+        operations = select(name, callers)
+        return measured(lambda end: loop.run_until_complete(together(operations, end)), seconds)
+
+    return workload
 
 
 def blocking_client(side, host, port):
@@ -79,43 +110,40 @@ def blocking_client(side, host, port):
         with client.lock(side, ttl=30):
             pass
 
-    put, get = lambda: client.put("key", VALUE), lambda: client.get("key")
-    return in_threads({"put": put, "get": get, "lock": lock})
+    return {"put": lambda: client.put("key", VALUE), "get": lambda: client.get("key"), "lock": lock}
 
 
-def async_client(side, host, port):
-    loop = asyncio.new_event_loop()
-    asyncio.set_event_loop(loop)
+async def async_client(side, host, port):
     if side == "aetcd":
         import aetcd  # noqa: PLC0415
 
         client, key, name = aetcd.Client(host, port), b"key", side.encode()
-        loop.run_until_complete(client.connect())
+        await client.connect()
     else:
         import shoal  # noqa: PLC0415
 
         client, key, name = shoal.connect(f"etcd://{host}:{port}"), "key", side
-        loop.run_until_complete(client.start())
+        await client.start()
 
     async def lock():
         async with client.lock(name, ttl=30):
             pass
 
-    put, get = lambda: client.put(key, VALUE), lambda: client.get(key)
-    return in_tasks(loop, {"put": put, "get": get, "lock": lock})
+    return {"put": lambda: client.put(key, VALUE), "get": lambda: client.get(key), "lock": lock}
 
 
 SIDES = {
-    "shoal": async_client,
-    "aetcd": async_client,
-    "shoal.sync": blocking_client,
-    "etcd3": blocking_client,
+    "shoal": (in_tasks, async_client),
+    "aetcd": (in_tasks, async_client),
+    "shoal.sync": (in_threads, blocking_client),
+    "etcd3": (in_threads, blocking_client),
 }
 
 
 def serve(side, host, port):
     """Run each workload that standard input names, and print its result."""
-    workload = SIDES[side](side, host, int(port))
+    runner, connect = SIDES[side]
+    workload = runner(lambda: connect(side, host, int(port)))
     print("ready", flush=True)
     for line in sys.stdin:
         try:
@@ -145,7 +173,7 @@ def main(rounds=5):
     from tests.shoal.ports import free_address  # noqa: PLC0415
 
     with tempfile.TemporaryDirectory() as directory:
-        address, processes = free_address(), {}
+        address, processes, order = free_address(), {}, random.Random(0)
         url, peer = (f"http://{host}:{port}" for host, port in (address, free_address()))
         flags = [f"--{name}-client-urls={url}" for name in ("listen", "advertise")]
         command = ["etcd", f"--data-dir={directory}/data", f"--listen-peer-urls={peer}", *flags]
@@ -156,9 +184,11 @@ def main(rounds=5):
             print("| operation | callers |", " | ".join(SIDES), "|")
             for workload in WORKLOADS:
                 results = {side: [] for side in SIDES}
-                for _ in range(int(rounds)):
-                    for side, process in processes.items():
-                        print(json.dumps(workload), file=process.stdin)
+                # Short turns even out the host's noise. A lock's last waiters would distort them.
+                turns = 1 if workload[0].startswith("lock") else 5
+                for _ in range(int(rounds) * turns):
+                    for side, process in order.sample(list(processes.items()), len(SIDES)):
+                        print(json.dumps([*workload, SECONDS / turns]), file=process.stdin)
                         results[side].append(json.loads(process.stdout.readline()))
                 cells = [*map(str, workload), *map(cell, results.values())]
                 print("|", " | ".join(cells), "|", flush=True)
