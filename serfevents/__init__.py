@@ -1,8 +1,8 @@
 """Serf's user events, queries, membership intents, tags and keys: a sans-I/O state machine.
 
-`SerfEvents` implements Serf's wire format and is independent of the transport. The caller turns
-memberlist's outputs into its inputs, and its outputs into memberlist calls. Every Shoal state
-machine follows this contract:
+`SerfEvents` implements Serf's wire format and is independent of the transport. The caller passes
+memberlist's outputs to `SerfEvents` as inputs, and turns the outputs of `SerfEvents` into
+memberlist calls. Every Shoal state machine follows this contract:
 
 1. *Inputs* change state, take `now` as their last positional argument and return None or a
    handle. *Queries* are pure. `poll` pops one output.
@@ -10,8 +10,8 @@ machine follows this contract:
    outputs but never loses them.
 3. Then sleep until `next_timeout` and call `handle_timeout`: an early call does nothing, and a late
    call fires each timer once.
-4. `now` is in seconds on any monotonic clock; a value below an earlier one is treated as the
-   highest value seen.
+4. `now` is in seconds on any monotonic clock; if `now` decreases, the highest earlier value is used
+   instead.
 5. The same arguments, seed and inputs give the same outputs, byte for byte.
 6. Effects (`Broadcast`, `SendReply`, `UpdateMeta`, `ChangeKeyring`, `Reconnect`, `Rejoin`,
    `LeaveMembership`, `Remember`) are for the combined state machine or driver and may fail;

@@ -61,7 +61,7 @@ class QueryBuffer:
     """The queries seen within the window of the newest Lamport times.
 
     Attributes:
-        ltime_min: Queries before this time are too old; it never decreases.
+        ltime_min: Queries with an earlier Lamport time are too old. The value never decreases.
         count: The number of remembered queries.
     """
 
@@ -78,9 +78,9 @@ class QueryBuffer:
         """Record a query; return `NEW`, `DUPLICATE`, `TOO_OLD` or `FULL`.
 
         Args:
-            ltime: Its Lamport time.
+            ltime: The query's Lamport time.
             id: The query's ID.
-            time: The time of our query clock, which has witnessed `ltime`.
+            time: The time of the local query clock, which has witnessed `ltime`.
         """
         if ltime < self.ltime_min or ltime < time - self._times:
             return TOO_OLD
@@ -133,7 +133,7 @@ class Answers:
 
     Attributes:
         buffer: Detects duplicate queries.
-        queries: Receives the responses to our own queries.
+        queries: Receives the responses to this member's queries.
         internal: The handlers of Serf's internal queries, by name without the prefix. Each handler
             is called with the query's local number and the query.
     """
@@ -181,7 +181,7 @@ class Answers:
         return True
 
     def take_own(self, query: Query) -> None:
-        """Process this member's own query in the same way as a received one."""
+        """Process this member's own query in the same way as a received query."""
         self.buffer.add(query.ltime, query.id, self._core.query_clock.time)
         self._process(query, None)
 
@@ -223,9 +223,9 @@ class Answers:
         answer(number, query)
 
     def _await(self, number: int, query: Query, deadline: float) -> None:
-        """Keep a query that may be answered; if there are too many, forget the oldest."""
+        """Store a query that awaits a response; if there are too many, evict the oldest query."""
         pending, now = self._pending, self._core.now
-        # The first queries are the oldest; mostly their deadlines have passed.
+        # The first queries are the oldest, and their deadlines have usually passed.
         while pending and next(iter(pending.values())).deadline < now:
             pending.popitem(last=False)
         if len(pending) == self._core.config.pending_queries_max:
@@ -250,8 +250,8 @@ class Answers:
         """Respond to a query, once.
 
         Raises:
-            UnknownQuery: There is no such query, it was answered, or its deadline has passed.
-            PayloadTooLarge: The encoding exceeds the limit.
+            UnknownQuery: The query is unknown, already has a response, or has expired.
+            PayloadTooLarge: The encoded response exceeds the size limit.
         """
         pending = self._pending.get(number)
         if pending is None:
@@ -294,8 +294,8 @@ class Answers:
             core.reject(None, "bad-address", f"cannot respond to a query from {query.source!r}")
             return
         core.reply(query.address, query.source, message)
-        # Relay only if there are enough members, and only to an originator that is a member. With a
-        # forged address, one query would otherwise send up to 255 responses there.
+        # Relay only if there are enough members, and only to an originator that is a member.
+        # Otherwise one query with a forged address could cause up to 255 responses to that address.
         asker = self._find(query.source, query.address)
         if asker is not None and 0 < query.relay_factor < len(self._roster):
             wrapped = encode_relay(Relay(query.address, query.source, message))
@@ -345,7 +345,8 @@ class Answers:
             raise DecodeError("relay-unknown-destination", f"{relay.name!r} at {relay.address}")
         if entry.member.name == core.name:
             return self._deliver(message, source)
-        # Check it first: the next member would blame us for a malformed response.
+        # Validate the response first, because the next member would attribute a malformed response
+        # to this member.
         decode_query_response(message)
         core.stats.relayed += 1
         core.reply(entry.member.address, entry.member.name, message)
@@ -356,7 +357,7 @@ class Answers:
         return self.queries.receive(message, source)
 
     def _reachable(self, name: str, address: Address | None) -> Address | None:
-        """Return the address that a message states, or the name if members have no addresses."""
+        """Return the address in a message, or the name if members have no addresses."""
         if self._own().member.address[1]:
             return address
         return (name, 0) if name else None
@@ -377,5 +378,5 @@ class Answers:
         assert len(self._pending) <= self._core.config.pending_queries_max
 
     def stop(self) -> None:
-        """Forget all queries that wait for a response."""
+        """Discard all queries that await a response."""
         self._pending.clear()

@@ -16,7 +16,7 @@ TIME_MAX: Final = 1e12
 
 
 def check_type(value: object, kind: type[Any], what: str) -> None:
-    """Reject a value of another class; `what` names it in the message."""
+    """Reject a value of the wrong class; `what` is the value's name in the message."""
     if not isinstance(value, kind):
         raise TypeError(f"{what} must be a {kind.__name__}, not {type(value).__name__}")
 
@@ -25,21 +25,21 @@ def own_stream(rng: Random, name: str) -> Random:
     """Return a member's own random generator, seeded from the caller's generator and the name.
 
     Otherwise members with equal seeds would choose equal ids for their queries, and one query would
-    look like a repeat of the other.
+    look like a duplicate of the other.
     """
     check_type(rng, Random, "rng")
     return Random(f"{rng.getrandbits(64):x} {name}".encode("utf-8", "surrogateescape"))
 
 
 def check_bytes(value: bytes, what: str) -> bytes:
-    """Return `value`, which must be bytes; `what` names it in the message."""
+    """Return `value`, which must be bytes; `what` is the value's name in the message."""
     if not isinstance(value, bytes):
         raise TypeError(f"{what} must be bytes, not {type(value).__name__}")
     return value
 
 
 def check_text(value: str, what: str) -> str:
-    """Return `value`, which must be a string; `what` names it in the message."""
+    """Return `value`, which must be a string; `what` is the value's name in the message."""
     if not isinstance(value, str):
         raise TypeError(f"{what} must be a string, not {type(value).__name__}")
     return value
@@ -83,7 +83,7 @@ def check_address(address: Address) -> Address:
 
 
 def check_relay_factor(relay_factor: int) -> None:
-    """Reject a relay factor that does not fit in the wire format's one byte."""
+    """Reject a relay factor that does not fit in the one byte that the wire format has for it."""
     if not isinstance(relay_factor, int) or not 0 <= relay_factor <= 255:
         raise ValueError(f"relay_factor must be a number from 0 to 255, not {relay_factor!r}")
 

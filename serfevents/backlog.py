@@ -3,7 +3,7 @@
 A member recognises duplicates only within a window of the newest Lamport times, and drops every
 older message. Each new message advances that window, so a large burst would push its own first
 messages out of the window before they arrive. `Backlog` records which Lamport times are in flight,
-so that the state machine can reject a new message that would displace one of them.
+so that the state machine can reject a new message that would displace an in-flight message.
 
 Deviation: Serf accepts such a burst and loses part of it.
 """
@@ -32,7 +32,7 @@ class Backlog:
     """The broadcasts of one kind that are queued here or were recently gossiped.
 
     Args:
-        window: How many Lamport times a member remembers.
+        window: The number of Lamport times in a member's duplicate-detection window.
 
     Attributes:
         queued: The Lamport time of each queued broadcast, by broadcast number, oldest first.

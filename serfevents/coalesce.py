@@ -20,7 +20,7 @@ from serfevents.wire.messages import UserEvent
 class Window:
     """Calls `flush` when the coalescing window closes.
 
-    The timer is moved lazily: each arrival only stores its time.
+    The timer is rescheduled lazily; each arrival only records its time.
     """
 
     __slots__ = ("_closes", "_core", "_flush", "_last", "_period", "_quiescent", "_timer")
@@ -67,14 +67,14 @@ class MemberChanges:
 
     def __init__(self) -> None:
         self._gathered: dict[str, tuple[Change, Member]] = {}
-        # What was last reported of a member. Entries are removed when the member is reaped.
+        # The last reported change of each member. An entry is removed when the member is reaped.
         self._reported: dict[str, Change] = {}
 
     def __len__(self) -> int:
         return len(self._gathered)
 
     def add(self, change: Change, member: Member) -> None:
-        """Add a change, which replaces an earlier one of the member."""
+        """Add a change, which replaces the member's earlier change."""
         self._gathered[member.name] = change, member
 
     def flush(self) -> list[MembersChanged]:

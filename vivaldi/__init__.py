@@ -5,12 +5,13 @@ requests. From these samples alone `Client` adjusts the coordinate until distanc
 coordinates predict round trip times, even to peers that were never measured.
 
 The package is pure, synchronous and deterministic. It has no sockets, clock or queue; the same
-constructor arguments, seed and samples give bit-identical results. It has a single owner and makes
-no callbacks. A peer's sample is either used or rejected with `SampleRejected`.
+constructor arguments, seed and samples give bit-identical results. Each object has a single owner,
+and the package makes no callbacks. A peer's sample is either used or rejected with
+`SampleRejected`.
 
 - `Client` with `Config()` is accurate, stable and resistant to false coordinates. With
-  `Config.serf()` it is bit-identical to Serf, for Serf or Consul pools. The two profiles accept
-  each other's coordinates.
+  `Config.serf()`, its results are bit-identical to Serf's, for use in Serf or Consul pools. The two
+  profiles accept each other's coordinates.
 - `Coordinate`: immutable by convention; `encode` and `decode` use Serf's ping payload.
 - `Peers`: sorts peers and datacenters by distance, and finds the peers within a given distance.
 - `Publisher`: decides when a coordinate has changed enough to be sent to a directory.
@@ -18,8 +19,8 @@ no callbacks. A peer's sample is either used or rejected with `SampleRejected`.
 - `vivaldi.testing`: latency models, a simulation loop and error statistics.
 
 The model has limits. Real networks violate the triangle inequality (79 % of PlanetLab's pairs have
-a shorter detour), paths through proxies measure the proxy, and an estimate does not indicate
-whether a peer can be reached. `Client.interval_to` returns a confidence band for an estimate.
+a shorter detour), and a path through a proxy measures only the proxy. An estimate does not indicate
+whether a peer is reachable. `Client.interval_to` returns a confidence band for an estimate.
 
 >>> from random import Random
 >>> from vivaldi import Client, Coordinate

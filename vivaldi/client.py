@@ -1,7 +1,7 @@
-"""The client: one node's coordinate, moved by samples of round trip times to its peers.
+"""The Vivaldi client, which updates one node's coordinate from round trip time samples.
 
 This module owns the counters and the checks that both profiles share; the update rules do the
-arithmetic. The client does not store other peers' coordinates: `Peers` does.
+arithmetic. The client does not store other peers' coordinates; use `Peers` for that.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Client:
 
     @property
     def coordinate(self) -> Coordinate:
-        """The coordinate to send to peers; the last one that `update` returned."""
+        """The coordinate to send to peers, which is the last result of `update`."""
         return self._rule.coordinate
 
     @property
@@ -83,7 +83,8 @@ class Client:
         It does not indicate whether the peer can be reached.
 
         Args:
-            other: The coordinate of a peer. An out-of-range error is treated as the maximum error.
+            other: The coordinate of a peer. An out-of-range error estimate is treated as the
+                maximum error.
 
         Raises:
             IncompatibleCoordinates: `other` belongs to another space.
@@ -98,15 +99,16 @@ class Client:
         """Update the coordinate from one sample: a peer, its coordinate and the measured RTT.
 
         Args:
-            peer: Name of the peer, the key of its latency filter.
-            other: The coordinate that the peer claims.
-            rtt: Seconds, 0 <= rtt <= `Config.rtt_max`.
+            peer: The peer's name, which selects the latency filter.
+            other: The coordinate that the peer reports.
+            rtt: The round trip time in seconds; 0 <= rtt <= `Config.rtt_max`.
 
         Returns:
             The new coordinate, to send to peers.
 
         Raises:
-            InvalidCoordinate: `other` is of another space or out of range; see its `reason`.
+            InvalidCoordinate: `other` belongs to another space or is out of range; see the
+                exception's `reason`.
             InvalidRtt: `rtt` is out of range or not a number.
 
         Complexity: O(dimensions).
@@ -145,7 +147,7 @@ class Client:
         """Replace the coordinate; the latency filters and the counters are kept.
 
         Raises:
-            InvalidCoordinate: `coordinate` is of another space or out of range.
+            InvalidCoordinate: `coordinate` belongs to another space or is out of range.
         """
         check_coordinate(coordinate, "coordinate")
         self._check_own(coordinate, self._rule.check)
@@ -180,7 +182,7 @@ class Client:
             age: Seconds since the export, >= 0, on the caller's clock.
 
         Raises:
-            InvalidCoordinate: Its coordinate is of another space or out of range.
+            InvalidCoordinate: The saved coordinate belongs to another space or is out of range.
             ValueError: `age` is negative or not finite.
         """
         if not isinstance(memory, Memory):
@@ -197,7 +199,8 @@ class Client:
         assert len(own.vector) == self._dimensions
         assert own.is_finite, own
         if self.config.profile is Profile.STEADY:
-            # In Serf's profile, as in Serf, a peer's negative error can drive any field anywhere.
+            # In Serf's profile, as in Serf, a peer's negative error can push any field out of
+            # range.
             check_ranges(own, self.config)
             check_ranges(self.working, self.config)
             assert own.height >= self.config.height_min, own

@@ -29,14 +29,14 @@ PAYLOAD_BYTES_MAX = 2048
 
 
 def check_coordinate(value: object, what: str) -> None:
-    """Raise `TypeError` unless `value` is a `Coordinate`; `what` names it in the message."""
+    """Raise `TypeError` unless `value` is a `Coordinate`; `what` is its name in the message."""
     if not isinstance(value, Coordinate):
         raise TypeError(f"{what} must be a Coordinate, not {type(value).__name__}")
 
 
 @attrs.frozen
 class Interval:
-    """An estimated round trip time with a band around it; all in seconds, >= 0.
+    """An estimated round trip time with its confidence band. All values are in seconds and >= 0.
 
     Attributes:
         low: Lower end of the band, <= `estimate`.
@@ -52,17 +52,17 @@ class Interval:
 class Coordinate:
     """A position in a space whose distances are round trip times. Treat it as immutable.
 
-    It is not a frozen class: each update makes a coordinate, and freezing it would take a tenth
-    of the time of an update.
+    The class is not frozen, because each update creates a coordinate, and freezing would cost a
+    tenth of the update time.
 
     Attributes:
-        vector: Euclidean part; seconds, a tuple of length `dimensions`.
+        vector: The Euclidean part, in seconds, as a tuple of length `dimensions`.
         error: The node's estimate of its own error, as a fraction of the round trip time; 0.0 is
-            perfect, 1.5 is a node without samples.
-        adjustment: Seconds added to each distance, may be negative (Serf's profile only).
-        height: Seconds from the node to the core of the network, its access link; > 0.
-        space: Tag of the space, such as "lan" or "wan"; never on the wire. Distances exist
-            only within one space.
+            perfect, and a node without samples has 1.5.
+        adjustment: Seconds added to each distance; may be negative (Serf's profile only).
+        height: The latency of the node's access link to the network core, in seconds; > 0.
+        space: Tag of the space, such as "lan" or "wan"; the tag is never sent. Distances exist only
+            within one space.
     """
 
     __slots__ = ("adjustment", "error", "height", "space", "vector")
@@ -106,11 +106,11 @@ class Coordinate:
 
     @property
     def is_finite(self) -> bool:
-        """Whether no field is infinite or not a number."""
+        """Whether every field is finite (neither infinite nor NaN)."""
         return all(map(isfinite, (*self.vector, self.error, self.adjustment, self.height)))
 
     def is_compatible_with(self, other: Coordinate) -> bool:
-        """Return whether a distance to `other` exists: same space, same dimensions."""
+        """Return whether `other` has the same space and dimensions, so that a distance exists."""
         return len(self.vector) == len(other.vector) and self.space == other.space
 
     def distance_to(self, other: Coordinate) -> float:
@@ -123,10 +123,10 @@ class Coordinate:
             other: A coordinate of the same space and dimensions.
 
         Returns:
-            Seconds; >= 0 for heights >= 0.
+            The estimate in seconds. It is >= 0 if both heights are >= 0.
 
         Raises:
-            IncompatibleCoordinates: The two belong to different spaces.
+            IncompatibleCoordinates: The two coordinates belong to different spaces.
 
         Complexity: O(dimensions).
         Source: serf/coordinate DistanceTo, without its rounding to nanoseconds.
@@ -149,10 +149,10 @@ class Coordinate:
         """Return how far the node has moved between two of its own coordinates.
 
         Returns:
-            Seconds: length of the move of the vector plus the change of the height.
+            The distance that the vector moved plus the change in height, in seconds.
 
         Raises:
-            IncompatibleCoordinates: The two belong to different spaces.
+            IncompatibleCoordinates: The two coordinates belong to different spaces.
         """
         if not self.is_compatible_with(other):
             raise IncompatibleCoordinates("the coordinates are of different spaces or dimensions")
@@ -160,13 +160,14 @@ class Coordinate:
 
     @property
     def norm(self) -> float:
-        """Seconds from the origin of the space: length of the vector plus the height."""
+        """The distance from the origin in seconds: the vector's length plus the height."""
         return length(self.vector) + self.height
 
     def encode(self) -> bytes:
         """Return the payload that Serf agents put into the acknowledgement of a ping.
 
-        A version byte, then a msgpack map of Adjustment, Error, Height and Vec.
+        The payload is a version byte followed by a msgpack map of Adjustment, Error, Height and
+        Vec.
         """
         packed: bytes = msgpack.packb(self.to_json())
         return bytes((PING_VERSION,)) + packed
@@ -179,11 +180,12 @@ class Coordinate:
         `Client.update` checks whether the coordinate is plausible.
 
         Args:
-            payload: What `encode` or a Serf agent made; at most `PAYLOAD_BYTES_MAX` bytes.
-            space: Tag of the space that the peer belongs to; the wire does not carry it.
+            payload: The bytes from `encode` or from a Serf agent; at most `PAYLOAD_BYTES_MAX`
+                bytes.
+            space: Tag of the space that the peer belongs to; the payload does not contain the tag.
 
         Raises:
-            DecodeError: The payload is empty, of another version, or not a coordinate.
+            DecodeError: The payload is empty, has another version, or is not a coordinate.
         """
         if not payload:
             raise DecodeError("the payload is empty")
@@ -191,8 +193,9 @@ class Coordinate:
             raise DecodeError(f"the ping version is {payload[0]}, not {PING_VERSION}")
         if len(payload) > PAYLOAD_BYTES_MAX:
             raise DecodeError(f"the payload is longer than {PAYLOAD_BYTES_MAX} bytes")
-        # The bound also limits how many items a list or map may claim to hold: without it msgpack
-        # reserves memory for a hundred million items at each of hundreds of nested headers.
+        # The bound also limits the number of items that a list or map may declare. Without the
+        # bound, msgpack allocates memory for a hundred million items at each of hundreds of nested
+        # headers.
         unpacker = msgpack.Unpacker(raw=False, max_buffer_size=PAYLOAD_BYTES_MAX)
         unpacker.feed(payload[1:])
         try:
@@ -252,13 +255,13 @@ def confidence_band(
 ) -> Interval:
     """Return the confidence band around `estimate`, given the errors of both nodes.
 
-    The relative error of a pair is the root of the mean square of its nodes' errors times
-    `factor`; the band is wider above, as round trip times have no upper bound.
+    The relative error of a pair is the root mean square of both nodes' errors, multiplied by
+    `factor`. The band is wider above the estimate, because round trip times have no upper bound.
 
     Args:
-        estimate: Seconds, >= 0.
+        estimate: The estimated round trip time in seconds; >= 0.
         error: Error of one coordinate, >= 0.
-        other_error: Error of the other, >= 0.
+        other_error: Error of the other coordinate, >= 0.
         factor: Width of the band in multiples of the error; > 0.
 
     >>> confidence_band(0.1, 0.25, 0.25, factor=4.0)

@@ -1,6 +1,7 @@
 """The exceptions of the `vivaldi` package, for invalid samples, coordinates and payloads.
 
-A call that raises one of them leaves the state unchanged, except for rejection counters.
+A call that raises one of these exceptions leaves the state unchanged, except for rejection
+counters.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class SampleRejected(VivaldiError):
     """A sample was rejected; the client is unchanged, except for its counters.
 
     Attributes:
-        reason: What was wrong with it.
+        reason: The reason for the rejection.
     """
 
     def __init__(self, reason: Rejection) -> None:
@@ -46,7 +47,7 @@ class SampleRejected(VivaldiError):
 
 
 class InvalidCoordinate(SampleRejected):
-    """The coordinate of a sample, or one to be set, cannot be used."""
+    """A sample's coordinate, or a new local coordinate, is invalid."""
 
 
 class InvalidRtt(SampleRejected, ValueError):
@@ -54,7 +55,7 @@ class InvalidRtt(SampleRejected, ValueError):
 
 
 class IncompatibleCoordinates(VivaldiError, ValueError):
-    """Two coordinates of different spaces or dimensions: no distance exists between them."""
+    """Two coordinates have different spaces or dimensions, so no distance exists between them."""
 
 
 def _restore(kind: type[Exception], args: tuple[object, ...]) -> Exception:

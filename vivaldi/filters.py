@@ -1,4 +1,4 @@
-"""Latency filters: the last few round trip times of each peer, reduced to one.
+"""Latency filters, which reduce each peer's last few round trip times to one value.
 
 The filters store at most `window` floats for each of at most `peers_max` peers. At that limit, a
 new peer replaces the peer that was added first. This module is independent of coordinates.
@@ -15,13 +15,13 @@ from collections.abc import Sequence
 class LatencyFilters:
     """The recent round trip times of each peer.
 
-    Memory: about 250 bytes and 32 bytes for each sample held, per peer (dict slot, key, list).
+    Memory: about 250 bytes per peer (dict slot, key, list), plus 32 bytes per stored sample.
 
     Attributes:
-        window: Samples remembered per peer; >= 0, and 0 remembers nothing.
+        window: The number of samples stored per peer; >= 0, and 0 disables the filter.
         percentile: The percentile of the samples to return; 0 <= percentile < 1, and 0.5 is the
             upper median.
-        peers_max: Peers remembered; >= 1.
+        peers_max: The maximum number of peers; >= 1.
     """
 
     __slots__ = ("_is_median_of_three", "_rank", "_samples", "peers_max", "percentile", "window")
@@ -32,22 +32,22 @@ class LatencyFilters:
         self.peers_max = peers_max
         self._rank = int(window * percentile)
         self._is_median_of_three = window == 3 and self._rank == 1
-        # Invariant: 1 <= len(samples) <= window for each peer, oldest first.
-        # An OrderedDict, because a plain dict searches all deleted slots for its oldest entry.
+        # Invariant: 1 <= len(samples) <= window for each peer, oldest first. This is an OrderedDict
+        # because a plain dict scans all deleted slots to find its oldest entry.
         self._samples: OrderedDict[str, list[float]] = OrderedDict()
 
     def __len__(self) -> int:
         return len(self._samples)
 
     def push(self, peer: str, rtt: float) -> float:
-        """Remember a round trip time and return the filtered one.
+        """Record a round trip time, and return the filtered value.
 
         Args:
             peer: Name of the peer.
-            rtt: Seconds.
+            rtt: The round trip time in seconds.
 
         Returns:
-            Seconds: the chosen percentile of the samples remembered, this one included.
+            The configured percentile of the stored samples, including this sample, in seconds.
 
         Complexity: O(window log window).
 
@@ -67,7 +67,7 @@ class LatencyFilters:
             self._samples[peer] = [rtt]
             return rtt
         if self._is_median_of_three and len(samples) == 3:
-            # Fast path for Serf's full filter: a third of the time of sorting.
+            # This fast path for Serf's full filter takes a third of the time of sorting.
             _, a, b = samples
             samples[0], samples[1], samples[2] = a, b, rtt
             if a > b:
@@ -94,8 +94,8 @@ class LatencyFilters:
         """Load exported samples, and skip samples that are out of range.
 
         Args:
-            round_trips: What `export` returned.
-            rtt_max: Seconds; longer round trips are left out, like negative ones.
+            round_trips: The result of `export`.
+            rtt_max: The maximum round trip time in seconds. Longer or negative samples are skipped.
         """
         for peer, samples in round_trips:
             for rtt in samples[-self.window :]:

@@ -18,11 +18,12 @@ from typing import Final, TypeAlias
 
 __all__ = ["read_table"]
 
-#: Missing pairs are None here, so that two readings of a string can be compared.
+#: Missing pairs are None here, so that two parses of a string can be compared.
 _Row: TypeAlias = list[float | None]
 _Cells: TypeAlias = list[tuple[int, list[str]]]
 
-# Spreadsheets write #N/A and the like into cells that they can't compute: those are not comments.
+# Spreadsheets write errors such as #N/A into cells that they cannot compute. These errors are not
+# comments.
 _COMMENT: Final = re.compile(
     r"%|//|#(?!(?:N/A|REF!|VALUE!|DIV/0!|NAME\?|NUM!|NULL!))", re.IGNORECASE
 )
@@ -67,7 +68,7 @@ def read_table(text: str) -> tuple[tuple[tuple[float, ...], ...], tuple[str, ...
         if line.strip() and not _COMMENT.match(line.lstrip())
     ]
     if lines and re.fullmatch("sep=.", lines[0][1]):
-        del lines[0]  # spreadsheets write it
+        del lines[0]  # spreadsheets write this line
     if not lines:
         raise ValueError("the text contains no numbers")
     if len(lines) == 1:
@@ -92,7 +93,7 @@ def _read_plain(lines: Sequence[tuple[int, str]]) -> list[_Row] | None:
 
 
 def _time(value: float, line: int) -> float | None:
-    """Return `value` if it is a time, None if it marks a missing one."""
+    """Return `value` if it is a time, or None if it marks a missing pair."""
     if value >= 0.0 and isfinite(value):
         return value
     if value < 0.0 and value != -1.0 and isfinite(value):
@@ -103,7 +104,7 @@ def _time(value: float, line: int) -> float | None:
 
 
 def _read_filled(lines: Sequence[tuple[int, str]]) -> tuple[list[_Row], tuple[str, ...]]:
-    """Return the rows and names of a string with separators; if need be, skip empty rows.
+    """Return the rows and names of a delimited table, skipping empty rows if necessary.
 
     Spreadsheets write rows of only separators below a table. Such a row may also be a node without
     measurements, so the first attempt keeps these rows.
@@ -193,7 +194,7 @@ def _square(table: _Cells, decimal: str) -> tuple[list[_Row], tuple[str, ...]]:
 
 
 def _header(table: _Cells, decimal: str) -> list[str] | None:
-    """Return the first row if it contains names; column numbers count as names."""
+    """Return the first row if it contains names; column numbers are treated as names."""
     (_, first), rest = table[0], table[1:]
     if first[1:] and not any(_is_number(cell, decimal) for cell in first if cell):
         return first
@@ -203,13 +204,13 @@ def _header(table: _Cells, decimal: str) -> list[str] | None:
         counted[:-1],
         counted[1:],
     )
-    # The first row of a matrix may count by chance: then it has a cell more than `rest` has rows,
-    # and its corner is not empty.
+    # A matrix's first data row may consist of consecutive numbers by chance. In that case the row
+    # has one more cell than `rest` has rows, and its first cell is not empty.
     return first if is_extra and (len(first) == len(rest) or not first[0]) else None
 
 
 def _is_number(cell: str, decimal: str) -> bool:
-    """Return whether a cell is a number or marks a missing one, so that it is not a name."""
+    """Return whether a cell is a number or a missing-value marker, and therefore not a name."""
     return cell.lower() in _MISSING or _NUMBERS[decimal].fullmatch(cell) is not None
 
 

@@ -1,8 +1,9 @@
 """The state that a node persists across restarts: its coordinate and recent round trip times.
 
 Serf stopped writing coordinates into its snapshot (serf #489), because a bad coordinate survived
-every restart. Three rules prevent that here: a restored coordinate must be within its ranges, its
-confidence is capped at that of a node with a few samples, and its confidence decreases with age.
+every restart. Three rules prevent that problem here. A restored coordinate must be within its
+ranges. Its confidence is capped at the confidence of a node with a few samples. Its confidence also
+decreases with age.
 """
 
 from __future__ import annotations
@@ -60,8 +61,8 @@ class Memory:
         """Return the state in a mapping that `to_json` returned.
 
         Raises:
-            DecodeError: `fields` is not such a mapping, or is of a later release. The values are
-                checked by `Client.restore`.
+            DecodeError: `fields` is not such a mapping, or comes from a later version. The values
+                are checked by `Client.restore`.
         """
         if not isinstance(fields, Mapping) or not isinstance(fields.get("Space"), str):
             raise DecodeError("saved state must be a map of Coordinate, Space and RoundTrips")
@@ -94,9 +95,9 @@ def aged(memory: Memory, *, age: float, error_max: float) -> Memory:
     """Return `memory` as it should be restored after `age` seconds.
 
     Args:
-        memory: What was exported.
-        age: Seconds, >= 0.
-        error_max: Upper bound of the error that is set.
+        memory: The exported state.
+        age: Seconds since the export; >= 0.
+        error_max: Upper bound of the restored error.
 
     Raises:
         ValueError: `age` is negative or not finite.

@@ -3,8 +3,8 @@
 The table holds the last coordinate of each peer. A distance estimate does not indicate whether the
 peer is reachable.
 
-Source: Consul's `?near=` sorting and its order of datacenters; serf issues #730 and #761 ask
-for the rest.
+Source: Consul's `?near=` sorting and its order of datacenters; serf issues #730 and #761 request
+the other features.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class Peers:
 
     Args:
         space: Tag of the space that all coordinates belong to.
-        dimensions: Length of their vectors.
+        dimensions: Length of the coordinates' vectors.
 
     Memory: about 200 bytes per peer in addition to its coordinate, until `remove`.
 
@@ -57,13 +57,13 @@ class Peers:
 
         Args:
             peer: Name of the peer.
-            coordinate: Its coordinate, None if it is unknown.
-            datacenter: The peer's datacenter, for `datacenters`. Each call replaces it, so pass it
-                with each new coordinate.
+            coordinate: The peer's coordinate; None if unknown.
+            datacenter: The peer's datacenter, for `datacenters`. Each call replaces the stored
+                value, so pass the datacenter with each new coordinate.
 
         Raises:
-            InvalidCoordinate: `coordinate` is of another space or dimensions, not finite, or has
-                a negative height.
+            InvalidCoordinate: `coordinate` has another space or dimensions, is not finite, or has a
+                negative height.
         """
         _check_name(peer)
         if coordinate is not None:
@@ -83,7 +83,7 @@ class Peers:
             raise InvalidCoordinate(Rejection.HEIGHT_RANGE)
 
     def remove(self, peer: str) -> None:
-        """Remove a peer; an unknown one is ignored."""
+        """Remove a peer; an unknown name is ignored."""
         self._coordinates.pop(_check_name(peer), None)
         self._datacenters.pop(peer, None)
 
@@ -93,12 +93,13 @@ class Peers:
         """Return peers by estimated round trip time, the nearest first.
 
         Args:
-            origin: Where to measure from.
-            peers: Names to rank, in the order that breaks ties; unknown ones are ranked last.
-                None means all peers of the table.
+            origin: The coordinate from which distances are measured.
+            peers: Names to rank, in the order that breaks ties; unknown names are ranked last. None
+                means all peers of the table.
 
         Returns:
-            Name and seconds of each; infinite for a peer without coordinate.
+            Each peer's name and distance in seconds. The distance is infinite for a peer without a
+            coordinate.
 
         Raises:
             IncompatibleCoordinates: `origin` belongs to another space.
@@ -131,7 +132,7 @@ class Peers:
             )
 
     def nearest(self, origin: Coordinate, count: int = 1) -> list[tuple[str, float]]:
-        """Return the `count` nearest peers with a coordinate, fewer if there are not as many.
+        """Return up to `count` of the nearest peers that have a coordinate.
 
         Raises:
             IncompatibleCoordinates: `origin` belongs to another space.
@@ -156,8 +157,8 @@ class Peers:
         only such peers comes last. Names break ties.
 
         Args:
-            origin: Where to measure from.
-            own: Datacenter that counts as zero seconds away, if any.
+            origin: The coordinate from which distances are measured.
+            own: The local datacenter, if any. Its distance is treated as zero.
 
         Raises:
             IncompatibleCoordinates: `origin` belongs to another space.
@@ -173,7 +174,7 @@ class Peers:
 
 
 def _check_name(peer: str) -> str:
-    """Reject a member object in place of its name, which would count as an unknown peer."""
+    """Reject a member object passed instead of a name; it would be treated as an unknown peer."""
     if not isinstance(peer, str) and hasattr(peer, "name"):
         raise TypeError(f"a peer is identified by its name, not by a {type(peer).__name__}")
     return peer

@@ -3,11 +3,11 @@
 To publish a coordinate means to send it to a directory, such as Consul's catalog. Peers receive
 `Client.coordinate` with each response in any case.
 
-This module owns the coordinate that was last published and the rule of significant change.
-Gossiping every update costs a cluster more than the coordinates are worth (consul #5874, consul-esm
-#214).
+This module owns the coordinate that was last published and the rule that decides whether a change
+is significant. Gossiping every update costs a cluster more than the coordinates are worth (consul
+#5874, consul-esm #214).
 
-Source: Ledlie (2006), application-level coordinates; the thresholds are ours.
+Source: Ledlie (2006), application-level coordinates; the thresholds are Shoal's own.
 """
 
 from __future__ import annotations
@@ -26,9 +26,10 @@ class Publisher:
     The second case is a change of the error by more than 0.05 plus half of the published error.
 
     Args:
-        share: Fraction of the norm; > 0. It adds at most this much to the error of others'
-            estimates.
-        distance_min: Seconds; >= 0. Consul's maintainers suggested 50 microseconds.
+        share: The movement threshold as a fraction of the norm; > 0. Unpublished movement adds at
+            most this fraction to the error of other nodes' estimates.
+        distance_min: The minimum movement in seconds; >= 0. Consul's maintainers suggested 50
+            microseconds.
 
     Raises:
         ValueError: An argument is out of range.
@@ -50,10 +51,10 @@ class Publisher:
         self.published: Coordinate | None = None
 
     def offer(self, coordinate: Coordinate) -> bool:
-        """Return whether to publish `coordinate`; if so, it counts as published from now on.
+        """Return whether to publish `coordinate`; if so, record it as the published coordinate.
 
         Args:
-            coordinate: What the last `Client.update` returned.
+            coordinate: The result of the last `Client.update`.
         """
         last = self.published
         if last is not None and last.is_compatible_with(coordinate):

@@ -3,9 +3,8 @@
 The steps are: filter, spring, adjustment, gravity and reset. The rule keeps Serf's weaknesses too,
 because a node among Serf agents should behave like them. `SteadyRule` is the better rule.
 
-Deviation: a filter of size 0 panics in Serf; here the newest sample counts.
-Deviation: the filters of at most `Config.peers_max` peers are kept; Serf keeps them until a
-peer is forgotten.
+Deviation: a filter of size 0 panics in Serf; this rule uses the newest sample. Deviation: the
+filters of at most `Config.peers_max` peers are kept; Serf keeps them until a peer is forgotten.
 
 Source: serf/coordinate, described in the Vivaldi paper (2004), section 2.5, with the height vector
 of section 5.4, the adjustment of Lee et al. and the gravity of Ledlie et al. (2007).
@@ -57,9 +56,9 @@ class SerfRule:
         self._error_step = config.error_step
         self._position_step = config.position_step
         self._height_min = config.height_min
-        # The window of Serf is a ring: residuals of this pass, then those from the previous pass.
-        # Invariant: len(newer) + len(older) == Config.adjustment_window; older is empty only if
-        # there is no window.
+        # Serf's window is a ring buffer: the residuals of this pass, then the residuals of the
+        # previous pass. Invariant: len(newer) + len(older) == Config.adjustment_window; older is
+        # empty only if there is no window.
         self._newer: list[float] = []
         self._older = [0.0] * config.adjustment_window
         # Invariant: sum of `newer`, added from the left.
@@ -74,7 +73,7 @@ class SerfRule:
 
     @property
     def working(self) -> Coordinate:
-        """The coordinate itself, as nothing is averaged here."""
+        """The coordinate itself, because this rule does no averaging."""
         return self.coordinate
 
     def check(self, other: Coordinate) -> None:
@@ -83,7 +82,7 @@ class SerfRule:
             raise InvalidCoordinate(Rejection.NOT_FINITE)
 
     def replace(self, coordinate: Coordinate) -> None:
-        """Continue from a coordinate that has been checked."""
+        """Replace the coordinate with one that has been validated."""
         self.coordinate = coordinate
 
     def update(self, peer: str, other: Coordinate, rtt: float) -> Coordinate:
@@ -153,7 +152,7 @@ class SerfRule:
         return new
 
     def _update_any(self, peer: str, other: Coordinate, rtt: float) -> Coordinate:
-        """Do what `update` does, for any sample in any number of dimensions."""
+        """Apply a sample as `update` does, for any sample and any number of dimensions."""
         config, own = self._config, self.coordinate
         self.check(other)
         if not 0.0 <= rtt <= config.rtt_max:
@@ -173,21 +172,21 @@ class SerfRule:
         return self._apply_gravity(Coordinate(own.vector, error, adjustment, own.height, own.space))
 
     def _adjust(self, residual: float) -> float:
-        """Return the adjustment with one more residual: half the mean of the window."""
+        """Add a residual to the window, and return the adjustment: half the window's mean."""
         older = self._older
         if not older:
             return self.coordinate.adjustment
         del older[0]
         self._newer.append(residual)
         self._newer_sum = start = self._newer_sum + residual
-        # Serf adds up the whole window, from its first slot; the newer ones come first there.
+        # Serf sums the whole window from its first slot, where the newer residuals come first.
         adjustment = added(older, start) / self._divisor
         if not older:
             self._older, self._newer, self._newer_sum = self._newer, older, 0.0
         return adjustment
 
     def _apply_gravity(self, own: Coordinate) -> Coordinate:
-        """Pull `own` to the origin; store and return it, or a fresh coordinate if not finite."""
+        """Pull `own` towards the origin, then store and return it; reset it if it is not finite."""
         config = self._config
         pull = estimated(self._origin, own) / config.gravity_rho
         pull *= -pull
@@ -216,10 +215,12 @@ def apply_force(
 
     Args:
         own: The coordinate to move.
-        force: Seconds; the vector moves by as much, the height in proportion to the heights.
+        force: The distance by which the vector moves, in seconds. The height changes in proportion
+            to the two heights.
         other: A coordinate of the same space and dimensions.
-        height_min: Seconds, lower bound of the height.
-        rng: Chooses the direction if both are at the same position; the height then stays.
+        height_min: The minimum height, in seconds.
+        rng: Chooses the direction if both coordinates have the same position. The height is then
+            unchanged.
 
     Source: serf/coordinate ApplyForce.
 
@@ -244,7 +245,7 @@ def added_in_order(values: list[float], start: float) -> float:
     return start
 
 
-# Up to Python 3.11 `sum` does just this and is faster; later ones compensate for rounding.
+# Up to Python 3.11, `sum` does exactly this and is faster. Later versions compensate for rounding.
 added: Callable[[list[float], float], float] = (
     sum if sum([1e100, 1.0, -1e100]) == 0.0 else added_in_order
 )

@@ -12,9 +12,9 @@ class Stats:
     """A client's counters since it was created; treat them as read-only.
 
     Attributes:
-        updates: Samples accepted.
+        updates: The number of accepted samples.
         zero_rtts: Samples accepted with a round trip time of exactly zero.
-        resets: How often our own coordinate had become unusable and was reset.
+        resets: The number of times that the local coordinate became invalid and was reset.
         rejected: Samples and coordinates rejected, by reason; every reason is present.
     """
 

@@ -4,25 +4,25 @@ It differs from Serf's rule, and from the paper, in ways that measurements justi
 tests.benchmarks.vivaldi_figures` prints them):
 
 1. A step is weighted by the ratio of typical to sampled round trip time, so that relative errors
-   shrink and near peers, which applications usually select, count more than far ones.
+   shrink and near peers, which applications usually select, have more weight than distant peers.
 2. Vector and height move together so that the estimate changes by exactly the force
    (the vector-with-height norm of the paper, section 5.4).
-3. A sample whose residual is many times what our own error explains is trusted less, down to not at
-   all. Its residual is measured against sampled plus typical round trip time, because near peers
-   would otherwise be distrusted. A node with an error of `LOST` or more trusts all samples, so that
-   it recovers after it was pulled off position or its network has changed.
-4. A peer's fields are checked for sign and range, and an error below `CLAIM_MIN` counts as
+3. A sample gets less weight, or none, if its residual is many times larger than the local error
+   explains. Its residual is measured against sampled plus typical round trip time, because near
+   peers would otherwise be distrusted. A node with an error of `LOST` or more trusts all samples,
+   so that it recovers after it was pulled off position or its network has changed.
+4. A peer's fields are checked for sign and range, and an error below `CLAIM_MIN` is raised to
    `CLAIM_MIN`.
-5. The published coordinate is a moving average of the working one, fast while the error is
-   large or samples are few.
+5. The published coordinate is a moving average of the working coordinate. The average moves quickly
+   while the error is large or samples are few.
 6. A small share of each trusted peer's position is subtracted, which holds the centroid of
    all nodes at the origin. Nothing else pulls towards the origin, as that would shrink
    distances.
 
-Invariants: all fields are finite, errors within [ERROR_MIN, error_max], heights within [height_min,
-rtt_max], the vector no longer than `REACH` times rtt_max. One sample moves the working coordinate
-by at most position_step times the larger of round trip time and estimate; the published one only
-moves part of the way towards the working one.
+Invariants: all fields are finite, errors are within [ERROR_MIN, error_max], heights are within
+[height_min, rtt_max], and the vector is no longer than `REACH` times rtt_max. One sample moves the
+working coordinate by at most position_step times the larger of round trip time and estimate. The
+published coordinate moves only part of the way towards the working coordinate.
 """
 
 # Comparisons are written out: `min` and `max` are calls, and would slow each update by a fifth.
@@ -114,7 +114,7 @@ class SteadyRule:
     """The state of one node: working and published coordinate, latency filters.
 
     Attributes:
-        coordinate: The published one, which is sent to peers.
+        coordinate: The published coordinate, which is sent to peers.
         filters: The recent round trip times of each peer.
     """
 
@@ -144,11 +144,11 @@ class SteadyRule:
 
     @property
     def working(self) -> Coordinate:
-        """The coordinate that samples move and the published one follows."""
+        """The working coordinate, which samples update and the published coordinate follows."""
         return Coordinate(self._vector, self._error, 0.0, self._height, self._config.space)
 
     def replace(self, coordinate: Coordinate) -> None:
-        """Continue from a coordinate that has been checked."""
+        """Replace the coordinate with one that has been validated."""
         self._vector = coordinate.vector
         self._height = max(coordinate.height, self._config.height_min)
         self._error = max(coordinate.error, ERROR_MIN)
@@ -179,7 +179,8 @@ class SteadyRule:
             estimate = distance
         rtt = self.filters.push(peer, rtt)
         if rtt < config.clock_resolution:
-            # A sample below the clock's resolution agrees with any estimate below it.
+            # A sample below the clock's resolution is consistent with any estimate below that
+            # resolution.
             rtt = config.clock_resolution
             if estimate < rtt:
                 estimate = rtt
@@ -199,8 +200,8 @@ class SteadyRule:
         else:
             apart = random_direction(len(apart), self._rng)
             self._vector = stepped(self._vector, apart, force, other.vector, pull)
-        # A step ends at most three rtt_max from the peer: two heights and an adjustment, each up
-        # to rtt_max. Half of one more is left for the pull.
+        # A step ends at most 3 * rtt_max from the peer: two heights and an adjustment, each up to
+        # rtt_max. Another 0.5 * rtt_max is reserved for centring.
         if outlying > (REACH - 3.5) * rtt_max and length(self._vector) > self._vector_max:
             self._stats.resets += 1
             self._reset()
@@ -208,11 +209,11 @@ class SteadyRule:
         return self._publish()
 
     def _pull(self, outlying: float, larger: float) -> float:
-        """Return the share of a peer's position to subtract, so that the centroid stays put.
+        """Return the fraction of a peer's position to subtract, to keep the centroid at the origin.
 
         Args:
             outlying: Seconds from the origin to the peer.
-            larger: Seconds, the larger of round trip time and estimate.
+            larger: The larger of the round trip time and the estimate, in seconds.
         """
         pull = self._centring
         if self._error < SETTLED:
@@ -225,13 +226,13 @@ class SteadyRule:
     def _learn(
         self, other_error: float, rtt: float, residual: float, typical: float
     ) -> tuple[float, float]:
-        """Update our own error; return the share of the residual to move by, and the trust.
+        """Update the local error; return the fraction of the residual to move by, and the trust.
 
         Args:
             other_error: The peer's error; within its range.
-            rtt: Seconds, > 0.
+            rtt: The round trip time in seconds; > 0.
             residual: Seconds between round trip time and estimate, >= 0.
-            typical: Seconds, the moving average of round trip times, > 0.
+            typical: The moving average of round trip times in seconds; > 0.
         """
         config = self._config
         error = self._error
@@ -255,7 +256,7 @@ class SteadyRule:
         return (step if step < self._step_max else self._step_max), trust
 
     def _publish(self) -> Coordinate:
-        """Move the published coordinate towards the working one; return it."""
+        """Move the published coordinate towards the working coordinate, and return it."""
         config = self._config
         error = self._error
         vector, height = self._vector, self._height

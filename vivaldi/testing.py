@@ -1,9 +1,9 @@
 """Latency models, a simulation loop and error statistics, to evaluate a coordinate system.
 
-The seed determines every result. A model specifies how long round trips take, `Simulation` lets
-each node of a model sample one random peer per round, and the statistics compare estimates with the
-model's truth. Relative error is |estimate - truth| / truth, over all pairs i < j whose truth is
-greater than zero.
+The seed determines every result. A model specifies how long round trips take. `Simulation` lets
+each node of a model sample one random peer per round. The statistics compare estimates with the
+model's true round trip times (the truth). Relative error is |estimate - truth| / truth, over all
+pairs i < j whose truth is greater than zero.
 
 >>> from random import Random
 >>> from vivaldi import Client
@@ -56,17 +56,17 @@ MILLISECOND = 0.001
 
 
 class LatencyModel(Protocol):
-    """How long round trips between the nodes 0 to `size` - 1 take."""
+    """A model of the round trip times between the nodes 0 to `size` - 1."""
 
     @property
     def size(self) -> int:
         """Number of nodes."""
 
     def truth(self, i: int, j: int) -> float:
-        """Return the round trip time in seconds that an estimate should have; `nan` if unknown."""
+        """Return the true round trip time in seconds, or `nan` if it is unknown."""
 
     def sample(self, i: int, j: int, turn: int, rng: Random) -> float | None:
-        """Return the seconds that `i` measures to `j` in round `turn`, None if the ping is lost."""
+        """Return the RTT in seconds from `i` to `j` in round `turn`; None if the ping is lost."""
 
 
 @attrs.frozen
@@ -74,8 +74,9 @@ class Matrix:
     """Constant round trip times.
 
     Attributes:
-        rows: Seconds, `nan` where nothing was measured; `size` tuples of length `size`.
-        labels: A name per node, or nothing.
+        rows: The round trip times in seconds, as `size` tuples of length `size`. An unmeasured pair
+            is `nan`.
+        labels: A name for each node; may be empty.
     """
 
     rows: tuple[tuple[float, ...], ...]
@@ -87,11 +88,11 @@ class Matrix:
         return len(self.rows)
 
     def truth(self, i: int, j: int) -> float:
-        """Return the seconds of the matrix."""
+        """Return the matrix entry, in seconds."""
         return self.rows[i][j]
 
     def sample(self, i: int, j: int, turn: int, rng: Random) -> float | None:  # noqa: ARG002 - the protocol's
-        """Return the seconds of the matrix, None if they are missing."""
+        """Return the matrix entry in seconds, or None if the entry is missing."""
         rtt = self.rows[i][j]
         return None if isnan(rtt) else rtt
 
@@ -118,7 +119,7 @@ class Jittered:
         return self.model.size
 
     def truth(self, i: int, j: int) -> float:
-        """Return the truth of the model without noise."""
+        """Return the true round trip time of the underlying model, without noise."""
         return self.model.truth(i, j)
 
     def sample(self, i: int, j: int, turn: int, rng: Random) -> float | None:
@@ -131,12 +132,12 @@ class Jittered:
 
 
 class Stream:
-    """Matrices measured one after the other; the truth is the median of each link over time.
+    """A time series of matrices; each link's true round trip time is its median over time.
 
     Args:
-        slices: Seconds, each a square matrix of one size, `nan` where nothing was measured; both
-            directions of a link count.
-        rounds: Rounds that each slice lasts; >= 1.
+        slices: Square matrices of equal size, in seconds, with `nan` for unmeasured pairs. Both
+            directions of a link are used.
+        rounds: The number of rounds that each slice lasts; >= 1.
     """
 
     def __init__(self, slices: Sequence[Sequence[Sequence[float]]], *, rounds: int = 10) -> None:
@@ -171,8 +172,8 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
     Args:
         text: The numbers, or the bytes of a file with them (UTF-8, UTF-16, compressed with gzip).
             White space, commas, semicolons or tabs separate them; decimal commas, comments (`#`)
-            and names in the first row and column are understood. A missing pair is -1, `nan`,
-            `inf`, `NA` or nothing.
+            and names in the first row and column are supported. A missing pair is -1, `nan`, `inf`,
+            `NA` or an empty cell.
         unit: Seconds per unit of the numbers.
         check_unit: Reject numbers that are unlikely to be milliseconds, if `unit` is 0.001.
 
@@ -222,7 +223,7 @@ def _between(points: Sequence[Sequence[float]], heights: Sequence[float]) -> Mat
 
 
 def line(nodes: int, spacing: float) -> Matrix:
-    """Return nodes on a line, `spacing` seconds from each to the next."""
+    """Return a model of nodes on a line, with `spacing` seconds between neighbours."""
     return _between([(i * spacing,) for i in range(nodes)], [0.0] * nodes)
 
 
@@ -264,7 +265,8 @@ def random_matrix(nodes: int, mean: float, deviation: float, rng: Random) -> Mat
 
 
 CONTINENTS: tuple[tuple[str, float, float, float], ...] = (
-    # Name, longitude and latitude of the middle, share of the nodes.
+    # Each entry has the name, the longitude and latitude of the centre, and the fraction of the
+    # nodes.
     ("North America", -95.0, 40.0, 0.35),
     ("South America", -55.0, -20.0, 0.1),
     ("Europe", 10.0, 50.0, 0.3),
@@ -277,9 +279,9 @@ def internet(nodes: int, rng: Random) -> Matrix:
     """Return an internet-like model: continents, cables, access links, detours.
 
     Nodes are scattered about 1,000 km around the middle of their continent. A round trip takes 1 ms
-    per 66 km of great circle (light in fibre, there and back, by a route half as long again), plus
-    both access links (log-normal, median 2 ms), plus a detour of up to 30 % chosen separately for
-    each pair. Labels are the continents.
+    per 66 km of great-circle distance, which models light in fibre on a route 1.5 times that
+    distance. The model adds both access links (log-normal, median 2 ms) and a detour of up to 30 %,
+    chosen separately for each pair. The labels are the continents.
     """
     places, access, labels = [], [], []
     weights = [share for *_, share in CONTINENTS]
@@ -301,8 +303,9 @@ def internet(nodes: int, rng: Random) -> Matrix:
 def drift(side: float) -> tuple[Matrix, tuple[tuple[float, float], ...]]:
     """Return a square of four nodes, `side` seconds apart, and their starting positions.
 
-    They start near the origin, two of them at the same position. They find the shape of the square,
-    but no measurement fixes its position, so it drifts: compare `centroid` after many rounds.
+    The nodes start near the origin, two of them at the same position. The coordinates converge to a
+    square, but no measurement fixes the square's position, so the square drifts. Measure the drift
+    with `centroid` after many rounds.
 
     Source: serf/coordinate, TestPerformance_Drift.
 
@@ -318,8 +321,8 @@ class Simulation:
     """Nodes that sample each other, one random peer per node and round, as Serf's tests do.
 
     Args:
-        model: How long round trips take.
-        make: Returns the client of a node; seed each one differently.
+        model: The latency model.
+        make: Returns the client of a node; seed each client differently.
         rng: Chooses peers and drives the model's noise.
         nodes: The number of the model's nodes to use; None means all.
         liars: Maps a node to the false coordinate that it reports; such a node makes no updates.
@@ -353,7 +356,7 @@ class Simulation:
     def run(
         self, rounds: int, *, on_update: Callable[[int, Coordinate], None] | None = None
     ) -> None:
-        """Run some rounds; `moved`, `updates` and `rejected` start from 0 again.
+        """Run a number of rounds, after resetting `moved`, `updates` and `rejected` to 0.
 
         Args:
             rounds: The number of rounds.
@@ -371,7 +374,7 @@ class Simulation:
     def exchange(
         self, i: int, j: int, on_update: Callable[[int, Coordinate], None] | None = None
     ) -> None:
-        """Let node `i` measure the round trip to node `j` and learn from it."""
+        """Let node `i` measure the round trip time to node `j` and update its coordinate."""
         rtt = self.model.sample(i, j, self.turn, self.rng)
         if rtt is None:
             return
@@ -459,7 +462,7 @@ def ranking(coordinates: Sequence[Coordinate], model: LatencyModel) -> Ranking:
 
 
 def centroid(coordinates: Sequence[Coordinate]) -> float:
-    """Return the seconds between the origin and the mean of all vectors."""
+    """Return the distance between the origin and the mean of all vectors, in seconds."""
     columns = zip(*[coordinate.vector for coordinate in coordinates], strict=True)
     return length(tuple([sum(column) / len(coordinates) for column in columns]))
 

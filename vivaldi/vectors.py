@@ -1,9 +1,9 @@
 """Arithmetic on position vectors: tuples of floats, summed from left to right.
 
-`math.dist`, `math.hypot` and `sum` round differently from one Python version to the next;
-these functions use only operations that IEEE 754 fixes, so that the same samples give the
-same bits everywhere, and Serf's bits too. Where the default profile spends its time, the usual
-eight dimensions are written out: that halves the time of an update
+`math.dist`, `math.hypot` and `sum` round differently from one Python version to the next. These
+functions use only operations that IEEE 754 specifies exactly, so the same samples give
+bit-identical results on every platform and in Serf. In the default profile's hot path, the loops
+are unrolled for the usual eight dimensions. Unrolling halves the time of an update
 (tests/benchmarks/bench_vivaldi.py).
 """
 
@@ -32,7 +32,7 @@ def length(a: Vector) -> float:
 
 
 def distance(a: Vector, b: Vector) -> float:
-    """Return the length of `a - b`, for vectors of one length.
+    """Return the length of `a - b`, for vectors with the same dimensions.
 
     >>> distance((3.0, 4.0), (0.0, 0.0))
     5.0
@@ -44,7 +44,7 @@ def distance(a: Vector, b: Vector) -> float:
 
 
 def difference(a: Vector, b: Vector) -> tuple[Vector, float]:
-    """Return `a - b` and its length, for vectors of one length.
+    """Return `a - b` and its length, for vectors with the same dimensions.
 
     >>> difference((3.0, 4.0), (0.0, 0.0))
     ((3.0, 4.0), 5.0)

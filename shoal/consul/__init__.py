@@ -16,7 +16,7 @@
 | agent | the agent's components, its configuration, and its access to the state |
 | command | `shoal consul ...` |
 
-`web.server` receives a request, and finds its function in `endpoints`. The handler calls a
-function of `state` through `agent.read`, which runs it on one server's replica, or through
-`agent.write`, which runs it on every server when the log entry is applied.
+`web.server` receives a request, and finds its function in `endpoints`. The handler calls a function
+of `state` through `agent.read` or through `agent.write`. A read runs on one server's replica. A
+write runs on every server when its log entry is applied.
 """

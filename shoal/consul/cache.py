@@ -19,8 +19,8 @@ _OVERHEAD: Final = 2048
 class VersionedCache(Generic[T]):
     """Holds one result per key, and evicts the least recently used results.
 
-    Each result is stored with the version of the state that it was read from, and is returned
-    only for that version. The cache therefore needs no invalidation.
+    Each result is stored with the version of the state from which the result was read, and is
+    returned only for that version. The cache therefore needs no invalidation.
 
     Attributes:
         size: The total size of the entries, in bytes; at most `SIZE_MAX`.

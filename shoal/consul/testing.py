@@ -47,9 +47,10 @@ class Server:
     """A running server.
 
     Attributes:
-        host: The host of its HTTP interface.
-        port: The port of its HTTP interface.
-        agent: The agent itself. It runs in another thread, so use HTTP instead.
+        host: The host of the HTTP API.
+        port: The port of the HTTP API.
+        agent: The `Agent` object. It runs in another thread, so use the HTTP API instead of calling
+            it.
     """
 
     host: str
@@ -64,7 +65,7 @@ class Server:
 
 @contextmanager
 def server(**settings: Any) -> Iterator[Server]:
-    """Run a server during the block.
+    """Run a server for the duration of a `with` block.
 
     Args:
         settings: Settings that differ from the defaults, by their names in
@@ -72,7 +73,7 @@ def server(**settings: Any) -> Iterator[Server]:
 
     Raises:
         TypeError: A setting is unknown.
-        TimeoutError: The server is not ready in time.
+        TimeoutError: The server is not ready before the timeout.
     """
     with running(Settings(**(_DEFAULTS | settings))) as started:
         yield started
@@ -80,13 +81,13 @@ def server(**settings: Any) -> Iterator[Server]:
 
 @contextmanager
 def running(settings: Settings) -> Iterator[Server]:
-    """Run an agent in a thread during the block.
+    """Run an agent in a thread for the duration of a `with` block.
 
     Args:
         settings: The agent's settings.
 
     Raises:
-        TimeoutError: The agent is not ready in time.
+        TimeoutError: The agent is not ready before the timeout.
     """
     started: Future[Server] = Future()
     ending: Future[tuple[asyncio.AbstractEventLoop, asyncio.Event]] = Future()

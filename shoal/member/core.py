@@ -1,4 +1,4 @@
-"""`MemberCore`: one member of a cluster, entirely on the event loop that starts it.
+"""`MemberCore`: a cluster member that runs entirely on the event loop that starts it.
 
 Applications use `shoal.Member`. The core owns the driver and the files. `SerfAgent`, the state
 machine that the driver runs, makes all decisions about the cluster.
@@ -77,7 +77,7 @@ _listening: WeakKeyDictionary[MemberCore, int] = WeakKeyDictionary()
 
 
 class MemberCore(Running):
-    """A member of a cluster, for programs that run on its event loop.
+    """A cluster member, for code that runs on the member's own event loop.
 
     The arguments and methods are the same as for `shoal.Member`.
     """
@@ -111,7 +111,8 @@ class MemberCore(Running):
         self._ended: NotRunning | None = NotRunning("it was not started: use `async with`")
         self._is_starting = self._is_start_aborted = False
         self._changed = asyncio.Event()
-        # Weak, so that a stream that the program has dropped gets no more events.
+        # A weak set, so that a stream that the program no longer references receives no more
+        # events.
         self._readers: WeakSet[Events] = WeakSet()
         self._answers: WeakValueDictionary[int, QueryResponses] = WeakValueDictionary()
         #: Called with the reason when the member stops unexpectedly.
@@ -119,14 +120,14 @@ class MemberCore(Running):
 
     @property
     def leaves_at_end(self) -> bool:
-        """Whether the end of `async with` leaves the cluster."""
+        """Whether the member leaves the cluster when the `async with` block exits."""
         return True
 
     # --- queries -----------------------------------------------------------------------------
 
     @property
     def has_ended(self) -> bool:
-        """Whether the member was not started or has stopped; every call then raises."""
+        """Whether the member is not started or has stopped; if so, every call raises."""
         return self._ended is not None
 
     @property
@@ -136,7 +137,7 @@ class MemberCore(Running):
 
     @property
     def machine(self) -> SerfAgent:
-        """The state machine, for queries that have no method here.
+        """The state machine, for reading state that this class does not expose.
 
         Raises:
             NotRunning: The member was not started, or has stopped.
@@ -145,7 +146,7 @@ class MemberCore(Running):
 
     @property
     def address(self) -> Address:
-        """The address at which other members reach this one."""
+        """The address at which other members reach this member."""
         return self.machine.membership.node.address
 
     @property
@@ -161,7 +162,7 @@ class MemberCore(Running):
     def nearest(self, count: int) -> tuple[Peer, ...]:
         """Return at most `count` of the other members, the nearest first.
 
-        Members without an estimated round trip come last; see `distance`.
+        Members without an estimated round-trip time come last; see `distance`.
         """
         check_count("count", count, 0)
         others = [member for member in self.members if member.name != self.name]
@@ -204,7 +205,7 @@ class MemberCore(Running):
     # --- the machine
 
     async def _resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
-        """Return the seeds' IP addresses, and why names failed; simulations override this."""
+        """Return the seeds' IP addresses and any resolution errors; simulations override this."""
         return await resolve(seeds)
 
     def _running(self) -> Driver[SerfAgent]:
@@ -237,8 +238,9 @@ class MemberCore(Running):
         """Listen, and try to join the cluster; return after the first attempt, even a failed one.
 
         Raises:
-            CannotStart: The address or the directory can't be used, or the tags are too large.
-            NotRunning: The member stopped while starting: `NameTaken`, or a server's disk failed.
+            CannotStart: The address or the directory cannot be used, or the tags are too large.
+            NotRunning: The member stopped during startup, because its name is in use (`NameTaken`)
+                or a server's disk failed.
         """
         if self.is_open:
             raise RuntimeError(f"member {self.name!r} is already running")
@@ -255,7 +257,7 @@ class MemberCore(Running):
             self._ended = None
             self._handle_outputs()
             await self._discovery.start()
-            self._running()  # raises if the member has ended meanwhile
+            self._running()  # raises if the member has stopped in the meantime
         except BaseException:
             await self.close()
             raise
@@ -288,11 +290,11 @@ class MemberCore(Running):
         return None
 
     def _encryption(self) -> dict[str, Any]:
-        """Return the machine's arguments for encryption."""
+        """Return the state machine's encryption arguments."""
         return {"keyring": None if self._key is None else memberlist.Keyring([self._key])}
 
     def _make(self, bound: Address, now: float) -> SerfAgent:
-        """Return the machine to run; subclasses may return their own."""
+        """Create the state machine to run; subclasses may override this."""
         return SerfAgent(
             self.name,
             reachable(bound, self._discovery.advertised),
@@ -312,7 +314,7 @@ class MemberCore(Running):
             self._discovery.stop()
             if self._ended is None:
                 has_company = any(member.name != self.name for member in self.members)
-                if not self.machine.events.is_leaving:  # else another call has begun the leave
+                if not self.machine.events.is_leaving:  # otherwise another call began the leave
                     self._call(self.machine.leave)
                 if has_company:
                     await self._wait_until_left(self._limits)
@@ -332,7 +334,7 @@ class MemberCore(Running):
         await self._halt()
 
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
-        """End all waiting calls and streams with `reason`; if `wanted`, streams end normally."""
+        """Stop all pending calls and streams with `reason`; if `wanted`, streams end normally."""
         self._is_start_aborted = wanted
         if self._ended is None:
             self._ended = reason
@@ -342,7 +344,7 @@ class MemberCore(Running):
             for stream in streams:
                 stream.end(None if wanted else reason)
             for join in self._joins.values():
-                with suppress(asyncio.InvalidStateError):  # cancelled a moment ago
+                with suppress(asyncio.InvalidStateError):  # the future was just cancelled
                     join.set_exception(again(reason))
             self._changed.set()
             self._left.set()
@@ -353,7 +355,7 @@ class MemberCore(Running):
     # --- actions -----------------------------------------------------------------------------
 
     async def join(self, seeds: Seeds) -> int:
-        """Join the cluster of one or more members; return how many were reached.
+        """Join a cluster through one or more members; return the number of members reached.
 
         Raises:
             CannotJoin: No member was reached.
@@ -375,7 +377,7 @@ class MemberCore(Running):
         self._discovery.update_address(advertise)
 
     async def set_tags(self, tags: Mapping[str, str]) -> None:
-        """Replace all tags of this member; a restart keeps them.
+        """Replace all tags of this member. The new tags also apply after a restart.
 
         Raises:
             Refused: The tags take more than 512 bytes.
@@ -384,11 +386,12 @@ class MemberCore(Running):
         self._tags = dict(tags)  # for a restart
 
     async def fire(self, name: str, payload: bytes = b"", *, coalesce: bool = False) -> None:
-        """Send an event to all members, including this one; wait while too many are in flight.
+        """Send an event to all members, including this one; wait if too many events are in flight.
 
         Args:
             name: The event's name.
-            payload: Its data; with the name at most 512 bytes, unless `limits` allow more.
+            payload: The event's data. The name and the payload together may have at most 512 bytes,
+                unless `limits` allows more.
             coalesce: Whether a slow reader needs only the newest event of this name.
 
         Raises:
@@ -410,14 +413,14 @@ class MemberCore(Running):
                 return
 
     def events(self, *, limit: int = EVENTS_MAX) -> Events:
-        """Return the events from now on, for `async for`: see `Events`.
+        """Return a stream of all future events, for `async for`; see `Events`.
 
         The stream ends when this member has left. It raises `NameTaken` if this member loses its
         name to another member.
 
         Args:
-            limit: The maximum number of buffered events. Beyond it the oldest are dropped, and the
-                reader gets `EventsLost`.
+            limit: The maximum number of buffered events. Beyond this limit, the oldest events are
+                dropped, and the reader receives `EventsLost`.
         """
         self._running()
         events = Events(check_count("limit", limit, 1))
@@ -437,7 +440,7 @@ class MemberCore(Running):
 
         Args:
             name: The query's name.
-            payload: Its data; at most 1024 bytes, unless `limits` allow more.
+            payload: The query's data; at most 1024 bytes, unless `limits` allows more.
             nodes: Query only the members with these names; None for all members.
             tags: Query only members whose tags match these regular expressions.
             timeout: Seconds to wait for responses; the default grows with the cluster's size.
@@ -455,7 +458,7 @@ class MemberCore(Running):
         return answers
 
     async def respond(self, query: QueryReceived, payload: bytes) -> None:
-        """Respond to a query from this member's `events`, once.
+        """Respond to a query that `events` delivered. Each query allows one response.
 
         Raises:
             Refused: The query has expired, has been answered or was received by another member, or

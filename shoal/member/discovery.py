@@ -1,4 +1,4 @@
-"""How a member finds its cluster, and stays reachable when the host's address changes."""
+"""Finds a member's cluster, and keeps the member reachable when the host's address changes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ HOST_INTERVAL = 10.0
 
 
 class _Member(Protocol):
-    """What discovery needs from a `MemberCore`."""
+    """The methods of `MemberCore` that discovery uses."""
 
     name: str
 
@@ -56,8 +56,8 @@ class Discovery:
 
     Attributes:
         seeds: The addresses given as `join=`; hosts may be names.
-        advertised: The address that the program chose to announce; None for the host's own.
-        failure: Why the last search found no other member; "" if it found one.
+        advertised: The address that the program chose to announce; None for the host's address.
+        failure: Why the last search found no other member; "" if the search succeeded.
     """
 
     def __init__(
@@ -73,7 +73,7 @@ class Discovery:
         self._member = member
         self._log = log
         self._tasks: list[asyncio.Task[None]] = []
-        self._first_search = asyncio.Event()  # set when it has ended, successfully or not
+        self._first_search = asyncio.Event()  # set when the first search finishes or fails
         self._has_met = False  # whether another member was seen since the start
 
     async def start(self) -> None:
@@ -92,13 +92,13 @@ class Discovery:
             self._tasks.pop().cancel()
 
     def end_first_search(self) -> None:
-        """Let `start` return."""
+        """Unblock `start`, which waits for the first search."""
         self._first_search.set()
 
     def peers_found(self) -> None:
         """Record that the member is not alone."""
         self._first_search.set()
-        if not self.seeds:  # the route to the peers shows which local address they can reach
+        if not self.seeds:  # the route to the peers determines the address to announce
             member = self._member
             self._face([each.address for each in member.members if each.name != member.name])
         self._has_met = True
@@ -118,7 +118,7 @@ class Discovery:
         address = read_advertised(advertise, self._member.address[1]) or reachable(bound, None)
         self._announce(address)
         if advertise is not None:
-            self.advertised = address  # so `_follow_host` stops
+            self.advertised = address  # this stops `_follow_host`
 
     async def _follow_host(self) -> None:
         """Announce the host's new address when the host has lost the old one."""
@@ -127,12 +127,12 @@ class Discovery:
             if found is not None:
                 text = f"the host's address changed to {format_address(found)}"
                 self._log.log(logging.INFO, text)
-                with suppress(Refused):  # the tags leave no room; they may be shorter next time
+                with suppress(Refused):  # the tags are too large for now; retry later
                     self._announce(found)
             await asyncio.sleep(HOST_INTERVAL)
 
     def _face(self, others: Iterable[Address]) -> None:
-        """Until another member is met, announce the local address of the route to `others`."""
+        """Until a peer is found, announce the local address that routes to `others`."""
         bound = self._bound
         if self.advertised is not None or self._has_met or not ip_address(bound[0]).is_unspecified:
             return
@@ -163,7 +163,8 @@ class Discovery:
             remember: Whether the state machine retries the addresses that fail.
 
         Returns:
-            How many of the addresses are now members of the cluster, and why the others failed.
+            The number of addresses that now belong to cluster members, and the errors for the other
+            addresses.
         """
         member = self._member
         addresses, reasons = await member._resolve(seeds)

@@ -22,8 +22,8 @@ from shoal.drivers.shared import CHUNK
 from shoal.errors import Unreachable, describe_os_error
 from shoal.net.addresses import format_address
 
-#: Response limits, equal to a member's defaults. Importing `Config` would take longer than the
-#: exchange.
+#: The response size limits, which equal a member's defaults. They are repeated here because
+#: importing `Config` would take longer than the exchange.
 LIMITS: Final = StreamLimits(
     frame_size=20 << 20,
     decompressed_size=40 << 20,
@@ -37,7 +37,7 @@ class StateRequest:
     """One push/pull exchange with a remote member.
 
     Args:
-        key: The cluster's key, if it encrypts.
+        key: The cluster's key, if the cluster uses encryption.
         entropy: Returns random bytes, for encryption.
 
     Attributes:
@@ -95,7 +95,7 @@ def explained(address: Address, key: bytes | None, patience: float) -> Iterator[
 
     Args:
         address: The member's address.
-        key: The cluster's key, if it encrypts.
+        key: The cluster's key, if the cluster uses encryption.
         patience: The timeout in seconds, after which the block raises `TimeoutError`.
     """
     try:
@@ -128,7 +128,7 @@ async def list_remote_members(
 
     Args:
         address: The member's address.
-        key: The cluster's key, if it encrypts.
+        key: The cluster's key, if the cluster uses encryption.
         patience: The timeout in seconds.
 
     Raises:
@@ -140,7 +140,7 @@ async def list_remote_members(
 
 
 async def _exchange(address: Address, key: bytes | None) -> object:
-    """Return the response, or None if the other side only closes."""
+    """Return the response, or None if the peer closes the connection without responding."""
     question = StateRequest(key, os.urandom)
     reader, writer = await asyncio.open_connection(*address)
     try:

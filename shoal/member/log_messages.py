@@ -1,4 +1,4 @@
-"""The log lines of a member: standard `logging`, under `shoal.member`.
+"""A member's log lines, which go to the standard `logging` logger `shoal.member`.
 
 Lines that any host can cause are logged once for each host and reason, so that no host can fill
 the disk.
@@ -54,7 +54,8 @@ WORDS = {
 class MemberLogger(Journal):
     """Writes the events of one member to its log.
 
-    It also implements `Journal`, because the Serf agent's file classes log to one.
+    This class also implements the `Journal` interface, which the Serf agent's file classes use for
+    logging.
 
     Args:
         name: The member's name.
@@ -78,7 +79,7 @@ class MemberLogger(Journal):
         self.log(logging.DEBUG, text)
 
     def warn(self, source: str, text: str) -> None:  # noqa: ARG002
-        """Log a problem that an operator should know."""
+        """Log a warning for operators."""
         self.log(logging.WARNING, text)
 
     def error(self, source: str, text: str) -> None:  # noqa: ARG002
@@ -110,7 +111,8 @@ class MemberLogger(Journal):
                 text = f"{probe.node} is reachable by TCP only: UDP packets are being dropped"
                 self.complain(probe.node, "udp", text)
             case AddressUnreachable(address):
-                # One refutation is normal after a restart: peers still considered this member dead.
+                # One refutation is normal after a restart, because peers still consider this member
+                # dead.
                 if self._was_gone:
                     where = format_address(address)
                     text = f"no member can reach this member at its advertised address {where}"
@@ -125,7 +127,8 @@ class MemberLogger(Journal):
             case NodeRefused(node, reason):
                 self.complain(node.name, reason, f"{node.name} was rejected as a member: {reason}")
             case StreamRejected(_, source, "unreachable" | "timeout" | "closed" as reason):
-                # A member that failed, or a seed: other lines report those at a higher level.
+                # The peer is a failed member or a seed. Other log lines report both cases at a
+                # higher level.
                 text = f"state exchange with {format_address(source)} failed: {reason}"
                 self.complain(source[0], reason, text, logging.INFO)
             case PacketRejected(source, reason, detail) | StreamRejected(_, source, reason, detail):

@@ -1,6 +1,6 @@
-"""`Member`: one member of a cluster, as an asyncio application uses it.
+"""`Member`: the cluster member API for asyncio applications.
 
-Forwards calls to a `MemberCore`, which runs on the background I/O thread (`shoal.engine`).
+`Member` forwards calls to a `MemberCore`, which runs on the background I/O thread (`shoal.engine`).
 """
 
 from __future__ import annotations
@@ -38,28 +38,30 @@ _Stream = TypeVar("_Stream", Events, QueryResponses)
 class Member(PublicObject):
     """A member of a cluster: `async with Member("web1", join=["db.internal"]) as member: ...`.
 
-    The protocols run on a background thread, so that a busy application remains a member. Any event
-    loop may make calls; `shoal.sync` is for programs without one. The member leaves the cluster at
-    the end of the `async with` block.
+    The protocols run on a background thread, so that a busy application is not declared failed. You
+    can call the methods from any event loop. Programs without an event loop use `shoal.sync`. The
+    member leaves the cluster at the end of the `async with` block.
 
     Args:
-        name: Unique in the cluster.
+        name: The member's name, which must be unique in the cluster.
         bind: `HOST:PORT` to listen on, for UDP and TCP; port 0 selects a free port.
-        advertise: The address at which others reach this member, if it is not `bind`. By default a
-            member that listens on `0.0.0.0` announces the host's address, and follows its changes.
+        advertise: The address at which others reach this member, if it is not `bind`. By default, a
+            member that listens on `0.0.0.0` announces the host's address, and announces the new
+            address after a change.
         join: Members to contact, as `HOST`, `HOST:PORT` or the `address` of a member; this member
-            may be among them. Names are resolved repeatedly, to all their addresses. Until a member
-            responds, this one is a cluster of one and keeps trying.
+            may be among them. Host names are resolved again for each attempt, and all their
+            addresses are used. Until another member responds, this member forms a single-member
+            cluster and keeps retrying.
         tags: Names and values that describe this member to others, at most 512 bytes together.
-        key: Encrypts all traffic: 16, 24 or 32 bytes, or their base64 as `serf keygen` prints it.
-            All members need the same key.
+        key: The key that encrypts all traffic: 16, 24 or 32 bytes, or a base64 string from
+            `serf keygen`. All members need the same key.
         directory: Where to save the members' addresses, to find the cluster after a restart.
         profile: The timing preset: `lan`, `wan` or `local` (all members on one host); or a
             configuration.
         limits: Limits of events and queries; by default Serf's, scaled to the profile.
 
     Raises:
-        ValueError, TypeError: An argument is invalid; the message names it.
+        ValueError, TypeError: An argument is invalid; the message names the argument.
     """
 
     if TYPE_CHECKING:
@@ -115,8 +117,9 @@ class Member(PublicObject):
         """Listen, and try to join the cluster; return after the first attempt, even a failed one.
 
         Raises:
-            CannotStart: The address or the directory can't be used, or the tags are too large.
-            NotRunning: The member stopped while starting: `NameTaken`, or a server's disk failed.
+            CannotStart: The address or the directory cannot be used, or the tags are too large.
+            NotRunning: The member stopped during startup, because its name is in use (`NameTaken`)
+                or a server's disk failed.
         """
         own_loop()  # fail before the I/O thread is started
         if self._engine is None:
@@ -125,7 +128,7 @@ class Member(PublicObject):
         self._was_started = True
 
     async def stop(self) -> None:
-        """Do what the end of a `with` block does: `leave`, or `close` for a server.
+        """Stop as on exit from a `with` block: call `leave`, or `close` for a server.
 
         A server keeps its membership, because it is expected to return.
         """
@@ -135,7 +138,8 @@ class Member(PublicObject):
         """Finish sending the accepted events, announce the leave, then close.
 
         The other members report a member that closes without leaving as failed. A long burst of
-        events delays the leave; cancelling this call, or calling `close`, abandons the rest.
+        events delays the leave. Cancelling this call, or calling `close`, discards the unsent
+        events.
         """
         await self._live(self._core.leave())
 
@@ -146,7 +150,7 @@ class Member(PublicObject):
     async def _live(self, work: Coroutine[Any, Any, None], *, begins: bool = False) -> None:
         """Start or stop the core, and release the I/O thread if nothing remains open."""
         engine = self._engine
-        if engine is None or (engine.is_forked and not begins):  # the parent ends it
+        if engine is None or (engine.is_forked and not begins):  # the parent stops it
             work.close()
             return
         try:
@@ -169,11 +173,11 @@ class Member(PublicObject):
         return await (work if self._engine is None else self._engine.run(work))
 
     def _call(self, function: Callable[[], _T]) -> _T:
-        """Call a function on the thread of the core."""
+        """Call a function on the core's thread."""
         return function() if self._engine is None else self._engine.ask(function)
 
     def _open_stream(self, open_: Callable[[], _Stream], empty: Callable[[], _Stream]) -> _Stream:
-        """Open a stream. A stopped member's stream raises when it is read, which can yield."""
+        """Open a stream. If the member has stopped, reading raises, because a read can yield."""
         try:
             return self._call(open_)
         except NotRunning as error:
@@ -195,7 +199,7 @@ class Member(PublicObject):
 
     @property
     def machine(self) -> SerfAgent:
-        """The state machine, for queries that have no method here; see `inspect`.
+        """The state machine, for reading state that this class does not expose; see `inspect`.
 
         Raises:
             NotRunning: The member was not started, or has stopped.
@@ -204,7 +208,7 @@ class Member(PublicObject):
 
     @property
     def address(self) -> Address:
-        """The address at which other members reach this one."""
+        """The address at which other members reach this member."""
         address: Address = self.inspect(lambda core: core.address)
         return address
 
@@ -223,7 +227,7 @@ class Member(PublicObject):
     def nearest(self, count: int) -> tuple[Peer, ...]:
         """Return at most `count` of the other members, the nearest first.
 
-        Members without an estimated round trip come last; see `distance`.
+        Members without an estimated round-trip time come last; see `distance`.
         """
         return self.inspect(lambda _: self._core.nearest(count))
 
@@ -247,7 +251,7 @@ class Member(PublicObject):
         await self._run(self._core.wait_for(count))
 
     async def join(self, seeds: Seeds) -> int:
-        """Join the cluster of one or more members; return how many were reached.
+        """Join a cluster through one or more members; return the number of members reached.
 
         Raises:
             CannotJoin: No member was reached.
@@ -255,7 +259,7 @@ class Member(PublicObject):
         return await self._run(self._core.join(seeds))
 
     async def set_tags(self, tags: Mapping[str, str]) -> None:
-        """Replace all tags of this member; a restart keeps them.
+        """Replace all tags of this member. The new tags also apply after a restart.
 
         Raises:
             Refused: The tags take more than 512 bytes.
@@ -277,11 +281,12 @@ class Member(PublicObject):
         await self._run(self._core.update_address(advertise))
 
     async def fire(self, name: str, payload: bytes = b"", *, coalesce: bool = False) -> None:
-        """Send an event to all members, including this one; wait while too many are in flight.
+        """Send an event to all members, including this one; wait if too many events are in flight.
 
         Args:
             name: The event's name.
-            payload: Its data; with the name at most 512 bytes, unless `limits` allow more.
+            payload: The event's data. The name and the payload together may have at most 512 bytes,
+                unless `limits` allows more.
             coalesce: Whether a slow reader needs only the newest event of this name.
 
         Raises:
@@ -290,7 +295,7 @@ class Member(PublicObject):
         await self._run(self._core.fire(name, payload, coalesce=coalesce))
 
     async def respond(self, query: QueryReceived, payload: bytes) -> None:
-        """Respond to a query from this member's `events`, once.
+        """Respond to a query that `events` delivered. Each query allows one response.
 
         Raises:
             Refused: The query has expired, has been answered or was received by another member, or
@@ -299,14 +304,14 @@ class Member(PublicObject):
         await self._run(self._core.respond(query, payload))
 
     def events(self, *, limit: int = EVENTS_MAX) -> Events:
-        """Return the events from now on, for `async for`: see `Events`.
+        """Return a stream of all future events, for `async for`; see `Events`.
 
         The stream ends when this member has left. It raises `NameTaken` if this member loses its
         name to another member.
 
         Args:
-            limit: The maximum number of buffered events. Beyond it the oldest are dropped, and the
-                reader gets `EventsLost`.
+            limit: The maximum number of buffered events. Beyond this limit, the oldest events are
+                dropped, and the reader receives `EventsLost`.
         """
         return self._open_stream(lambda: self._core.events(limit=limit), lambda: Events(1))
 
@@ -323,7 +328,7 @@ class Member(PublicObject):
 
         Args:
             name: The query's name.
-            payload: Its data; at most 1024 bytes, unless `limits` allow more.
+            payload: The query's data; at most 1024 bytes, unless `limits` allows more.
             nodes: Query only the members with these names; None for all members.
             tags: Query only members whose tags match these regular expressions.
             timeout: Seconds to wait for responses; the default grows with the cluster's size.
@@ -338,9 +343,10 @@ class Member(PublicObject):
         )
 
     def ring(self, *, tags: Mapping[str, str] | None = None) -> Ring:
-        """Return a consistent hash ring that follows the live members, with `owner` and `owners`.
+        """Return a consistent hash ring of the live members, which updates automatically.
 
-        Ownership is not mutual exclusion: processes disagree while their member lists differ.
+        Look up keys with the ring's `owner` and `owners` methods. Ownership does not provide mutual
+        exclusion, because processes disagree while their member lists differ.
 
         Args:
             tags: Include only members that have exactly these values for these tags.

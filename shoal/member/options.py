@@ -1,4 +1,4 @@
-"""Checks of a member's arguments, before anything is opened; each error names the argument."""
+"""Validates a member's arguments before anything is opened. Each error names the argument."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def check_name(name: str) -> str:
 
 
 def read_address(argument: str, text: str, port: int = DEFAULT_PORT) -> Address:
-    """Read `HOST` or `HOST:PORT`; port 0 stands for a free port.
+    """Parse `HOST` or `HOST:PORT`; port 0 selects a free port.
 
     >>> read_address("bind", "10.0.0.5"), read_address("bind", "127.0.0.1:0")
     (('10.0.0.5', 7946), ('127.0.0.1', 0))
@@ -52,7 +52,7 @@ def read_address(argument: str, text: str, port: int = DEFAULT_PORT) -> Address:
 
 
 def read_advertised(text: str | None, port: int = DEFAULT_PORT) -> Address | None:
-    """Read the address to announce: an IP address, as gossip carries no host names."""
+    """Parse the address to announce. It must be an IP address: gossip carries no host names."""
     if text is None:
         return None
     host, port = read_address("advertise", text, port)
@@ -102,7 +102,7 @@ def check_limits(limits: serfevents.Config | None) -> None:
 
 
 def check_port(argument: str, port: int) -> int:
-    """Return a valid port to listen on; 0 stands for a free port."""
+    """Validate and return a port to listen on; 0 selects a free port."""
     if type(port) is not int:
         raise TypeError(f"{argument} must be a whole number, not {port!r}")
     if not 0 <= port < 65536:
@@ -118,10 +118,11 @@ def check_timeout(seconds: float | None) -> None:
 
 Profile: TypeAlias = Literal["lan", "local", "wan"]
 
-#: Versions of Serf's protocol: the lowest and the highest that we support, and the one in use.
+#: The Serf protocol versions: the lowest supported, the highest supported, and the version in use.
 SERF_VERSIONS = (2, 5, 5)
 
-#: Rounds of gossip for a leave to spread. Source: Serf waits 1 s, with rounds of 0.2 s.
+#: The number of gossip rounds allowed for a leave to spread. Source: Serf waits 1 s, with rounds of
+#: 0.2 s.
 LEAVE_ROUNDS = 5
 
 

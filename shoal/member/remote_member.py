@@ -1,4 +1,4 @@
-"""A member as another member reports it: a `memberlist` node with its Serf tags decoded."""
+"""A member as reported by another member: a `memberlist` node with decoded Serf tags."""
 
 from __future__ import annotations
 

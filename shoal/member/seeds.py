@@ -15,13 +15,14 @@ from memberlist import Address, parse_address
 from memberlist.node import canonical
 from shoal.net.addresses import format_address
 
-#: The port of members, unless another is given. Source: memberlist's and Serf's default.
+#: The default gossip port. Source: memberlist's and Serf's default.
 DEFAULT_PORT = 7946
 
-#: How many members of a cluster contact the seeds in each interval, on average.
+#: The average number of members in a cluster that contact the seeds in each interval.
 SEARCHES = 2
 
-#: The maximum number of addresses that one search tries; a name in DNS may have any number.
+#: The maximum number of addresses that one search tries. A DNS name may resolve to any number of
+#: addresses.
 ADDRESSES_MAX = 64
 
 
@@ -70,14 +71,15 @@ def due(
 ) -> tuple[Address, ...]:
     """Return the seeds to contact in one search.
 
-    A member that is alone contacts all seeds. In a larger cluster the members take turns, because a
-    thousand concurrent joins would flood a seed. They also skip an IP at which a member failed,
-    because another cluster may use it by now; the state machine probes that IP by member name.
+    A member that is alone contacts all seeds. In a larger cluster, only a random few members
+    contact the seeds in each interval, because a thousand concurrent joins would flood a seed.
+    These members also skip the IP address of a failed member, because another cluster may now use
+    that address. The state machine probes that address by member name instead.
 
     Args:
         seeds: All seeds.
         members: The number of members that are alive, including this member.
-        known: The addresses of all known members, also failed ones.
+        known: The addresses of all known members, including failed members.
         chance: A random number from 0 to 1.
 
     >>> db, ip = ("db.internal", 7946), ("10.0.0.5", 7946)
@@ -110,7 +112,7 @@ async def resolve(seeds: Iterable[Address]) -> tuple[list[Address], dict[str, st
 
 async def _look_up(seed: Address) -> list[Address] | str:
     """Return the addresses of one seed, or the reason why there are none."""
-    with suppress(ValueError):  # a name
+    with suppress(ValueError):  # not an IP address, so resolve the name
         ipaddress.ip_address(seed[0])
         return [seed]
     loop = asyncio.get_running_loop()
@@ -125,7 +127,8 @@ async def _look_up(seed: Address) -> list[Address] | str:
         with suppress(RuntimeError):  # the loop was closed meanwhile
             loop.call_soon_threadsafe(set_answer, found)
 
-    # Avoid the loop's executor: a program waits for it at exit, and DNS may be slow.
+    # Avoid the event loop's executor, because a program waits for the executor at exit and DNS may
+    # be slow.
     threading.Thread(target=work, name=f"resolve {seed[0]}", daemon=True).start()
     return await answer
 

@@ -27,7 +27,7 @@ from shoal.errors import NotRunning, again
 
 @frozen
 class EventsLost:
-    """The reader was too slow: `count` events before the next one were dropped.
+    """The reader was too slow, so `count` events were dropped at this point in the stream.
 
     `Member.members` is still up to date.
     """
@@ -37,8 +37,8 @@ class EventsLost:
 
 Event: TypeAlias = MembersChanged | UserEventReceived | QueryReceived | EventsLost
 
-#: Seconds that a call takes to report that the member has ended. A program that retries after each
-#: error would otherwise starve its event loop.
+#: The delay in seconds before a call reports that the member has stopped. Without a delay, a
+#: program that retries after each error would starve its event loop.
 REFUSAL_PAUSE = 0.05
 
 _T = TypeVar("_T")
@@ -84,7 +84,7 @@ class Stream(ProcessBound, Generic[_T]):
         raise again(self._error)
 
     def close(self) -> None:
-        """Stop receiving items, from any thread. Readers get the buffered items, then the end."""
+        """Stop receiving items; thread-safe. Readers still receive the buffered items."""
         self.end()
 
     async def aclose(self) -> None:
@@ -125,8 +125,8 @@ class Events(Stream[Event]):
     """The events of a member since the call of `Member.events`.
 
     Args:
-        limit: The maximum number of buffered events. Beyond it the oldest are dropped, and the
-            reader gets `EventsLost`.
+        limit: The maximum number of buffered events. Beyond this limit, the oldest events are
+            dropped, and the reader receives `EventsLost`.
     """
 
     def __init__(self, limit: int) -> None:
@@ -152,11 +152,12 @@ class Events(Stream[Event]):
 
 
 class QueryResponses(Stream[QueryAnswered]):
-    """The responses to one query, at most one from each member. They can be read once.
+    """The responses to one query, at most one per member. The stream can be read only once.
 
     Attributes:
-        outcome: How many members were queried and how many responded; `outcome.complete` is true
-            if all did. None until the query has finished, and if the member was closed first.
+        outcome: How many members were queried and how many responded; `outcome.complete` is true if
+            all did. `outcome` is None until the query has finished, and stays None if the member is
+            closed before then.
     """
 
     def __init__(self) -> None:
@@ -164,7 +165,7 @@ class QueryResponses(Stream[QueryAnswered]):
         self.outcome: QueryFinished | None = None
 
     def __aiter__(self) -> Stream[QueryAnswered]:
-        # A second loop would otherwise look like a query to which no member responded.
+        # Otherwise a second iteration would look like a query to which no member responded.
         if self._is_exhausted and self.outcome is not None and self.outcome.responses:
             raise RuntimeError(
                 "the responses to this query were already read: store them in a list"

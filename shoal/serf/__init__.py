@@ -11,8 +11,8 @@ other members, clients and scripts work with either implementation.
 | commands.py | the RPC commands |
 | rpc.py, session.py, requests.py, records.py | the RPC: sockets, bytes, values |
 | handlers.py, event_filters.py | scripts that are run for events |
-| options.py, settings.py | the command line, and the configurations that follow from it |
+| options.py, settings.py | the command line, and the configurations derived from it |
 | files.py, snapshots.py | the files that survive a restart |
 | journal.py, narration.py | the log |
-| process.py | start, signals and end of the process |
+| process.py | process startup, signal handling and shutdown |
 """

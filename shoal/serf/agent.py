@@ -1,8 +1,9 @@
 """`SerfAgent`: membership, events, queries and coordinates as one sans-I/O state machine.
 
 `SerfAgent` owns a `Memberlist`, a `SerfEvents` and a `vivaldi.Client`, and routes the outputs of
-each to the others (see `routing`). The remaining outputs, effects and events, are its own, in
-order. Any driver for `Memberlist`, and `memberlist.testing.Cluster`, can therefore run it.
+each to the others (see `routing`). The agent emits the remaining outputs (effects and events) in
+order. Any driver for `Memberlist`, including `memberlist.testing.Cluster`, can therefore run a
+`SerfAgent`.
 
 Importing this module loads neither asyncio nor sockets nor threads.
 
@@ -46,11 +47,12 @@ class SerfAgent(Routing):
     """A member of a Serf cluster, without sockets, clock, files or threads.
 
     Args:
-        name: Unique in the cluster, at most 128 bytes.
+        name: The member's name, which must be unique in the cluster and at most 128 bytes.
         address: The IP and port for UDP and TCP. None for a transport that delivers messages to
-            named peers: send each `SendMessage`, and pass what arrives to `receive_message`.
+            named peers. In that case, send each `SendMessage`, and pass incoming messages to
+            `receive_message`.
         config: The `memberlist` configuration; by default the LAN preset with Serf's protocol
-            versions. Serf agents accept a custom one only with `app_versions=(2, 5, 5)`.
+            versions. Serf agents accept a custom configuration only with `app_versions=(2, 5, 5)`.
         events: The `serfevents` configuration; by default Serf's, with `config.gossip_interval`.
         rng: The only source of randomness in the protocol; `Random()` in production.
         now: The current time, in seconds on a monotonic clock.
@@ -69,8 +71,8 @@ class SerfAgent(Routing):
         entropy: The source of nonces.
 
     Attributes:
-        membership: The `Memberlist`. Use it for queries only; inputs must go through the agent.
-        events: The `SerfEvents`, likewise for queries only.
+        membership: The `Memberlist`. Use it only to read state; inputs must go through the agent.
+        events: The `SerfEvents`, also only for reading state.
     """
 
     def __init__(
@@ -129,12 +131,13 @@ class SerfAgent(Routing):
             accept_merge=lambda others: self._fits(others) and accept_merge(others),
             known=known,
         )
-        # Include the name in the seed, so that members with equal seeds move differently.
+        # Include the name in the seed, so that members with equal seeds get different random
+        # coordinate updates.
         chance = Random(f"{rng.getrandbits(64):x} {name}")
         self.coordinates = Coordinates(coordinates, chance)
         self.membership.update_ping_payload(self.coordinates.payload, now)
         for node in known:
-            if node.name != name:  # our own state is newer
+            if node.name != name:  # this member's own state is newer
                 self._report_member(MemberJoined(node))
         self._route()
 
@@ -147,12 +150,12 @@ class SerfAgent(Routing):
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """The members that are alive, including this one; `events.members` has all. O(n)."""
+        """The live members, including this member. O(n). `events.members` also lists the others."""
         return tuple(member for member in self.events.members if member.status is Status.ALIVE)
 
     @property
     def keys(self) -> tuple[bytes, ...]:
-        """The keys in use, the primary first."""
+        """The encryption keys in use, with the primary key first."""
         return self._keyring.keys if self._keyring is not None else ()
 
     @property
@@ -184,11 +187,11 @@ class SerfAgent(Routing):
     # --- outputs and time --------------------------------------------------------------------
 
     def poll(self) -> object | None:
-        """Return the oldest output not yet fetched, or None. Changes nothing else."""
+        """Return the oldest pending output, or None. The call has no other side effects."""
         return self._outputs.popleft() if self._outputs else None
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` must be called, or None if no timer is set. Pure."""
+        """Return when `handle_timeout` must be called, or None without a timer. No side effects."""
         if self._over:
             return None
         due, own = self.membership.next_timeout(), self.events.next_timeout()
@@ -204,7 +207,7 @@ class SerfAgent(Routing):
     # --- inputs from the network -------------------------------------------------------------
 
     def receive_datagram(self, data: bytes, source: Address, now: float) -> None:
-        """Receive one UDP packet, which may hold any bytes."""
+        """Process one UDP packet, which may contain arbitrary bytes."""
         if self._hears(source[0]) and self._advance(now):
             self.membership.receive_datagram(data, source, self._now)
             self._route()
@@ -236,7 +239,7 @@ class SerfAgent(Routing):
             self._route()
 
     def stream_closed(self, stream: int, now: float) -> None:
-        """Record that a stream has ended."""
+        """Record that a stream has closed."""
         if self._advance(now):
             self.membership.stream_closed(stream, self._now)
             self._route()
@@ -251,10 +254,10 @@ class SerfAgent(Routing):
         replay: bool = False,
         remember: bool = True,
     ) -> int:
-        """Join a cluster and return the join's number; `JoinFinished` has the result.
+        """Join a cluster and return the join's number; `JoinFinished` reports the result.
 
         Args:
-            seeds: Addresses of its members; their names if this member has no address.
+            seeds: The addresses of cluster members, or their names if this member has no address.
             now: The current time.
             replay: Whether user events from before the join are delivered.
             remember: Whether seeds that don't respond are retried periodically.
@@ -271,23 +274,23 @@ class SerfAgent(Routing):
         return number
 
     def leave(self, now: float) -> None:
-        """Send the accepted events and queries, then leave the cluster; `Left` reports the end."""
+        """Send the accepted events and queries, then leave the cluster and emit `Left`."""
         if self._advance(now):
             self.events.leave(self._now)
             self._route()
 
     def rejoin(self, now: float) -> None:
-        """Rejoin after a leave, or cancel a leave in progress; `ValueError` if there was none."""
+        """Rejoin after a leave, or cancel a leave in progress; otherwise raise `ValueError`."""
         self._require()
         self._advance(now)
         self.events.rejoin(self._now)
-        self._report_own_address()  # it may have changed meanwhile
+        self._report_own_address()  # the address may have changed since the leave
         if self.membership.is_leaving:
             self.membership.rejoin(self._now)
         self._route()
 
     def force_leave(self, name: str, now: float, *, prune: bool = False) -> None:
-        """Declare that a failed member has left; with `prune` forget it."""
+        """Mark a failed member as left; with `prune`, also remove it from the member list."""
         self._command(self.events.force_leave, name, now, prune=prune)
 
     def fire(self, name: str, payload: bytes, now: float, *, coalesce: bool = True) -> int:
@@ -321,7 +324,7 @@ class SerfAgent(Routing):
         self.events.member_updated(own.name, own.address, self.events.meta, own.versions, self._now)
 
     def change_key(self, change: KeyChange, key: bytes, now: float) -> int:
-        """Install, use or remove a key on all members; `KeysAnswered` has the result."""
+        """Install, use or remove a key on all members; `KeysAnswered` reports the result."""
         method = {
             KeyChange.INSTALL: self.events.install_key,
             KeyChange.USE: self.events.use_key,
@@ -330,7 +333,7 @@ class SerfAgent(Routing):
         return int(self._command(method, key, now))
 
     def list_keys(self, now: float) -> int:
-        """Query all members for their keys; `KeysAnswered` has the result."""
+        """Query all members for their keys; `KeysAnswered` reports the result."""
         return int(self._command(self.events.list_keys, now))
 
     def rotate_keys(self, rotation: bytes | Rotation, now: float) -> None:

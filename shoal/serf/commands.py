@@ -131,7 +131,7 @@ class Commands:
     # --- members and this agent --------------------------------------------------------------
 
     def _filter_members(self, client: Client, asked: Asked) -> None:
-        """List members; an invalid expression ends the connection, as in Serf."""
+        """List members; as in Serf, an invalid expression closes the connection."""
         wanted = asked.fields
         try:
             tags = {tag: whole(text) for tag, text in wanted["Tags"].items()}
@@ -154,7 +154,7 @@ class Commands:
     def _force_leave(self, node: str, *, prune: bool) -> None:
         service = self._service
         service.journal.info("agent", f"Force leaving node: {node}")
-        if node != service.machine.name:  # we would only refute our own leave
+        if node != service.machine.name:  # this member would only refute its own leave
             service.call(service.machine.force_leave, node, prune=prune)
 
     async def _leave(self, client: Client, asked: Asked) -> None:
@@ -182,7 +182,7 @@ class Commands:
         written = asked.fields["Key"]
         try:
             key = base64.b64decode(written, validate=True)
-        except (binascii.Error, ValueError):  # ValueError: not even ASCII
+        except (binascii.Error, ValueError):  # ValueError: the key is not ASCII
             client.answer(asked, f"illegal base64 data: {written!r}", records.keys())
             return
         if len(key) not in (16, 24, 32):
@@ -256,7 +256,7 @@ class Commands:
             client.answer(asked)
 
     def _notify_streams(self, happening: Happening) -> None:
-        """Send a record to each stream whose filters match; drop it if the client doesn't read."""
+        """Send a record to each stream whose filters match; drop the record for a slow client."""
         for client in list(self._streams):
             if client.is_gone:
                 del self._streams[client]
@@ -329,7 +329,7 @@ def whole(text: str) -> TagExpression:
     """Return `text` as an expression that must match a whole string, anchored as in Serf.
 
     Raises:
-        InvalidExpression: `text` is not a regular expression as in Go.
+        InvalidExpression: `text` is not a valid regular expression in Go's syntax.
     """
     return compile_expression(f"^{text}$")
 

@@ -11,7 +11,7 @@ from vivaldi import Client, Config, Coordinate, VivaldiError
 
 
 class Coordinates:
-    """Keeps the local coordinate, and the last coordinate received from each member.
+    """Stores the local coordinate, and the last coordinate received from each member.
 
     Args:
         config: The configuration of `vivaldi`; None for no coordinates.
@@ -24,7 +24,7 @@ class Coordinates:
 
     @property
     def own(self) -> Coordinate | None:
-        """Our coordinate, if we keep one."""
+        """The local coordinate, if coordinates are enabled."""
         return None if self._client is None else self._client.coordinate
 
     @property
@@ -34,7 +34,7 @@ class Coordinates:
 
     @property
     def resets(self) -> int:
-        """How often our coordinate had become unusable and was reset."""
+        """The number of times that the local coordinate became invalid and was reset."""
         return 0 if self._client is None else self._client.stats.resets
 
     def of(self, name: str) -> Coordinate | None:
@@ -42,7 +42,7 @@ class Coordinates:
         return self._received.get(name)
 
     def learn(self, name: str, rtt: float, payload: bytes) -> bool:
-        """Update our coordinate with the payload of an ack; return whether it moved.
+        """Update the local coordinate from an ack's payload; return whether the coordinate moved.
 
         Args:
             name: The member that responded.
@@ -54,13 +54,13 @@ class Coordinates:
         try:
             theirs = Coordinate.decode(payload)
             self._client.update(name, theirs, rtt)
-        except VivaldiError:  # another version, or out of range: the client counts these
+        except VivaldiError:  # wrong version or out of range; the Vivaldi client counts these
             return False
         self._received[name] = theirs
         return True
 
     def forget(self, name: str) -> None:
-        """Forget a member that is permanently gone."""
+        """Remove the coordinate of a member that is permanently gone."""
         self._received.pop(name, None)
         if self._client is not None:
             self._client.forget(name)

@@ -60,7 +60,7 @@ class Filter:
 
 
 def parse_filters(text: str) -> tuple[Filter, ...]:
-    """Read filters such as `member-join,user:deploy`; an empty string admits all events.
+    """Parse filters such as `member-join,user:deploy`; an empty string matches all events.
 
     Raises:
         ValueError: The kind of event is unknown.

@@ -1,11 +1,11 @@
 """An agent's keyring file and tags file, and a reader for hand-written JSON files.
 
 Files are replaced atomically, so that a crash at any moment leaves the old content or the new one.
-(Serf writes them in place.) The snapshot is in snapshots.py.
+(Serf overwrites the files in place.) The snapshot is in snapshots.py.
 
-The formats are Serf's own: a list of keys in base64, the primary one first, and an object of
-strings. They have no version and no room for one. If an agent ever has more to persist, put it into
-another file, so that Serf can still read these.
+Both files use Serf's formats. The keyring file is a list of base64 keys, with the primary key
+first. The tags file is an object with string values. Neither format has room for a version. Put any
+additional state into a separate file, so that Serf can still read these two files.
 
 Source: serf's cmd/serf/command/agent/agent.go, keymanager.go.
 """
@@ -24,23 +24,23 @@ from attrs import frozen
 
 from shoal.parsing import values
 
-# Not a real key, because users would copy it.
+# The example contains no real key, because users would copy the key.
 KEYRING_EXAMPLE = '["what `serf keygen` prints"]'
 
 
 class FileError(Exception):
-    """A file can't be read or written, or its content is wrong."""
+    """A file cannot be read or written, or its content is invalid."""
 
 
 def replace(path: Path, content: bytes, mode: int = 0o600) -> None:
-    """Replace a file's content, all or nothing; by default only the owner may read it.
+    """Replace a file's content atomically; by default, only the owner may read the file.
 
     The file keeps its owner and group, if the process has permission to set them.
 
     Raises:
         OSError: The file can't be written; its old content is unchanged.
     """
-    path = path.resolve()  # so that a symbolic link stays one
+    path = path.resolve()  # so that a symbolic link is not replaced by a file
     new = path.with_name(path.name + ".new")
     with open_private(new) as file:
         file.write(content)
@@ -53,14 +53,14 @@ def replace(path: Path, content: bytes, mode: int = 0o600) -> None:
 
 
 def _give_to_owner_of(path: Path, handle: int) -> None:
-    """Give an open file to the owner and the group of another file, if that exists."""
+    """Set an open file's owner and group to match another file, if the other file exists."""
     try:
         known = path.stat()
     except FileNotFoundError:
         return
     try:
         os.fchown(handle, known.st_uid, known.st_gid)
-    except PermissionError:  # only root may change the owner, and others only to their own groups
+    except PermissionError:  # changing the owner needs root; the group needs membership
         with suppress(PermissionError):
             os.fchown(handle, -1, known.st_gid)
 
@@ -75,7 +75,7 @@ def open_private(path: Path) -> BinaryIO:
 
 
 def sync_path(path: Path) -> None:
-    """Make the content of a file durable, or renames and new files in a folder."""
+    """Sync a file's content, or a directory's entries, to disk."""
     handle = os.open(path, os.O_RDONLY)
     try:
         os.fsync(handle)
@@ -154,7 +154,7 @@ class Document:
     Attributes:
         title: The kind and the path of the file, for errors.
         text: The file as text.
-        content: Its value.
+        content: The parsed JSON value.
     """
 
     title: str

@@ -23,19 +23,19 @@ from serfevents import Member, MembersChanged, QueryReceived, UserEventReceived
 from shoal.serf.event_filters import KINDS, Filter, Happening, kind_of, parse_filters, title
 from shoal.serf.journal import Journal
 
-#: The maximum number of bytes kept of a script's output: the last ones, as in Serf.
+#: The maximum size of a script's output, in bytes. As in Serf, only the end of the output is kept.
 OUTPUT_MAX = 8 * 1024
 
 #: Seconds after which the log warns of a slow script.
 SLOW = 1.0
 
-#: The maximum number of events that wait for scripts; more are dropped with a warning.
+#: The maximum number of events queued for scripts. Further events are dropped with a warning.
 WAITING_MAX = 512
 
 
 @frozen
 class Script:
-    """A shell command, and the events that it runs for."""
+    """A shell command, and the events that trigger it."""
 
     filter: Filter
     command: str
@@ -64,7 +64,7 @@ def parse_script(text: str) -> tuple[Script, ...]:
 
 
 def environment(happening: Happening, own: Member) -> dict[str, str]:
-    """Return a script's environment: the event, and our own name and tags."""
+    """Return a script's environment variables: the event, and the local name and tags."""
     variables = {
         "SERF_EVENT": kind_of(happening),
         "SERF_SELF_NAME": own.name,
@@ -79,7 +79,8 @@ def environment(happening: Happening, own: Member) -> dict[str, str]:
             variables |= {"SERF_QUERY_NAME": name, "SERF_QUERY_LTIME": str(ltime)}
         case MembersChanged():
             pass
-    # An environment can't have a NUL: an event with one must not stop the scripts.
+    # Remove NUL characters, which an environment cannot contain. An event with a NUL must not
+    # prevent the scripts from running.
     return {name: value.replace("\0", "") for name, value in variables.items()}
 
 
@@ -107,13 +108,13 @@ Respond = Callable[[int, bytes], None]
 
 
 class Handlers:
-    """Runs scripts for events, one after the other in the order of events, as Serf does.
+    """Runs scripts for events, sequentially and in event order, as Serf does.
 
     Args:
         scripts: The scripts and their events; `change` replaces them.
-        own: Returns our own member.
-        respond: Called with a query's number and the response that a script printed; it may raise
-            `ValueError` if the response can't be sent.
+        own: Returns the local member.
+        respond: Called with a query's number and the response that a script printed. The callback
+            may raise `ValueError` if the response can't be sent.
         journal: The log.
     """
 
@@ -131,7 +132,7 @@ class Handlers:
         self._waiting: asyncio.Queue[Happening] = asyncio.Queue(WAITING_MAX)
 
     def change(self, scripts: Sequence[Script]) -> None:
-        """Use other scripts from the next event on."""
+        """Replace the scripts, starting with the next event."""
         self.scripts = tuple(scripts)
 
     def handle(self, happening: Happening) -> None:
@@ -196,7 +197,7 @@ async def run_script(command: str, variables: Mapping[str, str], given: bytes) -
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
         env=os.environ | dict(variables),
-        start_new_session=True,  # so that its child processes can be killed with it
+        start_new_session=True,  # so that the script's children can be killed with it
     )
     try:
         output, _ = await asyncio.gather(_read_end(process.stdout), _feed(process.stdin, given))

@@ -1,6 +1,6 @@
 """The agent's log, in Serf's format; recent lines are kept for `serf monitor`.
 
-Deviation: characters that can't be printed, line ends included, are escaped. Serf prints them.
+Deviation: unprintable characters, including line endings, are escaped. Serf prints them unescaped.
 
 Source: serf's cmd/serf/command/agent/log_writer.go and log_levels.go.
 """
@@ -14,7 +14,7 @@ from collections.abc import Callable
 #: The levels of `-log-level`, the most detailed first.
 LEVELS = ("TRACE", "DEBUG", "INFO", "WARN", "ERR")
 
-#: The maximum length of a message; a query's name alone may have 100,000 characters.
+#: The maximum length of a log message. A query's name alone may have 100,000 characters.
 LINE_MAX = 16 << 10
 
 #: The number of lines that are kept for later listeners.
@@ -24,7 +24,7 @@ Sink = Callable[[str], None]
 
 
 class Journal:
-    """Keeps the last lines, and passes each line to the listeners of its level.
+    """Buffers recent log lines, and passes each line to the listeners for its level.
 
     Args:
         clock: Returns the seconds since 1970, for the time at the beginning of each line.
@@ -40,7 +40,7 @@ class Journal:
         """Call `sink` with each line at `level` or above; `replay` sends recent lines first.
 
         Returns:
-            A number for `change` and `forget`.
+            The listener's number, for `change` and `forget`.
 
         Raises:
             ValueError: The level is unknown; the message is Serf's.
@@ -75,7 +75,7 @@ class Journal:
         self._say("INFO", source, text)
 
     def warn(self, source: str, text: str) -> None:
-        """Log a problem that an operator should know."""
+        """Log a warning for operators."""
         self._say("WARN", source, text)
 
     def error(self, source: str, text: str) -> None:
@@ -83,7 +83,8 @@ class Journal:
         self._say("ERR", source, text)
 
     def _say(self, level: str, source: str, text: str) -> None:
-        # Peers choose names: they must not end the line, forge another line, or control a terminal.
+        # Peers choose their names. A name must not be able to end the line, forge another line, or
+        # control a terminal.
         if len(text) > LINE_MAX:
             text = text[:LINE_MAX] + "..."
         if not text.isprintable():
@@ -98,7 +99,7 @@ class Journal:
 
 
 def rank(level: str) -> int:
-    """Return the index of a level: the higher, the more urgent.
+    """Return the index of a log level; a higher index is more severe.
 
     Raises:
         ValueError: The level is unknown.

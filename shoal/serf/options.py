@@ -26,7 +26,7 @@ from shoal.serf.files import FileError, read_json
 from shoal.serf.handlers import Script, parse_script
 from shoal.serf.journal import rank
 
-#: The port of members, unless another is given.
+#: The default gossip port.
 DEFAULT_PORT = 7946
 
 #: The supported versions of Serf's protocol.
@@ -35,8 +35,8 @@ PROTOCOLS = range(2, 6)
 _MDNS = "multicast DNS is not implemented: use `-join` or `-retry-join`"
 _OUTPUT = "redirect the agent's output where you start it"
 
-#: Flags and keys of Serf that are left out, and what to do instead. The flags that begin with
-#: `-mdns` are one entry.
+#: The Serf flags and configuration keys that are not implemented, each with an alternative. One
+#: entry covers all flags that begin with `-mdns`.
 LEFT_OUT = {
     "discover": _MDNS,
     "mdns": _MDNS,
@@ -69,7 +69,7 @@ def _flag(name: str, default: object, about: str, read: values.Read | None = Non
 
 @frozen(kw_only=True)
 class Options:
-    """All settings of an agent. Durations are seconds, sizes bytes; None leaves Serf's default.
+    """All settings of an agent. Durations are in seconds, sizes in bytes; None is Serf's default.
 
     Attributes have the names and meanings of the keys in a configuration file. The last four are
     not Serf settings; they come from memberlist's `Config`.
@@ -122,7 +122,7 @@ class Options:
     query_size_limit: int = 1024
     query_response_size_limit: int = 1024
     user_event_size_limit: int = 512
-    # Serf's profiles fix these; a cluster with many events may need other values.
+    # These values are fixed in Serf's profiles. A cluster with many events may need other values.
     gossip_interval: float | None = None
     gossip_nodes: int | None = None
     push_pull_interval: float | None = None
@@ -135,12 +135,12 @@ class Options:
 
     @property
     def advertised(self) -> Address | None:
-        """The address to advertise to others; None for the one that we listen on."""
+        """The address to advertise to other members; None to advertise the bind address."""
         return parse_address(self.advertise, DEFAULT_PORT) if self.advertise else None
 
     @property
     def rpc_address(self) -> Address:
-        """The address of the RPC."""
+        """The address of the RPC server."""
         return parse_address(self.rpc_addr, 7373)
 
     @property
@@ -278,7 +278,7 @@ def read_file(file: Path) -> dict[str, Any]:
             raise OptionError(f"{where} is not a setting{advice}")
         if value is not None:
             found[key] = _read(where, _BY_KEY[key].read, value)
-    if not found.get("node_name", "."):  # Serf uses the host's name then
+    if not found.get("node_name", "."):  # Serf then uses the hostname
         del found["node_name"]
     return found
 

@@ -2,8 +2,8 @@
 
 A Consul server responds to a join with its whole state, and only then decides whether to accept the
 joiner's state, so a rejected member is never notified. Consul's clients therefore apply the same
-rules to the server's state. This module applies the data centre rule, if our tags describe a Consul
-client.
+rules to the server's state. This module applies the datacenter rule if the local member's tags
+describe a Consul client.
 
 Source: consul's agent/consul/merge.go.
 """
@@ -20,7 +20,8 @@ def refusal(tags: Mapping[str, str], others: Iterable[Node]) -> str | None:
     """Return why a pool of these members would reject this member, or None.
 
     Args:
-        tags: Our own tags; only a Consul client's tags, `role=node` and `dc`, are checked.
+        tags: The local member's tags. Only a Consul client's tags, `role=node` and `dc`, are
+            checked.
         others: The members of the pool.
     """
     if tags.get("role") != "node" or "dc" not in tags:
@@ -28,7 +29,7 @@ def refusal(tags: Mapping[str, str], others: Iterable[Node]) -> str | None:
     for other in others:
         try:
             theirs = decode_tags(other.meta) if other.meta else {}
-        except DecodeError:  # not a member of Consul
+        except DecodeError:  # not a Consul agent
             continue
         centre = theirs.get("dc")
         if theirs.get("role") == "consul" and centre != tags["dc"]:

@@ -87,7 +87,7 @@ class Process:
         """Join the members of `-join`.
 
         Raises:
-            CannotStart: None of them responds.
+            CannotStart: No member responds.
         """
         if seeds := list(filter(None, self.options.start_join)):
             replay = self.options.replay_on_join
@@ -101,7 +101,7 @@ class Process:
         """Join the members of `-retry-join`, retrying until one responds.
 
         Raises:
-            CannotStart: None has responded after `-retry-max` attempts.
+            CannotStart: No member has responded after `-retry-max` attempts.
         """
         options, journal = self.options, self.journal
         seeds = list(filter(None, options.retry_join))
@@ -122,7 +122,7 @@ class Process:
     # --- living ------------------------------------------------------------------------------
 
     async def _live(self) -> int:
-        """Wait for a signal or the agent's end, whichever comes first; return the exit code."""
+        """Wait until a signal arrives or the agent stops; return the exit code."""
         say("Log data will now stream in as it occurs:\n")
         over = asyncio.ensure_future(self._service.over.wait())
         joining = asyncio.ensure_future(self._retry_join())
@@ -184,7 +184,7 @@ def say(text: str) -> None:
 
 
 def print_line(line: str) -> None:
-    """Print a line of the log; characters that the terminal lacks are escaped."""
+    """Print a log line, escaping characters that the terminal cannot encode."""
     encoding = sys.stdout.encoding or "utf-8"
     shown = line.encode(encoding, "backslashreplace").decode(encoding)
     print(f"    {shown}", flush=True)

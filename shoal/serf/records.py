@@ -79,7 +79,7 @@ def joined(contacted: int) -> Body:
 
 
 def query(kind: str, sender: str = "", payload: bytes | None = None) -> Body:
-    """Return the record of a query: an `ack`, a `response`, or that it is `done`."""
+    """Return a record of a query's stream: `ack`, `response` or `done`."""
     return {"From": sender, "Payload": payload, "Type": kind}
 
 

@@ -1,12 +1,12 @@
 """The requests of Serf's RPC: the fields of each command, read from untrusted bytes.
 
 A request is two msgpack values, a header (`Command`, `Seq`) and, for most commands, a body. As in
-Serf a field that is missing or nil is empty, and unknown fields are ignored.
+Serf, a missing or nil field is treated as empty, and unknown fields are ignored.
 
-A new command needs a line in `COMMANDS`, a `case` in `Commands._execute` (`commands.py`) that ends
-with `client.answer(asked, error, body)`, and in `records.py` the body of its response, with the
-names that clients expect. Code that acts on the cluster belongs in `agent.py`, which simulators can
-run.
+To add a command, add a line to `COMMANDS`. Then add a `case` to `Commands._execute` (`commands.py`)
+that ends with `client.answer(asked, error, body)`. Define the response body in `records.py`, with
+the field names that clients expect. Code that acts on the cluster belongs in `agent.py`, which
+simulators can run.
 
 Source: serf's cmd/serf/command/agent/ipc.go.
 """
@@ -20,13 +20,13 @@ _T = TypeVar("_T")
 
 _I64: Final = (1 << 63) - 1
 
-#: The maximum number of elements of one array or map in a request: msgpack reserves memory for as
-#: many as the header claims.
+#: The maximum number of elements in one array or map of a request. The limit is needed because
+#: msgpack allocates memory for as many elements as the header declares.
 ELEMENTS_MAX: Final = 4096
 
 
 class BadRequest(Exception):
-    """A request with wrong fields; the client is disconnected, as in Serf."""
+    """A request has invalid fields. As in Serf, the client is disconnected."""
 
 
 # --- values ----------------------------------------------------------------------------------
@@ -45,7 +45,7 @@ def _typed(value: object, name: str, kind: type[_T]) -> _T:
 
 
 def _decoded(value: object) -> str:
-    """Return a string; bytes that are not UTF-8 are kept, as names are bytes in Serf."""
+    """Decode a string, preserving invalid UTF-8, because names in Serf are arbitrary bytes."""
     if not isinstance(value, bytes):
         raise BadRequest(f"a {type(value).__name__} instead of text")
     return value.decode("utf-8", "surrogateescape")
@@ -72,7 +72,7 @@ def _tags(value: object, name: str) -> dict[str, str]:
 
 
 def _number(low: int, high: int) -> Read:
-    """Return how to read an integer within [low, high]."""
+    """Return a function that reads an integer within [low, high]."""
 
     def read(value: object, name: str) -> int:
         number = _typed(value, name, int)
@@ -91,7 +91,7 @@ _UNSIGNED: Final = _number(0, (1 << 64) - 1)
 #: The fields of a header.
 HEADER: Final[Mapping[str, Read]] = {"Command": _text, "Seq": _UNSIGNED}
 
-#: The fields of each command's body; a command without any has no body.
+#: The fields of each command's body. A command without fields has no body.
 COMMANDS: Final[Mapping[str, Mapping[str, Read]]] = {
     "auth": {"AuthKey": _text},
     "event": {"Name": _text, "Payload": _payload, "Coalesce": _flag},
@@ -128,7 +128,7 @@ def read_fields(value: object, fields: Mapping[str, Read]) -> dict[str, Any]:
     """Return the fields of a header or a body by their names.
 
     Raises:
-        BadRequest: The value is not a map, or a field has a wrong value.
+        BadRequest: The value is not a map, or a field has an invalid value.
     """
     if not isinstance(value, dict) and value is not None:
         raise BadRequest(f"a {type(value).__name__} instead of fields")

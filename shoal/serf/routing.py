@@ -49,7 +49,7 @@ from serfevents import (
 from shoal.serf.coordinates import Coordinates
 from shoal.serf.pool import refusal
 
-#: The errors of changes of keys, in Serf's words.
+#: The error messages for key changes, in Serf's wording.
 KEY_ERRORS = {
     KeyChange.INSTALL: "key size must be 16, 24 or 32 bytes",
     KeyChange.USE: "Requested key is not in the keyring",
@@ -76,7 +76,7 @@ class NotSent:
 
     Attributes:
         payload: The payload.
-        reason: Why it was rejected.
+        reason: The reason for the rejection.
     """
 
     payload: bytes
@@ -88,7 +88,7 @@ class WrongPool:
     """An event: a pool was not joined, because the pool would reject this member.
 
     Attributes:
-        reason: Why; `refusal` has the rules.
+        reason: The reason; see `refusal` for the rules.
     """
 
     reason: str
@@ -99,7 +99,7 @@ class Routing:
 
     Args:
         now: The current time, in seconds of the caller's clock.
-        keyring: Keys to encrypt with; it is changed when the cluster changes its keys.
+        keyring: The encryption keys. The keyring is modified when the cluster changes its keys.
         stores_keys: Whether each key change emits `StoreKeys`, which must be acknowledged.
 
     Attributes:
@@ -119,7 +119,7 @@ class Routing:
         self._broadcasts: dict[int, int] = {}  # memberlist's number -> serfevents' number
         self._numbers: dict[int, int] = {}  # the inverse
         self._joins: dict[int, None] = {}  # the application's joins
-        # Joins after a restart, with the addresses and names to try if they fail.
+        # The joins after a restart, each with the addresses and names to try if the join fails.
         self._rejoins: dict[int, tuple[tuple[Address, ...], tuple[str, ...]]] = {}
 
     def _advance(self, now: float) -> bool:
@@ -147,7 +147,7 @@ class Routing:
                 return
 
     def _from_membership(self, output: memberlist.Output) -> None:
-        """Pass payloads and member changes to `serfevents`, and all but payloads to the driver."""
+        """Route payloads and member changes to `serfevents`, and all non-payloads to the driver."""
         events, now = self.events, self._now
         match output:
             case MessageReceived(source, payload):
@@ -173,7 +173,7 @@ class Routing:
         self._outputs.append(output)
 
     def _report_member(self, output: memberlist.Output) -> None:
-        """Report a change of a member to `serfevents`, if the output is one."""
+        """If an output is a member change, report the change to `serfevents`."""
         events, now = self.events, self._now
         match output:
             case MemberJoined(node):
@@ -188,7 +188,7 @@ class Routing:
                 events.name_conflict(existing.name, other.address, now)
 
     def _from_events(self, output: serfevents.Output) -> None:  # noqa: C901 - a table
-        """Carry out the effects that are for `memberlist`; pass the other outputs on."""
+        """Execute the effects that are meant for `memberlist`, and emit the other outputs."""
         membership, now = self.membership, self._now
         match output:
             case Broadcast(number, payload, _, key):
@@ -203,7 +203,7 @@ class Routing:
             case ChangeKeyring():
                 self._change_keyring(output)
             case Reconnect(name, address):
-                with suppress(MemberlistError):  # `Reconnect` comes again
+                with suppress(MemberlistError):  # `Reconnect` will be emitted again
                     membership.look_for(name, address, now)
             case Rejoin(addresses, names):
                 self._rejoin(addresses, names)
@@ -221,7 +221,7 @@ class Routing:
                 self._outputs.append(output)
 
     def _broadcast(self, number: int, payload: bytes, key: str | None, priority: int) -> None:
-        """Gossip a payload; if it is rejected, report that immediately."""
+        """Gossip a payload; if the payload is rejected, report the rejection immediately."""
         try:
             theirs = self.membership.broadcast(payload, self._now, key=key, priority=priority)
         except MemberlistError as error:
@@ -232,7 +232,7 @@ class Routing:
             self._numbers[number] = theirs
 
     def _fits(self, others: list[Node]) -> bool:
-        """Return whether this member may share a pool with these members."""
+        """Return whether this member may join a pool that has the given members."""
         reason = refusal(self.events.own.tags, others)
         if reason is not None:
             self._outputs.append(WrongPool(reason))
@@ -251,7 +251,7 @@ class Routing:
     def _rejoin(self, addresses: tuple[Address, ...], names: tuple[str, ...]) -> None:
         """Join the cluster of an earlier run through its first member, then through the others."""
         if addresses:
-            with suppress(MemberlistError):  # we are about to leave again
+            with suppress(MemberlistError):  # this member is about to leave again
                 number = self.membership.join(addresses[:1], self._now, names=names[:1])
                 self._rejoins[number] = addresses[1:], names[1:]
 

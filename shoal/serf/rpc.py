@@ -1,6 +1,6 @@
 """Serve Serf's RPC on asyncio: one task for each client, one session for each task.
 
-Handles sockets and back-pressure, and does not interpret requests.
+This module handles sockets and back-pressure, and does not interpret requests.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from memberlist import Address
 from shoal.serf.journal import Journal
 from shoal.serf.session import Asked, Session
 
-#: The maximum number of concurrent clients; further ones are disconnected.
+#: The maximum number of concurrent clients. Further clients are disconnected.
 CLIENTS_MAX = 256
 
-#: Timeout in seconds for the handshake and key, so that unauthenticated clients free their slots.
+#: The timeout in seconds for the handshake and authentication, so that unauthenticated clients free
+#: their slots.
 HANDSHAKE_MAX = 10.0
 
-#: The maximum number of bytes that wait for a client that doesn't read; beyond them records are
-#: dropped.
+#: The maximum number of bytes buffered for a slow client. Beyond this limit, records are dropped.
 WAITING_MAX = 4 << 20
 
 #: The maximum number of bytes of one read.
@@ -32,9 +32,9 @@ class Client:
     """One client: its session and its connection.
 
     Attributes:
-        session: The state of its connection.
-        name: Its address, for the log.
-        monitor: The number of its monitor in the journal, if it has one.
+        session: The protocol state of the connection.
+        name: The client's address, for the log.
+        monitor: The number of the client's log listener in the journal, if there is one.
     """
 
     def __init__(self, session: Session, writer: asyncio.StreamWriter, name: str) -> None:
@@ -49,7 +49,7 @@ class Client:
         return self._writer.is_closing()
 
     def answer(self, asked: Asked, error: str = "", body: dict[str, Any] | None = None) -> None:
-        """Answer a request."""
+        """Respond to a request."""
         self.session.answer(asked.number, error, body)
         self.flush()
 
@@ -62,7 +62,7 @@ class Client:
         return True
 
     def flush(self) -> None:
-        """Send the bytes of the session."""
+        """Send the session's pending bytes."""
         data = self.session.take()
         if data and not self._writer.is_closing():
             self._writer.write(data)
@@ -99,7 +99,7 @@ class RpcServer:
         return host, port
 
     async def close(self) -> None:
-        """Disconnect all clients, after sending what is written already."""
+        """Disconnect all clients, after sending the data that is already buffered."""
         if self._server is None:
             return
         self._server.close()
@@ -148,7 +148,7 @@ class RpcServer:
     async def _serve(
         self, client: Client, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Read and execute one request after the other."""
+        """Read and execute a client's requests in order."""
         session, begun = client.session, asyncio.get_running_loop().time()
         while not session.over and (data := await self._read(session, reader, begun)):
             session.receive(data)
@@ -161,7 +161,7 @@ class RpcServer:
 
     @staticmethod
     async def _read(session: Session, reader: asyncio.StreamReader, begun: float) -> bytes:
-        """Return the next bytes; b"" at the end, or if the handshake takes too long."""
+        """Return the next bytes; b"" at the end of the stream, or if the handshake times out."""
         try:
             async with asyncio.timeout_at(None if session.is_trusted else begun + HANDSHAKE_MAX):
                 return await reader.read(CHUNK)

@@ -48,7 +48,7 @@ class Running:
         return self._running().call(method, *args, **options)
 
     async def _join(self, seeds: Sequence[Address], **options: bool) -> JoinFinished:
-        """Exchange states with some members, and return the outcome."""
+        """Exchange state with the given members, and return the outcome."""
         number = self._call(self._running().machine.join, seeds, **options)
         self._joins[number] = asyncio.get_running_loop().create_future()
         try:
@@ -59,7 +59,8 @@ class Running:
     async def _wait_until_left(self, limits: serfevents.Config) -> None:
         """Wait until a leave is complete, or raise `TimeoutError`.
 
-        The time spent on sending accepted events does not count; the state machine limits it.
+        The time spent on sending accepted events is excluded from the timeout, because the state
+        machine limits that time.
         """
         longest = 2 * limits.broadcast_timeout + limits.leave_propagate_delay + LEAVE_MARGIN
         events = self._running().machine.events
@@ -75,7 +76,7 @@ class Running:
                 return
 
     async def _halt(self) -> None:
-        """Close the sockets and the file. A second call does nothing."""
+        """Close the sockets and the snapshot file. A second call does nothing."""
         driver, self._driver = self._driver, None
         snapshot, self._snapshot = self._snapshot, None
         try:
@@ -88,7 +89,7 @@ class Running:
     # --- outputs
 
     def _on_output(self, output: object) -> None:
-        """Defer an output, so that the call that caused it can return its number first."""
+        """Defer an output, so that the call that caused the output can return its number first."""
         if not self._outputs:
             asyncio.get_running_loop().call_soon(self._handle_outputs)
         self._outputs.append(output)
@@ -98,11 +99,11 @@ class Running:
             while self._outputs:
                 self._handle(self._outputs.popleft())
         finally:
-            if self._outputs:  # one was an error: handle the others all the same
+            if self._outputs:  # an output raised an exception: still handle the rest
                 asyncio.get_running_loop().call_soon(self._handle_outputs)
 
     def _handle(self, output: object) -> None:
-        """Pass an output to the file, or to the call that waits for it."""
+        """Pass an output to the snapshot file, or to the call that awaits the output."""
         match output:
             case JoinFinished(number) if number in self._joins:
                 with suppress(asyncio.InvalidStateError):

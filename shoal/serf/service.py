@@ -50,11 +50,11 @@ class Service(Running):
     """One agent, from startup to shutdown.
 
     Args:
-        options: Its settings.
-        journal: Its log.
+        options: The agent's settings.
+        journal: The agent's log.
 
     Attributes:
-        listeners: Called with each event that handlers get.
+        listeners: Called with each event that handlers receive.
         over: Set when the agent has left or was stopped.
     """
 
@@ -73,10 +73,10 @@ class Service(Running):
     # --- life --------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Read the files, bind, and run.
+        """Read the files, bind the sockets, and start the agent.
 
         Raises:
-            CannotStart: A file is wrong, or the address can't be bound.
+            CannotStart: A file is invalid, or the address can't be bound.
         """
         options = self.options
         try:
@@ -136,7 +136,7 @@ class Service(Running):
         return self._snapshot.recovered
 
     async def close(self) -> None:
-        """Stop immediately. Leave first, or the other members report this one as failed."""
+        """Stop immediately. Without a prior `leave`, other members report this member as failed."""
         self.over.set()
         for task in self._tasks:
             task.cancel()
@@ -148,7 +148,7 @@ class Service(Running):
 
     @property
     def machine(self) -> SerfAgent:
-        """The `SerfAgent`, for queries; inputs go through the methods of this class."""
+        """The `SerfAgent`, for reading state; inputs go through the methods of this class."""
         return self._running().machine
 
     @property
@@ -158,7 +158,7 @@ class Service(Running):
 
     @property
     def own(self) -> Member:
-        """Our own member."""
+        """The local member."""
         return self.machine.events.own
 
     # --- actions -----------------------------------------------------------------------------
@@ -168,7 +168,7 @@ class Service(Running):
         return self._call(method, *args, **options)
 
     async def join(self, addresses: Sequence[str], *, replay: bool) -> tuple[int, list[str]]:
-        """Join, and return how many members responded, and the errors of the others."""
+        """Join a cluster; return the number of seeds that responded, and the others' errors."""
         words = " ".join(addresses)
         self.journal.info("agent", f"joining: [{words}] replay: {str(replay).lower()}")
         seeds, failures = [], []
@@ -189,7 +189,7 @@ class Service(Running):
         return finished.contacted, failures
 
     async def leave(self) -> bool:
-        """Leave the cluster; return whether the leave was complete in time."""
+        """Leave the cluster; return whether the leave completed before the timeout."""
         self.journal.info("agent", "requesting graceful leave from Serf")
         self.call(self.machine.leave)
         try:
@@ -199,7 +199,7 @@ class Service(Running):
         return True
 
     def set_tags(self, tags: Mapping[str, str]) -> None:
-        """Replace our tags, and write them to the tags file if there is one.
+        """Replace the local tags, and write them to the tags file if there is one.
 
         Raises:
             SerfEventsError: The tags are too large.
@@ -215,13 +215,13 @@ class Service(Running):
     def ask(
         self, listener: Callable[[QueryEvent], None], name: str, payload: bytes, **options: Any
     ) -> int:
-        """Send a query, and return its number; `listener` is called with its events."""
+        """Send a query, and return its number; `listener` is called with the query's events."""
         number: int = self.call(self.machine.query, name, payload, **options)
         self._queries[number] = listener
         return number
 
     def respond(self, query: int, payload: bytes) -> None:
-        """Answer a query.
+        """Respond to a query.
 
         Raises:
             SerfEventsError: The query has expired or has been answered, or the response is too

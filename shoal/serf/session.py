@@ -1,12 +1,12 @@
-"""The sans-I/O state of one RPC connection: decodes requests and encodes responses.
+"""The sans-I/O state of one RPC connection, which decodes requests and encodes responses.
 
-This module owns the framing, the handshake and the authentication, and which streams, monitor and
-queries the client has open. The owner of the session executes the requests that `next_request`
-returns, one after the other, and responds using the request's number.
+This module owns the framing, the handshake and the authentication. It also tracks the client's open
+streams, monitor and queries. The owner of the session executes the requests that `next_request`
+returns, in order, and responds using the request's number.
 
-A client may send anything. If Serf answers a request with an error, so does the session; if Serf
-disconnects the client, the session ends and `over` has the reason. A session never holds more than
-`REQUEST_SIZE_MAX` bytes, `STREAMS_MAX` streams and `PENDING_MAX` queries.
+A client may send anything. The session responds with an error wherever Serf does. Where Serf
+disconnects the client, the session ends and `over` holds the reason. A session never holds more
+than `REQUEST_SIZE_MAX` bytes, `STREAMS_MAX` streams and `PENDING_MAX` queries.
 
 Source: serf's cmd/serf/command/agent/ipc.go; field order and messages match 0.9.4.
 """
@@ -22,24 +22,24 @@ from attrs import frozen
 
 from shoal.serf.requests import COMMANDS, ELEMENTS_MAX, HEADER, BadRequest, read_fields
 
-#: The only version of the RPC.
+#: The only version of the RPC protocol.
 RPC_VERSION = 1
 
-#: The maximum number of bytes of a header or body, and of the data after it. Decoded, they may take
-#: sixty times as much for a moment.
+#: The maximum size of a header or body plus the data after it, in bytes. Decoding may briefly need
+#: sixty times as much memory.
 REQUEST_SIZE_MAX = 1 << 20
 
-#: The same before the client has sent its handshake and key.
+#: The size limit that applies until the client has sent its handshake and key.
 STRANGERS_SIZE_MAX = 1 << 16
 
 #: The maximum number of streams that one client may have open.
 STREAMS_MAX = 64
 
-#: The maximum number of queries that one client may still respond to; beyond them the oldest are
-#: dropped.
+#: The maximum number of queries that await one client's response. Beyond this limit, the oldest
+#: queries are dropped.
 PENDING_MAX = 1024
 
-#: Bytes of the count in the long headers of arrays and maps.
+#: The size of the element count in the long headers of msgpack arrays and maps, in bytes.
 _COUNT_WIDTHS = {0xDC: 2, 0xDD: 4, 0xDE: 2, 0xDF: 4}
 
 HANDSHAKE_REQUIRED = "Handshake required"
@@ -55,9 +55,10 @@ class Asked:
     """A request.
 
     Attributes:
-        number: Chosen by the client, and repeated in the response; it may be used twice.
+        number: The sequence number that the client chose, which the response repeats. A client may
+            reuse a number.
         command: One of `COMMANDS`.
-        fields: The fields of its body.
+        fields: The fields of the request's body.
     """
 
     number: int
@@ -84,7 +85,7 @@ class Session:
         self._key = key
         self._trusted = not key
         self._greeted = False
-        self._header: tuple[str, int] | None = None  # of a request whose body is still to come
+        self._header: tuple[str, int] | None = None  # the header that awaits its body
         self._pending: dict[int, Any] = {}
         self._last_query = 0
         self._out = bytearray()
@@ -93,12 +94,12 @@ class Session:
         # Finds the end of each value without decoding it. For an incomplete value, the decoder
         # would preallocate all the elements that its headers claim.
         self._scanner = msgpack.Unpacker(max_buffer_size=REQUEST_SIZE_MAX)
-        self._scanned = 0  # where the last complete value ended, counted from the first byte
+        self._scanned = 0  # the stream offset at which the last complete value ended
 
     # --- in ----------------------------------------------------------------------------------
 
     def receive(self, data: bytes) -> None:
-        """Receive the next bytes of the client, split at any position."""
+        """Receive the next bytes from the client, split at any position."""
         if self.over:
             return
         try:
@@ -119,7 +120,8 @@ class Session:
     def next_request(self) -> Asked | None:
         """Return the next request that is complete and allowed, or None.
 
-        Call it until it returns None, answering each request before the next, as Serf does.
+        Call this method until it returns None. Respond to each request before fetching the next
+        one, as Serf does.
         """
         while not self.over:
             try:
@@ -140,8 +142,8 @@ class Session:
         """Return the next value, once it is complete.
 
         Raises:
-            msgpack.OutOfData: It is not complete.
-            BadRequest: It is not msgpack, or has more elements than any request.
+            msgpack.OutOfData: The value is incomplete.
+            BadRequest: The value is not msgpack, or has more elements than a request may have.
         """
         try:
             check_begun(self._buffer)
@@ -161,7 +163,7 @@ class Session:
             raise BadRequest(repr(error)) from None
 
     def _take_value(self, value: object) -> Asked | None:
-        """Handle a header, or the body for the last one; return the request if it is complete."""
+        """Handle a header, or the last header's body; return the request if it is complete."""
         if self._header is not None:
             (command, number), self._header = self._header, None
             return Asked(number, command, read_fields(value, COMMANDS[command]))
@@ -179,7 +181,7 @@ class Session:
         return None
 
     def _admit(self, asked: Asked) -> Asked | None:
-        """Answer handshake, auth and unauthorised requests; return all other requests."""
+        """Respond to handshake, auth and unauthorised requests; return all other requests."""
         match asked.command:
             case "handshake":
                 if asked.fields["Version"] != RPC_VERSION:
@@ -190,7 +192,8 @@ class Session:
                     self._greeted = True
                     self.answer(asked.number)
             case "auth":
-                # So that the time doesn't reveal how much of the key is right.
+                # Compare in constant time, so that timing does not reveal how much of the key is
+                # correct.
                 if hmac.compare_digest(encoded(asked.fields["AuthKey"]), encoded(self._key)):
                     self._trusted = True
                     self.answer(asked.number)
@@ -209,7 +212,7 @@ class Session:
     # --- out ---------------------------------------------------------------------------------
 
     def answer(self, number: int, error: str = "", body: Mapping[str, Any] | None = None) -> None:
-        """Answer a request, or send a record of a stream, monitor or query that it began.
+        """Respond to a request, or send a record for the stream, monitor or query that it opened.
 
         Args:
             number: The request's number.
@@ -237,14 +240,15 @@ class Session:
         return self._last_query
 
     def pending(self, number: int) -> Any | None:
-        """Return the query of `expect_response`, or None if the number is unknown or forgotten."""
+        """Return the query for a number from `expect_response`; None if unknown or evicted."""
         return self._pending.get(number)
 
 
 def check_begun(value: bytearray) -> None:
     """Reject an incomplete value whose header claims more elements than a request may have.
 
-    Otherwise we would wait for them until the client has sent `REQUEST_SIZE_MAX` bytes.
+    Otherwise the session would wait for those elements until the client has sent `REQUEST_SIZE_MAX`
+    bytes.
 
     Raises:
         ValueError: The header claims too many elements.

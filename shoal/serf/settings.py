@@ -15,8 +15,8 @@ import serfevents
 if TYPE_CHECKING:  # avoids loading the command line parser at run time
     from shoal.serf.options import Options
 
-#: With Serf's local profile, about one member in five misses a message until the next full exchange
-#: (15 s). With the other profiles' retransmit multiplier, no member misses it.
+#: With Serf's local profile, about one member in five misses a message until the next push/pull
+#: exchange (15 s). With the other profiles' retransmit multiplier, no member misses the message.
 PROFILES: dict[str, Callable[..., memberlist.Config]] = {
     "lan": memberlist.Config.lan,
     "local": partial(memberlist.Config.local, retransmit_mult=4),

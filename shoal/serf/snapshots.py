@@ -1,7 +1,7 @@
 """The snapshot file, from which an agent recovers after a restart, in Serf's own format.
 
-`serfevents` decides all lines and steps; this module carries them out in order. Writes are small
-and rare (at most one every half second), so they are done on the loop itself.
+`serfevents` generates all lines and file operations, and this module executes them in order. Writes
+are small and rare (at most one every half second), so they run directly on the event loop.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ CHUNK = 1 << 16
 
 
 class SnapshotFile:
-    """One agent's snapshot, open from its start to its end.
+    """One agent's snapshot file, which stays open while the agent runs.
 
     Args:
         path: The file; created if it doesn't exist.
         rejoin_after_leave: Whether to recover members from before a leave.
-        journal: The log, for damaged lines and errors of the disk.
+        journal: The log, for damaged lines and disk errors.
 
     Attributes:
         recovered: The state of the agent's earlier run.
@@ -62,7 +62,7 @@ class SnapshotFile:
             restored, steps = starting_steps(self._path, current, replacement)
             for step in steps:
                 carry_out(step)
-            self._file = path.open("ab", buffering=0)  # so that no failed write stays in a buffer
+            self._file = path.open("ab", buffering=0)  # a failed write must not stay buffered
         except OSError as error:
             raise FileError(f"can't open the snapshot {path}: {error.strerror}") from None
         for damage in restored.damages:
@@ -74,7 +74,7 @@ class SnapshotFile:
     def append(self, record: Record) -> None:
         """Buffer a record; a leave record is written and synced immediately."""
         lines = self._snapshot.append(record)
-        if not self._snapshot.is_incomplete:  # else the whole file is written again
+        if not self._snapshot.is_incomplete:  # otherwise the whole file is rewritten
             self._lines += lines
         if isinstance(record, Leave):
             self._flush(sync=True)
@@ -86,16 +86,16 @@ class SnapshotFile:
         self._snapshot.resume()
 
     def close(self) -> None:
-        """Write the remaining lines, and close. A second call does nothing."""
+        """Write the remaining lines, and close the file. A second call does nothing."""
         if not self._file.closed:
             self._flush(sync=True)
             self._cancel_timer()
             self._file.close()
 
     def _flush(self, *, sync: bool = False) -> None:
-        """Write the gathered lines, and replace the file if it is too large or incomplete.
+        """Write the buffered lines, and replace the file if it is too large or incomplete.
 
-        With `sync` it tries to replace the file even if that has failed a moment ago.
+        With `sync`, the replacement is attempted even if it failed recently.
         """
         self._cancel_timer()
         snapshot, now = self._snapshot, self._loop.time()
@@ -123,7 +123,7 @@ class SnapshotFile:
         self._journal.error("serf", f"Failed to update snapshot: {error}")
 
     def _write(self, *, sync: bool) -> None:
-        """Append the gathered lines; after an `OSError` a part of them may be in the file."""
+        """Append the buffered lines; after an `OSError`, the file may contain some of them."""
         lines, self._lines = memoryview(bytes(self._lines)), bytearray()
         while lines:
             lines = lines[self._file.write(lines) :]
@@ -131,7 +131,7 @@ class SnapshotFile:
             os.fsync(self._file.fileno())
 
     def _replace(self) -> None:
-        """Replace the file by a compacted one."""
+        """Replace the file with a compacted snapshot."""
         for step in replacing_steps(self._path, self._snapshot.compacted()):
             carry_out(step)
         renamed = Path(self._path).open("ab", buffering=0)  # noqa: SIM115 - open from now on
@@ -158,7 +158,7 @@ def read(path: Path, *, rejoin_after_leave: bool) -> Restored | None:
 
 
 def carry_out(step: Step) -> None:
-    """Carry out one step.
+    """Execute one file operation.
 
     Raises:
         OSError: The step failed.

@@ -1,4 +1,7 @@
-"""Resolves tokens to permissions: servers read their replica, clients query a server and cache."""
+"""Resolves tokens to permissions.
+
+A server reads its own replica. A client agent queries a server and caches the result.
+"""
 
 from __future__ import annotations
 
@@ -75,7 +78,7 @@ class AccessCache:
             self._known.clear()
         expires, access = rights.access_from(reply.value)
         left = min(CACHE_TIME, expires - time.time()) if expires else CACHE_TIME
-        if reply.value is not None:  # never cache "ACLs are disabled": they may get enabled
+        if reply.value is not None:  # do not cache "ACLs are disabled"; it may change
             self._known[secret] = now + left, access
         return access
 

@@ -1,11 +1,10 @@
 """An agent: its node, its state, and the methods that the HTTP and DNS interfaces use.
 
-The whole agent runs on one event loop. `shoal.Node` runs its protocols in a background
-thread because an application may block its own loop. Here only the agent's requests could
-block the loop, and they read the state directly. From another thread, each request would
-cost two thread switches, and a long one would still stall the protocols or read data while
-it changes. Long operations therefore yield to the event loop regularly: see
-`web.response.in_turns`.
+The whole agent runs on one event loop. `shoal.Node` runs its protocols in a background thread
+because an application may block its own loop. Here only the agent's requests could block the loop,
+and they read the state directly. With a background thread, each request would cost two thread
+switches. A long request would still stall the protocols, or read data while the data changes. Long
+operations therefore yield to the event loop regularly: see `web.response.in_turns`.
 """
 
 from __future__ import annotations
@@ -94,7 +93,7 @@ class Agent:
 
     Args:
         settings: The configuration.
-        read_again: Rereads the configuration for `reload`, which does nothing without it.
+        read_again: Rereads the configuration for `reload`. If omitted, `reload` does nothing.
 
     Attributes:
         settings: The configuration.
@@ -116,7 +115,7 @@ class Agent:
         tokens: The agent's own tokens: "default", "agent", "agent_master", "replication".
         replication: On a server of a secondary datacenter, replicates the primary's tokens.
         ready: Set when the cluster has a leader for the first time.
-        settled: Set when this node is in the catalog and, if it is the leader, healthy.
+        settled: Set when this node is in the catalog and, on the leader, is also marked healthy.
         over: Set when the agent has to stop.
     """
 
@@ -242,7 +241,7 @@ class Agent:
                 self.tokens |= persisted.tokens()
             persisted.restore(self.local, allow_scripts=settings.enable_script_checks)
         register_files(self.local, settings)
-        self.local.persisted = persisted  # from now on: what was read need not be written
+        self.local.persisted = persisted  # set last, to avoid rewriting the restored data
         if settings.data_dir is not None:
             data_import.import_registrations(
                 settings.data_dir, self.local, allow_scripts=settings.enable_script_checks
@@ -392,10 +391,10 @@ class Agent:
         return reply
 
     async def _is_ready(self) -> None:
-        """Wait for the first leader: before that, the access rules are unknown.
+        """Wait for the first leader, because the ACL rules are unknown until then.
 
         Raises:
-            ConsulError: There is no leader in time.
+            ConsulError: No leader is elected before the timeout.
         """
         if not self.ready.is_set():
             try:
@@ -418,7 +417,7 @@ class Agent:
         self.sync.try_again()
 
     def token(self, request: Request) -> str:
-        """Return the secret of a request's token; the agent's default token if it has none."""
+        """Return the secret of the request's token, or of the agent's default token."""
         return request.token or self.tokens.get("default", "")
 
     def own_token(self) -> str:
@@ -491,14 +490,14 @@ class Agent:
 
     @property
     def local(self) -> LocalState:
-        """The services and checks that are registered here."""
+        """The services and checks that are registered at this agent."""
         return self.sync.local
 
     def check_scripts(self, checks: Iterable[Definition]) -> None:
         """Reject script checks that are registered over HTTP, unless they are enabled.
 
         Raises:
-            ConsulError: One of `checks` is a script, and that is not allowed.
+            ConsulError: One of `checks` is a script, and script checks are disabled.
         """
         if not self.settings.enable_script_checks and any(
             check.get("ScriptArgs") for check in checks

@@ -63,7 +63,7 @@ _DEVELOPMENT: Final = {
     "log_level": "debug",
 }
 
-#: Settings with one address, and those that may have several.
+#: The settings that take one address, and the settings that may take several.
 _ADDRESS: Final = ("bind_addr", "advertise_addr", "serf_lan_addr", "serf_wan_addr")
 _ADDRESSES: Final = ("client_addr", "http_addr", "https_addr", "dns_addr")
 _SEEDS: Final = ("join", "retry_join", "join_wan", "retry_join_wan")
@@ -192,7 +192,7 @@ def _checked(values: dict[str, Any]) -> Settings:
     is_bootstrap = values.pop("bootstrap", False)
     if encrypt := values.get("encrypt"):
         _check_key(encrypt)
-    if values.get("verify_server_hostname"):  # a name is worth nothing without the rest
+    if values.get("verify_server_hostname"):  # a hostname check needs a verified certificate
         values["verify_outgoing"] = True
     settings = _with_limits(_with_addresses(Settings(**values)))
     try:
@@ -219,7 +219,7 @@ def _misfits(settings: Settings, *, is_bootstrap: bool) -> Iterator[str]:
     if settings.bootstrap_expect < 0:
         reason = "Must be greater than or equal to zero"
         yield f"bootstrap_expect cannot be {settings.bootstrap_expect}. {reason}"
-    if is_bootstrap and settings.bootstrap_expect > 1:  # 1 means the same
+    if is_bootstrap and settings.bootstrap_expect > 1:  # 1 is equivalent to `bootstrap`
         yield "'bootstrap_expect > 0' and 'bootstrap = true' are mutually exclusive"
 
 
@@ -285,7 +285,7 @@ def _with_addresses(settings: Settings) -> Settings:
             given = (seed for seed in seeds if seed.strip() and "provider=" not in seed)
             changed[name] = tuple(given)
             for seed in changed[name]:
-                with_port(seed, LAN_PORT)  # raises if it is invalid
+                with_port(seed, LAN_PORT)  # raises if the address is invalid
         tagged = {name: expand(text) for name, text in settings.tagged_addresses.items()}
     except ValueError as error:
         raise ConfigurationError(str(error)) from None

@@ -15,9 +15,10 @@ from shoal.consul.state import coordinates
 
 LOGGER = logging.getLogger("shoal.consul.place")
 
-#: The minimum seconds between two reports; a random jitter of up to half is added.
+#: The minimum interval between reports, in seconds. Random jitter adds up to 50%.
 PAUSE: Final = 20.0
-#: The maximum reports per second across all agents; with more agents, each waits longer.
+#: The maximum number of reports per second across all agents. In a larger cluster, each agent
+#: reports less often.
 _RATE_MAX: Final = 64.0
 
 

@@ -1,8 +1,8 @@
 """Imports the services and checks that HashiCorp Consul saved in an agent's data directory.
 
-Each one is registered as if a client had sent it over HTTP again. Its file then gets a new
-extension, so that a later start does not restore a service or check that was deregistered
-since.
+Each service or check is registered as if a client had sent it over HTTP. The imported file then
+gets a new extension, so that a later start does not restore a service or check that was
+deregistered since.
 
 Source: Consul agent/agent.go (persistService, persistCheck, persistCheckState).
 """

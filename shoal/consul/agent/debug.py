@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 
 _HIDDEN: Final = "hidden"
 
-#: Fields of services, checks and watches that may have secrets.
+#: The fields of services, checks and watches that may contain secrets.
 _SECRET: Final = frozenset({"token", "header", "body"})
 
-#: Settings by Consul's names.
+#: Maps Consul's field names to settings.
 _NAMES: Final = {
     "ACLDefaultPolicy": "acl_default_policy",
     "ACLDownPolicy": "acl_down_policy",
@@ -70,7 +70,7 @@ _NAMES: Final = {
     "Watches": "watches",
 }
 
-#: Settings in seconds by Consul's names; Consul writes them as "5m0s".
+#: Maps Consul's field names to durations in seconds. Consul formats a duration as "5m0s".
 _DURATIONS: Final = {
     "CheckUpdateInterval": "check_update_interval",
     "LeaveDrainTime": "leave_drain_time",
@@ -79,7 +79,8 @@ _DURATIONS: Final = {
     "SessionTTLMin": "session_ttl_min",
 }
 
-#: Consul's features that Shoal lacks: a program may check for one before using it.
+#: The Consul features that Shoal lacks. They are listed because a program may check for a feature
+#: before using it.
 _ABSENT: Final = {
     "AutoEncryptTLS": False,
     "ConnectEnabled": False,
@@ -136,7 +137,7 @@ def _urls(address: tuple[str, int], *schemes: str) -> list[str]:
 
 
 def _plain(value: Any) -> Any:
-    """Return a setting for JSON, without the tokens that definitions may contain."""
+    """Convert a setting for JSON, omitting any tokens in service or check definitions."""
     if isinstance(value, Mapping):
         return {
             name: _HIDDEN if content and name.lower() in _SECRET else _plain(content)

@@ -1,6 +1,6 @@
 """TLS between agents, with certificates derived from the gossip key or loaded from files.
 
-Source: Consul tlsutil/config.go, for what the settings `verify_...` mean.
+Source: Consul tlsutil/config.go, for the meaning of the `verify_...` settings.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from shoal.consul.agent.settings import Settings
 from shoal.node.wire.certificates import certify, mutual_contexts, trust
 from shoal.node.wire.tls import TlsStream
 
-#: Returns the current keys, the primary first.
+#: A function that returns the current gossip keys, with the primary key first.
 Keys: TypeAlias = Callable[[], Sequence[bytes]]
 
 
@@ -42,7 +42,7 @@ class AgentCertificates:
 
     @property
     def allows_plain(self) -> bool:
-        """Whether unencrypted connections are accepted, as they may be without a gossip key."""
+        """Whether unencrypted connections are accepted; possible only without a gossip key."""
         return not self._keys() and not self._verifies_incoming
 
     def accepting(self) -> TlsStream:
@@ -92,7 +92,7 @@ class AgentCertificates:
         return files
 
     def _for_incoming(self, keys: Sequence[bytes]) -> ssl.SSLContext:
-        """Return the context for connections from others."""
+        """Return the TLS context for incoming connections."""
         by_file, _ = mutual_contexts()
         self._load(by_file)
         if self._verifies_incoming:
@@ -125,7 +125,7 @@ class AgentCertificates:
         return context
 
     def _load(self, context: ssl.SSLContext) -> None:
-        """Load the files into a context."""
+        """Load the certificate files into a TLS context."""
         for file in self._authorities():
             context.load_verify_locations(file)
         if self._settings.cert_file is not None:

@@ -10,7 +10,7 @@ class ConfigurationError(Exception):
 
 
 def several(*errors: str) -> str:
-    r"""Return several errors as Consul lists them.
+    r"""Format several errors as one message, as Consul does.
 
     >>> several("a", "b")
     '2 errors occurred:\n\t* a\n\t* b\n\n'
@@ -20,10 +20,10 @@ def several(*errors: str) -> str:
 
 
 def not_joined(reasons: Mapping[str, str]) -> str:
-    """Return why a join has failed, or "" if the only address was this agent's.
+    """Return the reason for a failed join, or "" if the only address was this agent's.
 
     Args:
-        reasons: The reasons by address, as it was tried.
+        reasons: The failure reason for each address that was tried.
 
     >>> not_joined({"10.0.0.1:8301": "that is ourselves"})
     ''

@@ -22,14 +22,14 @@ from shoal.errors import Refused
 
 LOGGER = logging.getLogger("shoal.consul.events")
 
-#: The prefix of our events in gossip, which distinguishes them from those of other programs.
+#: The name prefix that distinguishes Consul's gossip events from other programs' events.
 PREFIX: Final = "consul:event:"
 
-#: The number of events that an agent keeps, and the maximum size of an event with its name.
+#: The number of events that an agent retains, and the maximum size of an event including its name.
 KEPT: Final = 256
 SIZE_MAX: Final = 512
 
-#: Events of `consul exec`, which aren't listed.
+#: The name of `consul exec` events, which are omitted from the event list.
 REMOTE_EXEC: Final = "_rexec"
 
 _FILTERS: Final = (("NodeFilter", "nf"), ("ServiceFilter", "sf"), ("TagFilter", "tf"))
@@ -41,7 +41,7 @@ class Events:
     Args:
         node: The agent's node.
         local: The agent's services, for the events' filters.
-        on_job: Called with the events of `consul exec`; None ignores them.
+        on_job: Called with the events of `consul exec`; if None, those events are ignored.
     """
 
     def __init__(
@@ -140,7 +140,7 @@ def decode_event(event: UserEventReceived) -> dict[str, Any] | None:
         id_, name, payload = fields["ID"], fields["n"], fields.get("p") or b""
         version, filters = fields.get("v", 1), {key: fields.get(s, "") for key, s in _FILTERS}
         for text in (id_, name, *filters.values()):
-            text.encode()  # raises if it is not a string, or has lone surrogates
+            text.encode()  # raises for a non-string or for lone surrogates
     except (ValueError, TypeError, KeyError, AttributeError):
         return None
     if isinstance(payload, str):

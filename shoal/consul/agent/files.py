@@ -20,7 +20,7 @@ from shoal.parsing.text import read_text_file
 
 FORMATS: Final = frozenset({"hcl", "json"})
 
-#: Blocks that may be repeated.
+#: The HCL blocks that may be repeated.
 _LISTS: Final = {
     "check",
     "checks",
@@ -31,7 +31,7 @@ _LISTS: Final = {
     "watches",
 }
 
-#: Blocks that may not be repeated, because a second one would replace the first.
+#: The HCL blocks that may not be repeated, because a second block would replace the first.
 _SINGLE: Final = {"service.check", "services.check"}
 
 #: The maximum nesting depth of objects.
@@ -113,7 +113,7 @@ def read_hcl(text: str) -> dict[str, Any]:
 
 
 def _decoded(items: tuple[Item, ...]) -> dict[str, Any]:
-    """Return items by their names, and objects as lists of one."""
+    """Return HCL items keyed by name, with each object wrapped in a one-element list."""
     found: dict[str, Any] = {}
     for item in items:
         value = _plain(item.value)

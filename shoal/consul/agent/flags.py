@@ -18,7 +18,7 @@ def parse_flags(
     Args:
         arguments: The command line.
         flags: The names of flags that need a value.
-        switches: The names of flags that need none.
+        switches: The names of flags that take no value.
 
     Raises:
         FlagError: A flag is unknown, or lacks its value.

@@ -24,10 +24,10 @@ class CatalogKeeper:
     """Keeps the agents in the catalog up to date.
 
     Args:
-        node: Our node.
+        node: The local node.
         link: The connection to the state.
         token: Returns the secret of the token for writes.
-        datacenter: Our datacenter.
+        datacenter: The local datacenter.
     """
 
     def __init__(
@@ -48,7 +48,7 @@ class CatalogKeeper:
         self._twins.clear()
 
     async def look(self) -> None:
-        """Write the members that have changed."""
+        """Write the changed members to the catalog."""
         for peer in self._node.known:
             state = peer.status, peer.address, peer.tags.get("id")
             if self._written.get(peer.name) == state or peer.tags.get("dc") != self._datacenter:
@@ -68,16 +68,16 @@ class CatalogKeeper:
                 )
                 if error.text == NO_LEADER:
                     return
-                # Rejected, for example because another node has the name: retried after
-                # `forget`.
+                # The write was rejected, for example because another node has the name. It is
+                # retried after `forget`.
             self._written[peer.name] = state
 
     def _owner_of_id(self, peer: Peer) -> str:
         """Return the name of another live member that owns a member's node ID, or "".
 
-        Registering a known ID under a new name renames the node and removes its services.
-        That is intended for a member that returns under another name, not for one that
-        claims a live member's ID.
+        Registering a known ID under a new name renames the node and removes its services. That is
+        intended for a member that returns under another name, not for a member that claims a live
+        member's ID.
         """
         replica, id_ = self._node.replica_here, peer.tags.get("id", "").lower()
         assert replica is not None, "only servers lead"
@@ -99,7 +99,7 @@ class CatalogKeeper:
 
 
 def catalog_entry(peer: Peer, datacenter: str) -> tuple[dict[str, Any], dict[str, Any] | None]:
-    """Return the catalog's node for a member, and the service if it is a server."""
+    """Return a member's catalog node, and its service record if the member is a server."""
     node = {
         "ID": peer.tags.get("id", ""),
         "Node": peer.name,

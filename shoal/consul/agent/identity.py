@@ -1,4 +1,4 @@
-"""An agent's id: created once, and kept in its data directory."""
+"""An agent's node ID, which is generated once and stored in the data directory."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from shoal.serf.files import replace
 
 
 def node_id(directory: Path | None, given: str = "") -> str:
-    """Return the node ID saved in a directory, or a new ID if there is none or no directory.
+    """Return the node ID that is saved in a directory, or a new ID if none is saved.
 
     Args:
         directory: The agent's data directory.
         given: The ID in the configuration, which takes precedence.
 
     Raises:
-        ConfigurationError: The given ID, or the one in the directory, is not a UUID.
+        ConfigurationError: The given ID, or the saved ID, is not a UUID.
     """
     if given:
         try:

@@ -22,12 +22,12 @@ LEVELS: Final = {
 
 _LOGGER: Final = logging.getLogger("shoal")
 
-#: The maximum number of lines that wait for a slow reader; further ones are dropped.
+#: The maximum number of lines buffered for a slow reader. Further lines are dropped.
 LINES_MAX: Final = 512
 
 
 class Formatter(logging.Formatter):
-    """Writes lines as Consul does: TIME [LEVEL]  NAME: text."""
+    """Formats log lines as Consul does: TIME [LEVEL] NAME: text."""
 
     def format(self, record: logging.LogRecord) -> str:
         """Return a formatted log line."""
@@ -41,16 +41,16 @@ class Formatter(logging.Formatter):
 
 
 def set_level(name: str) -> None:
-    """Set the log's level, by Consul's name."""
+    """Set the log level, given Consul's name for the level."""
     level = LEVELS.get(name.upper(), logging.INFO)
     for handler in _LOGGER.handlers:
         if not isinstance(handler, _Follower):
-            handler.setLevel(level)  # followers have their own level
+            handler.setLevel(level)  # each log subscriber has its own level
     _listen(level)
 
 
 def _listen(level: int) -> None:
-    """Set the logger's level to the lowest of `level` and the followers' levels."""
+    """Set the logger's level to the lowest of `level` and the subscribers' levels."""
     followers = [handler for handler in _LOGGER.handlers if isinstance(handler, _Follower)]
     for follower in followers:
         follower.without = level
@@ -59,11 +59,11 @@ def _listen(level: int) -> None:
 
 
 class _Follower(logging.Handler):
-    """Gathers lines for one reader.
+    """A log subscriber, which buffers lines for one reader.
 
     Attributes:
         lines: The lines that are not read yet.
-        without: The logger's level without any followers.
+        without: The logger's level when there are no subscribers.
     """
 
     def __init__(self, level: int) -> None:
@@ -83,7 +83,7 @@ class _Follower(logging.Handler):
 
 
 async def follow(level: int) -> AsyncGenerator[bytes]:
-    """Yield the lines of the log from now on."""
+    """Yield each new log line."""
     others = [handler for handler in _LOGGER.handlers if isinstance(handler, _Follower)]
     follower = _Follower(level)
     _LOGGER.addHandler(follower)

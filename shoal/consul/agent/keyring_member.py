@@ -30,11 +30,11 @@ _WRONG_KEY: Final = {
 
 
 class KeyringMember(MemberCore):
-    """A member of a pool whose keys may change.
+    """A pool member whose gossip keys can be changed at runtime.
 
     Args:
-        name: Unique in the pool.
-        keyring: The file for the keys after a change. If it exists, it is used instead of `key`.
+        name: The member's name, which must be unique in the pool.
+        keyring: The file in which changed keys are saved. An existing file overrides `key`.
         allowed: The networks whose members may participate in gossip; () for all.
         options: Further arguments of `Member`.
     """
@@ -93,7 +93,7 @@ class KeyringMember(MemberCore):
     def _handle(self, output: object) -> None:
         match output:
             case KeysAnswered(number) if number in self._key_operations:
-                with suppress(asyncio.InvalidStateError):  # cancelled a moment ago
+                with suppress(asyncio.InvalidStateError):  # the future was just cancelled
                     self._key_operations[number].set_result(output)
             case StoreKeys(number, keys):
                 self._call(self.machine.keys_stored, number, error=self._store_keys(keys))

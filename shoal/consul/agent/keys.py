@@ -73,7 +73,7 @@ def small(value: Any) -> str:
 
 
 def one_of(*words: str) -> Callable[[Any], str]:
-    """Return a function that reads one of a few words."""
+    """Return a function that reads a string and accepts only the given choices."""
 
     def read(value: Any) -> str:
         word = small(value)
@@ -117,7 +117,7 @@ def tagged(name: str) -> Callable[[Any], dict[str, str]]:
 
 
 def is_true(value: Any) -> bool:
-    """Read true; any other value is false, because earlier releases ignored the setting."""
+    """Read a boolean; any value other than true is false, for backward compatibility."""
     return str(value).lower() in {"true", "t", "1"}
 
 
@@ -147,7 +147,7 @@ class Key:
         key: The setting's name in a file; dots separate nested objects.
         name: The attribute of `Settings`.
         read: Reads a file's value or a flag's text.
-        flag: Its name on the command line, if it has one.
+        flag: The setting's command-line flag, if there is one.
     """
 
     key: str
@@ -278,7 +278,8 @@ KEYS: Final = (
     Key("telemetry.prometheus_retention_time", "prometheus_retention_time", read_seconds),
 )
 
-#: Keys with services and checks to register at startup, and their names in `Settings`.
+#: The configuration keys that define services and checks to register at startup, mapped to their
+#: attributes in `Settings`.
 DEFINITIONS: Final = {
     "service": "services",
     "services": "services",

@@ -27,8 +27,8 @@ from shoal.errors import ShoalError
 
 LOGGER = logging.getLogger("shoal.consul.leader")
 
-#: Seconds between two checks for changes: until the cluster has had a leader, and later; and the
-#: seconds after which everything is written again.
+#: Intervals in seconds: between checks for changes before the cluster's first leader, between later
+#: checks, and between full rewrites of all members.
 LOOK_FIRST: Final = 0.01
 LOOK: Final = 0.2
 REPEAT: Final = 60.0
@@ -47,8 +47,8 @@ class Leadership:
         link: The connection to the state.
 
     Attributes:
-        established: Set once the state has ACL settings. `AclGate` decides whether they are strict
-            enough for this server.
+        established: Set once the state has ACL settings. `AclGate` decides whether those settings
+            are strict enough for this server.
     """
 
     def __init__(self, settings: Settings, node: ConsulNode, link: StateClient) -> None:
@@ -95,8 +95,8 @@ class Leadership:
                 self.established.set()
             await asyncio.sleep(LOOK_FIRST)
             if self.established.is_set():
-                # Immediately after a change: an agent's health must be recorded before its
-                # services.
+                # Wake immediately after a change, because an agent's health must be recorded before
+                # its services.
                 with suppress(TimeoutError):
                     async with asyncio.timeout(LOOK):
                         await change.wait()
@@ -108,7 +108,7 @@ class Leadership:
         if not replica.gate.enabled:
             return
         if not replica.gate.has_caught_up and self._node.contact()[1]:
-            with suppress(ConsulError):  # the leader is gone: try again in the next round
+            with suppress(ConsulError):  # no leader: retry in the next round
                 await self._link.read("", Reading(), servers.consensus)
                 replica.gate.has_caught_up = True
         is_blocked = replica.gate.has_caught_up and not replica.enforces_acls()
@@ -119,15 +119,16 @@ class Leadership:
     def _all_cover_records(self) -> bool:
         """Return whether all servers check permissions for each individual record.
 
-        Servers of earlier releases do not. Every server must apply a log entry identically,
-        so no server enables the check until the last one is upgraded.
+        Servers without the `COVERS_RECORDS` tag do not check individual records. Every server must
+        apply a log entry identically, so no server enables the check until the last server is
+        upgraded.
         """
         consensus = self._node.consensus_now()
         able = {server_id(peer.tags) for peer in self._node.known if COVERS_RECORDS in peer.tags}
         return able.issuperset((*consensus["Voters"], *consensus["Learners"]))
 
     async def _remove_servers(self) -> None:
-        """Remove servers from Raft's configuration that an operator wants removed."""
+        """Remove servers from the Raft configuration, as requested by an operator."""
         reply = await self._link.read(self.secret(), _HERE, autopilot.removals)
         for raft_id in reply.value:
             if self._node.remove_server(raft_id):
@@ -181,7 +182,7 @@ class Leadership:
     async def _allow_values(self, largest: int) -> None:
         """Raise the store's maximum value size to the configured one.
 
-        This uses a store command, which servers of an earlier release also apply.
+        The change is a store command, so that older servers also apply it during a rolling upgrade.
         """
         replica = self._node.replica_here
         assert replica is not None

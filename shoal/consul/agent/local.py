@@ -1,7 +1,7 @@
 """The services and checks that are registered at this agent.
 
-The agent is the source of truth about them; `sync` writes them to the catalog. `runners` starts and
-stops the checks, and reports results by `update_check`.
+The agent is the source of truth for these records, and `sync` writes them to the catalog. `runners`
+starts and stops the checks, and reports results through `update_check`.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from attrs import define, field
 from shoal.consul.errors import ConsulError
 from shoal.consul.rules.definitions import Definition, kind_of
 
-#: The ids of the checks that maintenance adds to a service, and to the node.
+#: The IDs of the checks that maintenance mode adds to a service and to the node.
 SERVICE_MAINTENANCE: Final = "_service_maintenance:"
 NODE_MAINTENANCE: Final = "_node_maintenance"
 
 CRITICAL: Final = "critical"
 
-#: A record: ("Service", id) or ("Check", id).
+#: The key of a record: ("Service", id) or ("Check", id).
 Key: TypeAlias = tuple[str, str]
 
 
@@ -30,8 +30,9 @@ class LocalService:
 
     Attributes:
         record: The record for the catalog.
-        token: The secret of the token that registers it there; "" for the agent's own.
-        is_from_file: Whether a configuration file defines it.
+        token: The secret of the token that registers the service in the catalog; "" for the agent's
+            own token.
+        is_from_file: Whether a configuration file defines the service.
     """
 
     record: Definition
@@ -45,9 +46,10 @@ class LocalCheck:
 
     Attributes:
         record: The record for the catalog.
-        definition: How to run it; empty for maintenance.
-        token: The secret of the token that registers it in the catalog; "" for the agent's own.
-        is_from_file: Whether a configuration file defines it.
+        definition: How to run the check; empty for a maintenance check.
+        token: The secret of the token that registers the check in the catalog; "" for the agent's
+            own token.
+        is_from_file: Whether a configuration file defines the check.
     """
 
     record: Definition
@@ -81,7 +83,7 @@ class Runners(Protocol):
         """Start a check, replacing any running check with the same ID."""
 
     def stop(self, check_id: str) -> None:
-        """Stop a check; an unknown one is ignored."""
+        """Stop a check; an unknown ID is ignored."""
 
 
 class PersistedState(Protocol):
@@ -98,10 +100,10 @@ class PersistedState(Protocol):
         """Save the result of a TTL check; disk errors are not raised."""
 
     def delete_service(self, id_: str) -> None:
-        """Delete a saved service; an unknown one is ignored."""
+        """Delete a saved service; an unknown ID is ignored."""
 
     def delete_check(self, check_id: str) -> None:
-        """Delete a saved check; an unknown one is ignored."""
+        """Delete a saved check; an unknown ID is ignored."""
 
 
 class LocalState:
@@ -118,7 +120,7 @@ class LocalState:
         runners: Runs the checks; None if they are not run.
         persisted: Saves HTTP registrations; None if they are not saved.
         keeps_output: Whether check output is kept.
-        changed: The services and checks changed or removed since this was last cleared.
+        changed: The services and checks changed or removed since `changed` was last cleared.
     """
 
     def __init__(self, node: str, on_change: Callable[[], None]) -> None:
@@ -130,7 +132,7 @@ class LocalState:
         self.persisted: PersistedState | None = None
         self.keeps_output = True
         self.changed: dict[Key, None] = {}
-        # The ids of checks by the id of their service, which is "" for the node's own.
+        # Check IDs by service ID. Node-level checks are under "".
         self._ids: dict[str, dict[str, None]] = {}
 
     # --- services
@@ -144,7 +146,7 @@ class LocalState:
         replaces_checks: bool = False,
         is_from_file: bool = False,
     ) -> set[str]:
-        """Register a service with its checks; with `replaces_checks` remove its other checks.
+        """Register a service and its checks; `replaces_checks` removes the service's other checks.
 
         Returns:
             The ids of `checks`.
@@ -191,7 +193,7 @@ class LocalState:
     # --- checks
 
     def checks_of(self, service_id: str) -> list[LocalCheck]:
-        """Return the checks of a service, or the node's own for ""."""
+        """Return the checks of a service, or the node-level checks if the service ID is ""."""
         return [self.checks[id_] for id_ in self._ids.get(service_id, ())]
 
     def add_check(
@@ -200,7 +202,8 @@ class LocalState:
         """Register a single check.
 
         Raises:
-            ConsulError: Its service is unknown, or it can't be saved; then nothing has changed.
+            ConsulError: The check's service is unknown, or the check cannot be saved. Nothing has
+                changed.
         """
         service_id = definition.get("ServiceID", "")
         if service_id and service_id not in self.services:
@@ -216,12 +219,12 @@ class LocalState:
         self._on_change()
 
     def remove_check(self, check_id: str) -> None:
-        """Deregister a check; an unknown one is ignored."""
+        """Deregister a check; an unknown ID is ignored."""
         self._remove_checks([check_id] if check_id in self.checks else [])
         self._on_change()
 
     def update_check(self, check_id: str, status: str, output: str) -> None:
-        """Set the result of a check; an unknown one is ignored."""
+        """Set the result of a check; an unknown ID is ignored."""
         output = output if self.keeps_output else ""
         check = self.checks.get(check_id)
         if check is not None and (check.record["Status"], check.record["Output"]) != (
@@ -232,7 +235,7 @@ class LocalState:
             self.changed["Check", check_id] = None
             self._on_change()
         if check is not None and check.record["Type"] == "ttl" and self.persisted is not None:
-            self.persisted.save_result(check)  # its expiry time has changed, too
+            self.persisted.save_result(check)  # the expiry time has also changed
 
     def maintain(self, service_id: str, reason: str, token: str = "", *, enabled: bool) -> None:
         """Enable or disable maintenance mode for a service, or for the node if `service_id` is "".
@@ -305,7 +308,7 @@ class LocalState:
                 self.persisted.delete_check(check_id)
 
     def _unlink(self, check: LocalCheck) -> None:
-        """Forget to which service a check belongs."""
+        """Remove a check from the index of checks by service."""
         service_id = check.record["ServiceID"]
         ids = self._ids[service_id]
         del ids[check.id]

@@ -19,7 +19,7 @@ from shoal.consul.agent.settings import Settings
 
 
 class LogFile(BaseRotatingHandler):
-    """Writes the log to a file, and starts a new file when the current one is too old or too large.
+    """Writes the log to a file, and rotates the file when it is too old or too large.
 
     Raises:
         OSError: The first file cannot be created.
@@ -56,7 +56,7 @@ class LogFile(BaseRotatingHandler):
         return str(self._path.with_stem(f"{self._path.stem}-{time.time_ns()}"))
 
     def _prune(self) -> None:
-        """Delete the old files beyond `log_rotate_max_files`; other files are never touched."""
+        """Delete the old log files beyond `log_rotate_max_files`, and no other files."""
         keep = self._settings.log_rotate_max_files
         if keep == 0:
             return

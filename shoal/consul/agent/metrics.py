@@ -29,7 +29,7 @@ from shoal.metrics.families import Labels
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent
 
-#: Distributions by the name of their metric, and by their labels.
+#: Distributions, keyed by metric name and then by labels.
 Observed: TypeAlias = dict[str, Mapping[Labels, Distribution]]
 
 #: The interval in seconds over which Consul aggregates timers in its JSON.
@@ -37,7 +37,7 @@ INTERVAL: Final = 10.0
 
 
 async def as_text(agent: Agent) -> str:
-    """Return the metrics in the format that Prometheus reads."""
+    """Return the metrics in the Prometheus text format."""
     figures, help_ = await _figures(agent), agent.telemetry.help
     times = [summary(name, help_.get(name, name), each) for name, each in _times(agent).items()]
     return render([*figures, *times, *_process(agent)])

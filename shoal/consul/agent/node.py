@@ -35,10 +35,10 @@ from shoal.node.wire.responses import Answer
 #: The version of Consul that agents announce.
 VERSION: Final = "1.10.0"
 
-#: The tag of servers that check permissions for each record; see `leading`.
+#: The tag of servers that check permissions for each record; see the `leading` module.
 COVERS_RECORDS: Final = "ft_cr"
 
-#: The tags that Consul's agents don't have.
+#: The gossip tags that Shoal uses and HashiCorp Consul does not.
 _OUR_TAGS: Final = frozenset({TAG, COVERS_RECORDS, ENCRYPTS})
 
 
@@ -73,7 +73,7 @@ class ConsulNode(KeyringMember, NodeCore):
         self.broken = asyncio.Event()
 
     def _make(self, bound: Address, now: float) -> NodeMachine:
-        """Return the state machine; its tags contain the store's port."""
+        """Create the state machine, with the store's port in its tags."""
         if self._listener is not None:
             self._tags["port"] = str(self._listener.getsockname()[1])
         machine = super()._make(bound, now)
@@ -103,7 +103,7 @@ class ConsulNode(KeyringMember, NodeCore):
 
     @property
     def requests(self) -> StoreClient:
-        """Sends requests to the servers."""
+        """The object that sends requests to the servers."""
         return self._store_client()
 
     @property
@@ -138,13 +138,13 @@ class ConsulNode(KeyringMember, NodeCore):
         return raft.commit_index if is_valid and raft.applied_index >= raft.commit_index else None
 
     def remove_server(self, raft_id: str) -> bool:
-        """As the leader, remove a server from Raft's configuration; return whether it is gone."""
+        """Remove a server from the Raft configuration (leader only); return whether it is gone."""
         store = self.machine.store
         assert store is not None
         configuration = store.raft.configuration
         if raft_id not in (*configuration.voters, *configuration.learners):
             return True
-        with suppress(ChangePending, ChangeRefused, ProposalDropped):  # the caller tries again
+        with suppress(ChangePending, ChangeRefused, ProposalDropped):  # the caller retries
             store.change(Change([RemoveMember(raft_id)]), asyncio.get_running_loop().time())
         return False
 
@@ -174,7 +174,7 @@ class ConsulNode(KeyringMember, NodeCore):
 
 
 def describe(peer: Peer) -> dict[str, Any]:
-    """Return a member in the format of Consul's interface."""
+    """Return a member in the format of Consul's HTTP API."""
     return {
         "Name": peer.name,
         "Addr": peer.address[0],

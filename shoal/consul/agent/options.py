@@ -28,7 +28,7 @@ _ENTRY_ROOM: Final = 1 << 16
 
 
 def with_port(address: str, port: int) -> str:
-    """Return an address with a port; `port` if it has none.
+    """Return an address with a port, adding `port` if the address has none.
 
     Raises:
         ValueError: The address has no host, or an invalid port.
@@ -45,13 +45,13 @@ def seed(address: str, host: str, port: int, default: int) -> str:
     An agent on the same host cannot share that port, so `default` is used instead.
 
     Args:
-        address: The agent, as it was given.
+        address: The address of the agent to join, as configured.
         host: This agent's gossip address.
         port: This agent's gossip port; 0 or less if it has no fixed port.
         default: The default gossip port.
 
     Raises:
-        ValueError: `address` has no host, or a wrong port.
+        ValueError: `address` has no host, or an invalid port.
 
     >>> seed("10.0.0.1", "10.0.0.2", 9301, 8301), seed("10.0.0.1:1", "10.0.0.2", 9301, 8301)
     ('10.0.0.1:9301', '10.0.0.1:1')
@@ -68,7 +68,7 @@ def lan_seed(settings: Settings, address: str) -> str:
     """Return the address of an agent of the local datacenter to join.
 
     Raises:
-        ValueError: `address` has no host, or a wrong port.
+        ValueError: `address` has no host, or an invalid port.
     """
     return seed(address, gossip_host(settings), settings.serf_lan_port, LAN_PORT)
 
@@ -86,7 +86,7 @@ def gossip_host(settings: Settings) -> str:
 
 
 def read_port(text: str) -> int:
-    """Return the port in a member's tag, or 0 if it is invalid: a tag may be any string.
+    """Return the port in a member's tag, or 0 if the tag is not a valid port.
 
     >>> read_port("8300"), read_port("-1"), read_port("70000"), read_port("")
     (8300, 0, 0, 0)
@@ -96,7 +96,7 @@ def read_port(text: str) -> int:
 
 
 def gossip_tags(settings: Settings, id_: str) -> dict[str, str]:
-    """Return the tags of an agent, with the names of Consul's agents."""
+    """Return an agent's gossip tags, using Consul's tag names."""
     tags = {
         "acls": "1" if settings.acl_enabled else "0",
         "build": "1.10.0dev:",
@@ -127,9 +127,10 @@ def keyring_file(settings: Settings, pool: str) -> Path | None:
 
 
 def consensus(settings: Settings) -> raft.Config:
-    """Return the configuration of Raft: `raft_multiplier` scales its timeouts.
+    """Return the Raft configuration, with timeouts scaled by `raft_multiplier`.
 
-    Consul's timeouts at its default of 5 would stall writes for 10 s when a leader fails.
+    Consul's own timeouts, at the default multiplier of 5, would stall writes for 10 s when a leader
+    fails.
 
     >>> [consensus(Settings(raft_multiplier=number)).election_timeout for number in (1, 5, 10)]
     [1.0, 1.25, 2.5]

@@ -1,8 +1,8 @@
 """Persists HTTP registrations as files in the agent's data directory.
 
-Each service and check has its own file, so the cost of a write does not depend on their
-number. The status of a TTL check is saved with its expiry time, even if a configuration
-file defines the check.
+Each service and check has its own file, so the cost of a write does not depend on the number of
+registrations. The status of a TTL check is saved with its expiry time, even if a configuration file
+defines the check.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from shoal.consul.rules.checks import CRITICAL, seconds
 
 LOGGER = logging.getLogger("shoal.consul.persistence")
 
-#: The version of the files; files of other versions are ignored.
+#: The file format version. Files with another version are ignored.
 VERSION: Final = 1
 
 _SCRIPTS: Final = "it was registered over HTTP, and 'enable_script_checks' is now false"
@@ -68,11 +68,11 @@ class PersistedState:
             LOGGER.warning("can't save the result of the check %r: %s", check.id, error)
 
     def delete_service(self, id_: str) -> None:
-        """Delete a saved service; an unknown one is ignored."""
+        """Delete a saved service; an unknown ID is ignored."""
         _file(self._services, id_).unlink(missing_ok=True)
 
     def delete_check(self, check_id: str) -> None:
-        """Delete a saved check; an unknown one is ignored."""
+        """Delete a saved check; an unknown ID is ignored."""
         _file(self._checks, check_id).unlink(missing_ok=True)
 
     def save_token(self, name: str, secret: str) -> None:
@@ -105,7 +105,7 @@ class PersistedState:
             local.services[service.record["ID"]] = service
         for content in _read(self._checks, "Record", "Definition", "Token"):
             is_from_file = content.get("IsFromFile", False)
-            # The node may have been renamed since.
+            # The node may have been renamed since the record was saved.
             record = content["Record"] | {"Node": local.node}
             if content["Definition"].get("ScriptArgs") and not (allow_scripts or is_from_file):
                 LOGGER.warning("removed the script check %r: %s", record["CheckID"], _SCRIPTS)
@@ -152,7 +152,7 @@ def _write(contents: Mapping[Path, dict[str, Any]]) -> None:
     try:
         for (new, file), content in zip(written.items(), contents.values(), strict=True):
             file.parent.mkdir(parents=True, exist_ok=True)
-            new.touch(mode=0o600)  # there are tokens in it
+            new.touch(mode=0o600)  # the file contains tokens
             new.write_text(json.dumps({"Version": VERSION, **content}))
     except OSError:
         for new in written:

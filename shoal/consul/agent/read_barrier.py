@@ -1,4 +1,4 @@
-"""The consistency check of a read: it waits until a server's replica is up to date.
+"""The read barrier, which delays a read until the server's replica is up to date.
 
 | consistency mode | on the leader | on a follower |
 |---|---|---|
@@ -27,12 +27,12 @@ if TYPE_CHECKING:
 #: Seconds that a follower waits for the leader's commit index before it uses ReadIndex, which
 #: also survives a leader change.
 _TIMEOUT: Final = 0.25
-#: Seconds for which no server is asked for a lease read after one has declined.
+#: Seconds for which lease reads are not attempted after a server has declined one.
 _BACKOFF: Final = 1.0
 
 
 class SharedCall:
-    """Makes one call for all callers of one event-loop iteration.
+    """Shares one call among all callers in the same event-loop iteration.
 
     The call starts after the last of these callers has joined, so its result is recent enough for
     each of them.
@@ -90,7 +90,8 @@ class LeaseReads:
     async def is_up_to_date(self) -> bool:
         """Return whether the local replica has every write acknowledged before this call.
 
-        A follower asks the leader for its commit index. False means that the lease cannot prove it.
+        A follower requests the leader's commit index. False means that the lease cannot prove that
+        the replica is up to date.
         """
         store = self._node.machine.store
         assert store is not None
@@ -122,7 +123,7 @@ class LeaseReads:
         return asyncio.get_running_loop().time() < self._declined_at + _BACKOFF
 
     def _payload(self, response: bytes) -> bytes | None:
-        """Return the result in a response; None if the server has no lease or runs 0.2."""
+        """Return the result in a response; None if the server has no lease or runs version 0.2."""
         if response.startswith(LEASED):
             return response[len(LEASED) :]
         self._declined_at = asyncio.get_running_loop().time()

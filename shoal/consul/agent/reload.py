@@ -12,7 +12,7 @@ from shoal.consul.agent.local import LocalState
 from shoal.consul.agent.settings import Settings
 from shoal.consul.rules.definitions import Definition, Invalid, read_service, validate_check
 
-#: The settings that a reload applies; the others wait for the agent's next start.
+#: The settings that a reload applies. Other settings take effect at the agent's next start.
 RELOADED: Final = (
     "acl_tokens",
     "checks",
@@ -73,7 +73,7 @@ def changed_tokens(
 
 
 def register_files(local: LocalState, settings: Settings) -> None:
-    """Register the configured services and checks, and remove the previously configured ones.
+    """Register the configured services and checks, replacing the previous configuration's.
 
     Services and checks that were registered over HTTP are kept.
 

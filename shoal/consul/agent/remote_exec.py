@@ -26,14 +26,14 @@ from shoal.consul.web.request import Reading
 
 LOGGER = logging.getLogger("shoal.consul.exec")
 
-#: The maximum bytes of output in one key, and the seconds after which a smaller chunk is
-#: written.
+#: The maximum size of the output in one key, in bytes, and the delay in seconds after which a
+#: smaller chunk is written.
 _CHUNK: Final = 4096
 _FLUSH: Final = 0.5
 #: The exit code of a command that can't be run.
 _FAILED: Final = 255
-#: The maximum number of concurrent jobs; a client with permission to write keys and fire
-#: events could otherwise start any number.
+#: The maximum number of concurrent jobs. Without a limit, a client with permission to write keys
+#: and fire events could start any number of jobs.
 _JOBS_MAX: Final = 16
 
 
@@ -53,7 +53,7 @@ class RemoteExec:
         self._jobs: set[asyncio.Task[None]] = set()
 
     def start_job(self, event: dict[str, Any]) -> None:
-        """Start the job of an event."""
+        """Start the job that an event announces."""
         try:
             fields = json.loads(event["Payload"] or b"")
             place = f"{fields['Prefix']}/{fields['Session']}/"
@@ -118,7 +118,7 @@ class RemoteExec:
                     await kill(process)
 
     async def _pass_on(self, process: asyncio.subprocess.Process, place: str, session: str) -> None:
-        """Write the output incrementally: when it fills a key, or after a delay."""
+        """Write the output in chunks: when a chunk fills a key, or after a delay."""
         assert process.stdout is not None
         loop = asyncio.get_running_loop()
         number, is_open = 0, True

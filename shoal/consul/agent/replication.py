@@ -29,8 +29,7 @@ LOGGER = logging.getLogger("shoal.consul.replication")
 PAUSE: Final = 1.0
 WAIT: Final = 60.0
 
-#: The maximum number of bytes of records in one entry of the log; a single record may have
-#: more.
+#: The maximum total size of the records in one log entry, in bytes. A single record may be larger.
 _BATCH: Final = 100_000
 
 _NEVER: Final = "0001-01-01T00:00:00Z"
@@ -47,7 +46,7 @@ class Replication:
         link: The connection to the local datacenter's state.
         datacenters: Provides the connection to the primary datacenter's state.
         tokens: The agent's own tokens; "replication" is used in the primary datacenter.
-        index: The last replicated index of the primary datacenter; 0 before the first.
+        index: The last replicated index of the primary datacenter; 0 before the first replication.
         succeeded: The time of the last successful replication, as a string.
         failed: The time of the last error, as a string.
     """
@@ -63,7 +62,7 @@ class Replication:
     _complaint: str = ""
 
     async def run(self) -> None:
-        """Copy each change, until cancelled."""
+        """Replicate each change, until cancelled."""
         while True:
             replica = self.node.replica_here
             if not self.node.leads or replica is None or not replica.covers_records:
@@ -101,7 +100,7 @@ class Replication:
         self.index = reply.found.index
 
     def describe(self) -> dict[str, Any]:
-        """Return the state in the format of `/v1/acl/replication`."""
+        """Return the replication status in the format of `/v1/acl/replication`."""
         return {
             "Enabled": True,
             "Running": self.node.leads,

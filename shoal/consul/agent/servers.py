@@ -79,7 +79,7 @@ async def consensus(agent: Agent, datacenter: str = "") -> Consensus:
     """Return the state of Raft, from the local server or a remote server.
 
     Raises:
-        ConsulError: The datacenter can't be reached.
+        ConsulError: The datacenter is unreachable.
     """
     link = await agent.datacenters.link(datacenter)
     reply = await link.read("", Reading(consistency="stale"), servers.consensus)

@@ -9,7 +9,8 @@ from typing import Any, Final
 
 from attrs import field, frozen
 
-#: The upper bound for value and transaction size limits: half of a frame between servers.
+#: The upper bound for the value and transaction size limits. It is half the maximum size of a frame
+#: between servers.
 REQUEST_BYTES_MAX: Final = 32_000_000
 
 

@@ -57,7 +57,7 @@ class Place(Protocol):
 
     @property
     def requests(self) -> StoreClient:
-        """Sends requests to the servers."""
+        """The object that sends requests to the servers."""
 
     @property
     def replica_here(self) -> ConsulReplica | None:
@@ -75,7 +75,8 @@ class StateClient:
         telemetry: Records the number and duration of requests.
         hold_timeout: Seconds that a request waits for the server's ACL settings to take
             effect.
-        lease: Serves reads in the default mode; without it, they are treated as `consistent`.
+        lease: Serves reads in the default mode; if omitted, these reads are treated as
+            `consistent`.
     """
 
     def __init__(
@@ -136,7 +137,7 @@ class StateClient:
         *args: P.args,
         **options: P.kwargs,
     ) -> Reply:
-        """Run a function that reads the state; for a blocking query wait for a change first.
+        """Run a read function of `state`; a blocking query first waits for a change.
 
         Raises:
             ConsulError: The function rejected the request, or there is no leader.
@@ -157,7 +158,7 @@ class StateClient:
             finally:
                 self._telemetry.called(name, began, reads=True)
             index = reply.found.index
-            # An index goes down only when an older state was restored: that is a change as well.
+            # An index decreases only when an older state is restored, which is also a change.
             if not reading.index or index > reading.index or index < before:
                 return reply
             now = asyncio.get_running_loop().time()
@@ -244,7 +245,7 @@ class StateClient:
             await self._confirm_by_quorum()
 
     async def _wait(self, found: Found, within: float) -> None:
-        """Wait until the result may have changed, for `within` seconds at most."""
+        """Wait until the result may have changed, for at most `within` seconds."""
         kind, name = found.watch
         command: Any = Get(name) if kind == KEY_WATCH else Count(name)
         data = encode_wait(found.seen, within, encode_command(command))

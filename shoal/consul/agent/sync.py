@@ -19,7 +19,7 @@ from shoal.consul.web.request import Reading
 
 LOGGER = logging.getLogger("shoal.consul.sync")
 
-#: The record of the node itself.
+#: The key of the node's own record.
 _NODE: Final[Key] = ("Node", "")
 
 #: Fields of a node in the catalog, and in a registration.
@@ -34,11 +34,12 @@ _CHECK_FIELDS: Final = (
     *("ServiceID", "ServiceName", "Type"),
 )
 
-#: The minimum seconds between two comparisons with the catalog; random jitter may double
-#: it.
+#: The minimum interval between comparisons with the catalog, in seconds. Random jitter may double
+#: the interval.
 COMPARE: Final = 60.0
 
-#: The maximum seconds that a registration waits for the catalog, which may have no leader.
+#: The maximum time in seconds that a registration waits to reach the catalog. The cluster may have
+#: no leader.
 _MOMENT: Final = 0.5
 #: Seconds from a failure to the next attempt.
 RETRY: Final = 1.0
@@ -85,11 +86,12 @@ class Sync:
         self.local = LocalState(node["Node"], self._note)
         # The records that this agent has written to the catalog, by kind and ID.
         self._registered: dict[Key, Definition] = {}
-        # The tokens that registered them, in case the agent's token cannot deregister them.
+        # The token that registered each record, in case the agent's token cannot deregister the
+        # record.
         self._tokens: dict[Key, str] = {}
         # Whether the catalog has rejected a record in this round.
         self._is_refused = False
-        # When the new output of a check is due, by the check's id.
+        # The deadline for writing each check's new output, by check ID.
         self._late: dict[str, float] = {}
         self._compare_at = 0.0
 
@@ -105,14 +107,14 @@ class Sync:
                     await self.compare()
                 self._is_refused = False
                 await self.update()
-                if self._is_refused:  # a record in the catalog may be the reason: compare soon
+                if self._is_refused:  # a catalog record may be the cause, so compare soon
                     self._compare_at = min(self._compare_at, loop.time() + pause)
                     pause = min(2 * pause, COMPARE)
             except ConsulError as error:
                 LOGGER.warning(
                     "%s: cannot sync with the catalog: %s", self._node["Node"], error.text
                 )
-                self._compare_at = 0.0  # our records in the catalog may have been changed
+                self._compare_at = 0.0  # this node's catalog records may have changed
                 await asyncio.sleep(RETRY)
             else:
                 self.first.set()
@@ -136,7 +138,7 @@ class Sync:
     async def catch_up(self) -> None:
         """Wait briefly for the latest registrations to reach the catalog.
 
-        A client that registers a service then finds it with its next request.
+        A client that registers a service can then read the service in its next request.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(_MOMENT):
@@ -152,7 +154,7 @@ class Sync:
             self._waiting.discard(future)
 
     async def compare(self) -> None:
-        """Read the catalog's records of this node, which others may have changed.
+        """Read this node's catalog records, which other clients may have changed.
 
         Raises:
             ConsulError: There is no leader.
@@ -170,7 +172,7 @@ class Sync:
     def _held(
         self, node: Definition, services: list[Definition], checks: list[Definition]
     ) -> Iterator[tuple[Key, Definition]]:
-        """Yield the catalog records that match the local ones, or that do not exist locally."""
+        """Yield the catalog records that match the local records or do not exist locally."""
         if all(node[field] == self._node[request] for field, request in _NODE_FIELDS):
             yield _NODE, self._node
         for theirs in services:
@@ -199,7 +201,7 @@ class Sync:
             ConsulError: The catalog rejects a change, or there is no leader.
         """
         if self._registered.get(_NODE) != self._node:
-            node = self._node  # it may change while it is written, and so may a check
+            node = self._node  # the node, like a check, may change during the write
             await self._register(self._token(), node)
             self._registered[_NODE] = node
         changed, self.local.changed = self.local.changed, {}
@@ -219,12 +221,12 @@ class Sync:
         """Write a check to the catalog, unless it is up to date or the write can be deferred."""
         check = self.local.checks.get(id_)
         if check is None or self._knows("Check", id_, check.record):
-            self._late.pop(id_, None)  # it was removed, or its output changed back
+            self._late.pop(id_, None)  # the check was removed, or its output reverted
             return
         service = check.record["ServiceID"]
         if service and ("Service", service) not in self._registered:
             self.local.changed["Check", id_] = None
-            return  # its service was registered meanwhile: the next round writes both
+            return  # the service was just registered; the next round writes both
         if not self._may_wait(check):
             self._late.pop(id_, None)
             record = check.record
@@ -238,7 +240,7 @@ class Sync:
         return known is record or known == record  # the cheaper comparison first
 
     def _may_wait(self, check: LocalCheck) -> bool:
-        """Return whether only the output of a check is new, and has not waited long enough."""
+        """Return whether only a check's output changed and the write can still be deferred."""
         known = self._registered.get(("Check", check.id))
         if known is None or known["Status"] != check.record["Status"] or not self._patience:
             return False
@@ -254,7 +256,7 @@ class Sync:
                 future.set_result(None)
 
     async def _deregister_old(self, services: Iterable[str], checks: Iterable[str]) -> None:
-        """Deregister those records that no longer exist locally; a service includes its checks."""
+        """Deregister the records that no longer exist locally, and a removed service's checks."""
         held: dict[str, list[str]] = {}
         for id_ in checks:
             if (known := self._registered.get(("Check", id_))) is not None:
@@ -267,7 +269,7 @@ class Sync:
                     self._tokens.pop(("Check", check_id), None)
         for id_ in checks:
             record, ours = self._registered.get(("Check", id_)), self.local.checks.get(id_)
-            # A check that belongs to another service now is registered again, with its token.
+            # A check that has moved to another service is registered again, with its token.
             if record is not None and (
                 ours is None or ours.record["ServiceID"] != record["ServiceID"]
             ):

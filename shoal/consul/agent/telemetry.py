@@ -56,7 +56,7 @@ TIMES: Final = {
     "consul.txn.read": "Transactions that only read.",
 }
 
-#: The metric of a call by its name, or by its module.
+#: Maps a call's name, or its module, to the metric for the call.
 _CALLS: Final = {
     "auth_methods.delete_method": "consul.acl.authmethod.delete",
     "auth_methods.delete_rule": "consul.acl.bindingrule.delete",
@@ -96,7 +96,7 @@ class Telemetry(Recorder):
 
     @contextmanager
     def timed(self, name: str) -> Iterator[None]:
-        """Measure the time of the block."""
+        """Measure the duration of a `with` block."""
         began = perf_counter()
         try:
             yield
@@ -105,7 +105,7 @@ class Telemetry(Recorder):
 
     @contextmanager
     def watching_collections(self) -> Iterator[None]:
-        """Measure how long the garbage collector stops the process during the block."""
+        """Measure garbage collection pauses during a `with` block."""
 
         def collecting(phase: str, _: dict[str, int]) -> None:
             if phase == "start":
@@ -136,5 +136,5 @@ class Telemetry(Recorder):
 
 
 def since(began: float) -> float:
-    """Return the milliseconds since a time of `perf_counter`."""
+    """Return the milliseconds since a `perf_counter` timestamp."""
     return (perf_counter() - began) * 1000

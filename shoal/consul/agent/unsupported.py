@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-#: Configuration keys. The key of an object covers all of its fields.
+#: The configuration keys that have no effect. The key of an object covers all of its fields.
 WITHOUT_EFFECT: Final = frozenset(
     {
         "acl.disabled_ttl",
@@ -111,7 +111,7 @@ WITHOUT_EFFECT: Final = frozenset(
         "telemetry.prefix_filter",
         "telemetry.statsd_address",
         "telemetry.statsite_address",
-        "tls_prefer_server_cipher_suites",  # always in effect here
+        "tls_prefer_server_cipher_suites",  # Shoal always does this
         "ui_config.content_path",
         "ui_config.dashboard_url_templates",
         "ui_config.metrics_provider",
@@ -124,10 +124,10 @@ WITHOUT_EFFECT: Final = frozenset(
     }
 )
 
-#: Keys that are read and shown by `consul debug`, but change nothing.
+#: The keys that are parsed and shown by `consul debug`, but have no effect.
 SHOWN_ONLY: Final = frozenset({"performance.leave_drain_time", "retry_interval", "retry_max"})
 
-#: Flags with a value, and those without.
+#: The flags that have no effect: first the flags that take a value, then the switches.
 FLAGS_WITHOUT_EFFECT: Final = frozenset(
     {
         "default-query-time",

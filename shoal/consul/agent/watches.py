@@ -57,10 +57,11 @@ _SHAPE: Final = Shape(
     | {"http_handler_config": _REQUEST},
 )
 
-#: The variable with the request that a watch's process sends; it may have secrets.
+#: The environment variable that holds the HTTP request for a watch's process to send. The request
+#: may contain secrets.
 _VARIABLE: Final = "SHOAL_WATCH_REQUEST"
 
-#: Seconds after which an ended watch is restarted.
+#: Seconds after which a watch process that has exited is restarted.
 _PAUSE: Final = 5.0
 
 
@@ -115,7 +116,7 @@ async def follow(watches: Sequence[Mapping[str, Any]], url: str, token: str) -> 
     Args:
         watches: The watches.
         url: The URL of the agent.
-        token: The secret for watches without their own token.
+        token: The token secret for watches that do not specify a token.
     """
     async with asyncio.TaskGroup() as tasks:
         for watch in watches:

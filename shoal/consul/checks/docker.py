@@ -15,7 +15,7 @@ _STATES: Final = {0: PASSING, 1: WARNING}
 
 
 async def run(definition: dict[str, Any]) -> Result:
-    """Run a program once."""
+    """Run the check's program once."""
     host = os.environ.get("DOCKER_HOST") or _SOCKET
     timeout = aiohttp.ClientTimeout(seconds(definition, "Timeout", script.TIMEOUT))
     if host.startswith("unix://"):

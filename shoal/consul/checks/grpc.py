@@ -32,7 +32,7 @@ TIMEOUT: Final = 10.0
 _PATH: Final = "/grpc.health.v1.Health/Check"
 #: The only field of a response, an enumeration, and its value for SERVING.
 _SERVING: Final = b"\x08\x01"
-#: Before each message: whether it is compressed, and its size in four bytes.
+#: The size of each message's prefix: a compression flag and a four-byte length.
 _PREFIX: Final = 5
 _CHUNK: Final = 65_536
 #: The names of gRPC's status codes, by number.
@@ -44,7 +44,7 @@ _CODES: Final = (
 
 
 class _Failed(Exception):
-    """There is no response; the message gives the reason as gRPC words it."""
+    """The request got no response; the message gives the reason in gRPC's wording."""
 
     def __init__(self, code: str, text: str) -> None:
         super().__init__(f"rpc error: code = {code} desc = {text}")
@@ -123,7 +123,7 @@ def _take(answer: _Answer, event: Event) -> None:
             read = {name: bytes(value).decode(errors="replace") for name, value in headers}
             answer.headers |= {bytes(name).decode(): value for name, value in read.items()}
         case DataReceived(data=data):
-            answer.body += data  # at most 64 KiB: the window is never raised
+            answer.body += data  # at most 64 KiB: the flow-control window never grows
         case StreamEnded():
             answer.is_over = True
         case StreamReset() | ConnectionTerminated():
@@ -131,7 +131,7 @@ def _take(answer: _Answer, event: Event) -> None:
 
 
 def _varint(number: int) -> bytes:
-    r"""Return a number as Protocol Buffers write it.
+    r"""Encode an integer as a Protocol Buffers varint.
 
     >>> _varint(5), _varint(300)
     (b'\x05', b'\xac\x02')

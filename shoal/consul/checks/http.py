@@ -127,7 +127,7 @@ async def _ask(
 
 
 async def _read(connection: h11.Connection, reader: asyncio.StreamReader, tail: Tail) -> _Answer:
-    """Return a response, with its body in `tail`."""
+    """Read a response, and collect its body in `tail`."""
     answer = _Answer(0, "", "")
     unpack: Any = None
     while True:
@@ -147,7 +147,7 @@ async def _read(connection: h11.Connection, reader: asyncio.StreamReader, tail: 
                 unpack = zlib.decompressobj(_GZIP)
         elif isinstance(event, h11.Data):
             data = bytes(event.data)
-            while unpack is not None and data:  # in pieces, as a few bytes can expand to gigabytes
+            while unpack is not None and data:  # in chunks: a few bytes can expand to gigabytes
                 tail.add(unpack.decompress(data, _CHUNK))
                 data = unpack.unconsumed_tail
             tail.add(data)

@@ -56,9 +56,9 @@ class _Run:
     """A running check.
 
     Attributes:
-        task: The task that runs it.
-        reported: Set at each report for a TTL check.
-        last: The output of the last report.
+        task: The task that runs the check.
+        reported: Set whenever a TTL check is updated.
+        last: The output of the last update.
     """
 
     task: asyncio.Task[None]
@@ -108,7 +108,7 @@ class Checks:
         self._runs[check.id] = _Run(task, reported)
 
     def stop(self, check_id: str) -> None:
-        """Stop a check; an unknown one is ignored."""
+        """Stop a check; an unknown ID is ignored."""
         self._critical_since.pop(check_id, None)
         if (run := self._runs.pop(check_id, None)) is not None:
             run.task.cancel()
@@ -130,11 +130,11 @@ class Checks:
     # --- one check
 
     async def _run(self, check: LocalCheck, reported: asyncio.Event) -> None:
-        """Run a check until it is stopped; log unexpected errors, and restart it after them."""
+        """Run a check until it is stopped; after an unexpected error, log it and restart."""
         while True:
             try:
                 return await self._run_by_kind(check, reported)
-            except Exception:  # such as a full disk; without a restart the last status would stay
+            except Exception:  # e.g. a full disk; restart, or the status would be stale
                 LOGGER.exception("the check %r failed unexpectedly, restarting", check.id)
             await asyncio.sleep(PAUSE)
 
@@ -184,7 +184,7 @@ class Checks:
                 await reported.wait()
 
     async def _follow(self, check: LocalCheck) -> None:
-        """Copy the status of another service, or of a node."""
+        """Run an alias check: copy the status of another service or of a node."""
         node = check.definition.get("AliasNode", "")
         if node:
             await self._follow_elsewhere(check, node)
@@ -203,7 +203,7 @@ class Checks:
         )
 
     async def _follow_elsewhere(self, check: LocalCheck, node: str) -> None:
-        """Copy the status of another node, or of a service there."""
+        """Copy the status of another node, or of a service on that node."""
         service = check.definition.get("AliasService", "")
         index = 0
         while True:
@@ -250,5 +250,5 @@ class Checks:
                     LOGGER.warning(
                         "deregistered the service %r: it was critical for too long", service
                     )
-                    with suppress(ConsulError):  # another check has deregistered it already
+                    with suppress(ConsulError):  # another check already deregistered the service
                         self._local.remove_service(service)

@@ -14,14 +14,15 @@ from shoal.parsing.durations import SECOND, format_duration
 
 TIMEOUT: Final = 30.0
 
-#: Seconds to wait for the last output of an ended program whose child processes still run.
+#: Seconds to wait for the remaining output of a program that has exited while its child processes
+#: still run.
 _DRAIN: Final = 0.1
 _CHUNK: Final = 65_536
 _STATES: Final = {0: PASSING, 1: WARNING}
 
 
 async def run(definition: dict[str, Any]) -> Result:
-    """Run a program once."""
+    """Run the check's program once."""
     timeout = seconds(definition, "Timeout", TIMEOUT)
     tail = Tail(output_max(definition))
     try:

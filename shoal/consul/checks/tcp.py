@@ -13,7 +13,7 @@ TIMEOUT: Final = 10.0
 
 
 async def run(definition: dict[str, Any]) -> Result:
-    """Connect once."""
+    """Run the check once, by opening a connection."""
     place = definition["TCP"]
     host, _, port = place.rpartition(":")
     try:

@@ -38,7 +38,7 @@ PAUSE: Final = 2.0
 
 
 def run(arguments: Sequence[str]) -> int:
-    """Run an agent until it ends; return the exit code."""
+    """Run an agent until it stops; return the exit code."""
     if not {"-h", "-help", "--help"}.isdisjoint(arguments):
         print(usage("shoal consul agent", _described()))
         return 0
@@ -65,7 +65,7 @@ def run(arguments: Sequence[str]) -> int:
 
 @contextmanager
 def process_id(file: Path | None) -> Iterator[None]:
-    """Keep this process's ID in a PID file, for programs that send it signals."""
+    """Write this process's ID to a PID file, for programs that send signals to the agent."""
     if file is not None:
         file.write_text(str(os.getpid()))
     try:
@@ -98,12 +98,12 @@ def _described() -> Command:
 def allow_many_files() -> None:
     """Raise the file descriptor limit to the maximum: each blocking query needs a connection."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with suppress(ValueError, OSError):  # macOS reports a limit that it then refuses
+    with suppress(ValueError, OSError):  # macOS rejects the maximum that it reports
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
 
 def log_to_output(level: str) -> logging.handlers.MemoryHandler:
-    """Print the log as Consul does, once the `capacity` of the returned handler is 0."""
+    """Print the log as Consul does; buffer it until the returned handler's `capacity` is 0."""
     handler = logging.StreamHandler(sys.stdout)
     handler.setFormatter(Formatter())
     waiting = logging.handlers.MemoryHandler(_WAITING_MAX, logging.CRITICAL, handler)
@@ -115,7 +115,7 @@ def log_to_output(level: str) -> logging.handlers.MemoryHandler:
 async def _live(
     settings: Settings, arguments: Sequence[str], log: logging.handlers.MemoryHandler
 ) -> int:
-    """Run an agent until it has left, or a signal ends it."""
+    """Run an agent until it leaves the cluster or a signal stops it."""
     signals: asyncio.Queue[signal.Signals] = asyncio.Queue()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -130,7 +130,7 @@ async def _live(
                     pass
             return 1
         try:
-            # Not the settings of the first start: a reload may have revoked a token since.
+            # Reread the settings, because a reload may have revoked a token since the first start.
             code = await _run(read_command_line(arguments), arguments, log, signals)
         except (ConfigurationError, ShoalError, OSError) as error:  # the disk may still be full
             LOGGER.error("%s", error)  # noqa: TRY400
@@ -144,7 +144,7 @@ async def _run(
     log: logging.handlers.MemoryHandler,
     signals: asyncio.Queue[signal.Signals],
 ) -> int | None:
-    """Run an agent until it ends; return the exit code, or None if it has to start again."""
+    """Run an agent until it stops; return the exit code, or None if it must be restarted."""
     async with ServingAgent(settings, lambda: read_command_line(arguments)) as agent:
         print(introduce(agent), flush=True)
         log.capacity = 0
@@ -157,7 +157,7 @@ async def _run(
 
 
 async def _obey(agent: ServingAgent, signals: asyncio.Queue[signal.Signals]) -> int | None:
-    """Handle signals until one of them, `consul leave` or a failure ends the agent."""
+    """Handle signals until a signal, `consul leave` or a failure stops the agent."""
     left = asyncio.create_task(agent.over.wait())
     broken = asyncio.create_task(agent.node.broken.wait())
     received = asyncio.create_task(signals.get())
@@ -186,7 +186,7 @@ async def _obey(agent: ServingAgent, signals: asyncio.Queue[signal.Signals]) -> 
 
 
 def _has_to_leave(settings: Settings, caught: signal.Signals) -> bool:
-    """Return whether a signal makes an agent leave; by default clients leave, servers don't."""
+    """Return whether a signal makes the agent leave; by default, only client agents leave."""
     if caught is signal.SIGINT:
         skips = settings.skip_leave_on_interrupt
         return not (settings.server if skips is None else skips)

@@ -29,7 +29,7 @@ def nodes(line: Line) -> int:
     found = line.client.get(
         f"/v1/catalog/service/{service}" if service else "/v1/catalog/nodes", **options
     )
-    if service:  # its instances; a node may have several
+    if service:  # list the instances; a node may have several
         found = [*{instance["Node"]: instance for instance in found}.values()]
     if not found:
         print("No nodes match the given query - try expanding your search.", file=sys.stderr)

@@ -109,7 +109,7 @@ class Client:
 
         Args:
             method: The HTTP method.
-            path: The path of the endpoint, not quoted.
+            path: The path of the endpoint, without percent-encoding.
             body: The body of the request.
             options: The query parameters.
             timeout: Seconds to wait; None waits forever.
@@ -126,7 +126,7 @@ class Client:
         return answer
 
     def get(self, path: str, **options: str) -> Any:
-        """Return the value of a GET request."""
+        """Send a GET request, and return the decoded response."""
         return self.ask("GET", path, None, options).json
 
     def put(self, path: str, value: Any = None, **options: str) -> Any:
@@ -145,7 +145,7 @@ class Client:
                 yield line.decode(errors="replace").rstrip("\n")
 
     def url(self, path: str, options: Mapping[str, str]) -> str:
-        """Return the URL of a request, also for errors."""
+        """Return the URL of a request, which error messages also show."""
         every = self._options | dict(options)
         query = f"?{urlencode(every, doseq=True)}" if every else ""
         return f"{self._scheme}://{self._host}{self._prefix}{quote(path)}{query}"
@@ -229,14 +229,14 @@ class _Local(HTTPConnection):
         self._path = path
 
     def connect(self) -> None:
-        """Connect."""
+        """Connect to the Unix socket."""
         self.sock = socket.socket(socket.AF_UNIX)
         self.sock.settimeout(self.timeout)
         self.sock.connect(self._path)
 
 
 class _Secure(HTTPSConnection):
-    """A connection to an agent whose certificate may have another name than its address."""
+    """A TLS connection to an agent whose certificate name may differ from its address."""
 
     def __init__(
         self, host: str, port: int, timeout: float | None, context: ssl.SSLContext, name: str

@@ -1,4 +1,4 @@
-"""Tables as Consul prints them: no lines, two spaces between columns."""
+"""Formats tables as Consul does, with no borders and two spaces between columns."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from shoal.process.terminal import width
 
 
 def columns(rows: Sequence[Sequence[str]]) -> str:
-    """Return rows as lines; what can't be printed is escaped.
+    """Format rows as aligned lines, escaping unprintable characters.
 
     >>> print(columns([("Node", "ID"), ("a", "1"), ("longer", "2")]))
     Node    ID

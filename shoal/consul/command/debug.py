@@ -27,7 +27,7 @@ _TARGETS: Final = ("metrics", "logs", *_ONCE)
 #: Target names from other versions; "" for targets that only HashiCorp Consul has.
 _FORMER: Final = {"cluster": "members", "pprof": ""}
 
-#: The minimum duration and the minimum interval, in seconds: each capture loads the agent.
+#: The minimum duration and the minimum interval, in seconds. Each capture puts load on the agent.
 DURATION_MIN: Final = 10.0
 INTERVAL_MIN: Final = 5.0
 #: The version of the archive format, which is the same as Consul's.
@@ -43,7 +43,7 @@ def debug(line: Line) -> int:
         targets = _checked(line.values.get("capture", _TARGETS), duration, interval)
         version = line.client.get("/v1/agent/self")["Config"]["Version"]
         folder = Path(line.get("output") or f"consul-debug-{datetime.now(UTC):%Y-%m-%dT%H-%M-%SZ}")
-        folder.mkdir(mode=0o700, parents=True)  # there may be secrets in the log
+        folder.mkdir(mode=0o700, parents=True)  # the log may contain secrets
     except FileExistsError as error:
         raise CommandError(f"Capture validation failed: {error.filename} exists already") from None
     except (RequestError, ValueError) as error:

@@ -1,7 +1,7 @@
 """`shoal consul exec`: runs a command on many nodes.
 
-The command is written under a key that a session has locked. An event informs all agents; those
-that allow it run the command, and write its output under the same key.
+The command is written under a key that a session has locked. An event notifies all agents. The
+agents that allow remote execution run the command, and write its output under the same key.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from shoal.process.terminal import say
 
 #: The default time without output after which the command exits.
 _QUIET: Final = "2s"
-#: Seconds for the job to reach all servers.
+#: Seconds to wait for the job to replicate to all servers.
 _SETTLING: Final = 0.2
-#: The exit code if the command failed somewhere.
+#: The exit code if the command failed on any node.
 _FAILED: Final = 2
 
 
@@ -34,7 +34,7 @@ class Progress:
 
     Attributes:
         seen: The keys that were printed.
-        acknowledged: Nodes that run the command.
+        acknowledged: The nodes that have acknowledged the job.
         codes: Exit codes by node.
     """
 

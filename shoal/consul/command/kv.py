@@ -42,7 +42,7 @@ def _read_data(text: str, *, what: str = "Error! Failed to read") -> bytes:
 
 
 def get(line: Line) -> int:
-    """Print a key's value, or several."""
+    """Print the value of one key, or of several keys."""
     lists = line.has("keys") or line.has("recurse")
     key = _key(line, may_lack=lists)
     if line.has("keys"):
@@ -79,7 +79,7 @@ def _detailed(entry: dict[str, Any], *, is_encoded: bool) -> str:
 
 
 def _write(data: bytes) -> None:
-    """Print bytes, as a value need not be text."""
+    """Print raw bytes, because a value need not be text."""
     sys.stdout.flush()
     sys.stdout.buffer.write(data)
     sys.stdout.buffer.flush()
@@ -134,7 +134,7 @@ def _put_failed(line: Line, key: str, doing: str) -> str:
 
 
 def delete(line: Line) -> int:
-    """Delete a key, or all with a prefix."""
+    """Delete a key, or all keys with a prefix."""
     key = _key(line, may_lack=line.has("recurse"))
     if line.has("recurse"):
         if line.has("cas"):
@@ -159,7 +159,7 @@ def delete(line: Line) -> int:
 
 
 def export(line: Line) -> int:
-    """Print keys with a prefix as JSON."""
+    """Print all keys with a prefix, as JSON."""
     prefix = _key(line, may_lack=True)
     found = line.client.ask("GET", _path(prefix), None, {"recurse": ""}, may_lack=True).json
     rows = [

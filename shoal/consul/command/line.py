@@ -18,7 +18,7 @@ class CommandError(Exception):
     """A command has failed; the message gives the reason.
 
     Attributes:
-        shows_usage: Whether to print the usage, as the command line was wrong.
+        shows_usage: Whether to print the usage, because the command line was invalid.
     """
 
     def __init__(self, text: str, *, shows_usage: bool = False) -> None:
@@ -30,9 +30,9 @@ class Option(NamedTuple):
     """One option.
 
     Attributes:
-        name: Its name, without the dash.
-        about: Its description.
-        value: The kind of its value, such as "string"; "" for a switch.
+        name: The option's name, without the dash.
+        about: The description for the help.
+        value: The type of the option's value, such as "string"; "" for a switch.
     """
 
     name: str
@@ -111,7 +111,7 @@ class Line:
         return self.values.get(name, [default])[-1]
 
     def has(self, name: str, *, default: bool = False) -> bool:
-        """Return whether a switch is on."""
+        """Return whether a boolean flag is set."""
         text = self.get(name, str(default)).lower()
         if text not in {"1", "0", "t", "f", "true", "false"}:
             raise CommandError(f'invalid boolean value "{text}" for -{name}', shows_usage=True)
@@ -127,7 +127,7 @@ class Line:
             raise CommandError(reason, shows_usage=True) from None
 
     def seconds(self, name: str, default: str = "0") -> float:
-        """Return the value of an option that is a duration."""
+        """Return the value of a duration option, in seconds."""
         try:
             return parse_duration(self.get(name, default)) / SECOND
         except ValueError as error:

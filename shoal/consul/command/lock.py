@@ -1,7 +1,7 @@
 """`shoal consul lock`: runs a command while holding a lock or a semaphore slot.
 
-A lock is the key PREFIX/.lock, acquired by a session. With -n it is a semaphore with that
-many slots: each contender has its own key under the prefix, and PREFIX/.lock lists the
+A lock is the key PREFIX/.lock, acquired by a session. With `-n`, the command uses a semaphore with
+that many slots. Each contender then has its own key under the prefix, and PREFIX/.lock lists the
 sessions that hold a slot.
 """
 
@@ -29,11 +29,10 @@ LOCK_FLAGS: Final = 0x2DDCCBC058A50C18
 PLACES_FLAGS: Final = 0xE0F69A2BAA414DE0
 
 _TTL: Final = 15.0
-#: The maximum number of seconds of one blocking query.
+#: The maximum duration of one blocking query, in seconds.
 _WAIT: Final = 15
-#: The timeout for checking that the lock is still held, and the pause after a failure, in
-#: seconds. With the default retries, the total is less than the time for which a session
-#: lives without renewal.
+#: The timeout for checking that the lock is still held, and the pause after a failure, in seconds.
+#: With the default number of retries, the total is less than the session's TTL.
 _PATIENCE: Final = 3.0
 _RETRY: Final = 1.0
 _RETRIES: Final = 3
@@ -114,7 +113,7 @@ class Lock:
         return self._session in self._change(enter)
 
     def _change(self, change: Any) -> dict[str, bool]:
-        """Update the slot holders; return them, or {} if another client updated them first."""
+        """Update and return the slot holders; return {} if another client updated them first."""
         entry, _ = self._entry(0, 0)
         holders = self._holders(entry)
         change(holders)
@@ -123,7 +122,7 @@ class Lock:
         return holders if self._put(self._path, PLACES_FLAGS, value, cas=cas) else {}
 
     def _put(self, path: str, flags: int, value: bytes = b"", **options: str) -> bool:
-        """Write a key under a condition; return whether it was written."""
+        """Write a key conditionally; return whether the key was written."""
         return bool(self._client.ask("PUT", path, value, options | {"flags": str(flags)}).json)
 
     def _contenders(self) -> set[str]:
@@ -164,21 +163,21 @@ class Lock:
         """Wait until the lock may be free."""
         entry, seen = self._entry(index, wait)
         if entry is None or (self._limit == 1 and not entry.get("Session")):
-            time.sleep(min(wait, 0.1))  # the lock may not be taken immediately after a crash
+            time.sleep(min(wait, 0.1))  # a lock delay applies after the holder crashes
             return 0
         return seen
 
 
 @contextmanager
 def session(client: Client, name: str) -> Iterator[str]:
-    """Create a session, and renew it during the block."""
+    """Create a session, and keep renewing it during a `with` block."""
     sent = {"Name": name, "TTL": f"{_TTL:.0f}s"}
     id_: str = client.put("/v1/session/create", sent)["ID"]
     over = threading.Event()
 
     def renew() -> None:
         while not over.wait(_TTL / 2):
-            with contextlib.suppress(RequestError):  # the next renewal may work
+            with contextlib.suppress(RequestError):  # the next renewal may succeed
                 client.ask("PUT", f"/v1/session/renew/{id_}", timeout=_TTL / 3)
 
     thread = threading.Thread(target=renew, daemon=True)
@@ -187,7 +186,7 @@ def session(client: Client, name: str) -> Iterator[str]:
         yield id_
     finally:
         over.set()
-        with contextlib.suppress(RequestError):  # then it expires
+        with contextlib.suppress(RequestError):  # on failure, the session expires instead
             client.put(f"/v1/session/destroy/{id_}")
 
 
@@ -223,11 +222,11 @@ def lock(line: Line) -> int:
 
 
 def _run(line: Line, command: list[str], held: Lock) -> int:
-    """Run the command, and end it if the lock is lost; return its exit code."""
+    """Run the command, and terminate it if the lock is lost; return its exit code."""
     retries = line.number("monitor-retry", _RETRIES)
     child = None
     try:
-        with undisturbed():  # else a signal could leave the started command without an owner
+        with undisturbed():  # otherwise a signal could orphan the new child process
             child = _start(line, command)
         watcher = threading.Thread(target=_guard, args=(child, held, retries), daemon=True)
         watcher.start()
@@ -253,7 +252,7 @@ def _start(line: Line, command: list[str]) -> subprocess.Popen[bytes]:
 
 
 def _guard(child: subprocess.Popen[bytes], held: Lock, retries: int) -> None:
-    """End the command when the lock is lost, or the agent fails for too long."""
+    """Terminate the command if the lock is lost or the agent is unavailable for too long."""
     failures = 0
     while child.poll() is None:
         try:

@@ -1,6 +1,6 @@
-"""The entry point of `shoal consul`: it finds and runs the command.
+"""The entry point of `shoal consul`, which finds and runs the command.
 
-Each command has an entry in `COMMANDS`. It is defined either in the table in `simple` or in
+Each command has an entry in `COMMANDS`. A command is defined either in the table in `simple` or in
 a module of the same name in this package. Such a module defines `COMMAND`, or `ABOUT` and
 `COMMANDS` for subcommands such as `kv get`. `agent` has its own `run`.
 """

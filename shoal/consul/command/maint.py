@@ -10,7 +10,7 @@ from shoal.parsing.text import printable
 
 
 def maint(line: Line) -> int:
-    """Begin or end maintenance, or list nodes and services in maintenance."""
+    """Enable or disable maintenance mode, or list the nodes and services in maintenance."""
     begins, ends = line.has("enable"), line.has("disable")
     service, reason = line.get("service"), line.get("reason")
     if begins and ends:

@@ -11,7 +11,7 @@ from shoal.consul.command.line import Command, CommandError, Line, Option
 _STATUSES: Final = {0: "none", 1: "alive", 2: "leaving", 3: "left", 4: "failed"}
 _TYPES: Final = {"node": "client", "consul": "server"}
 
-#: The exit code if no member has the wanted status.
+#: The exit code if no member has the requested status.
 _NONE: Final = 2
 
 

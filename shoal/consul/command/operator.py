@@ -57,7 +57,7 @@ def get_config(line: Line) -> int:
     return 0
 
 
-#: The settings to print, in this order, with their values if an agent doesn't have them.
+#: The settings to print, in this order, with the default for each one that an agent omits.
 _SHOWN: Final[dict[str, Any]] = {
     "CleanupDeadServers": True,
     "LastContactThreshold": "200ms",

@@ -16,7 +16,7 @@ from typing import Any, Final, TextIO
 
 from shoal.parsing.text import printable
 
-#: C0 and C1 controls other than tab and line endings, and overrides of the writing direction.
+#: Matches C0 and C1 control characters except tab and line endings, and bidirectional overrides.
 _CONTROLS: Final = re.compile(
     r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]|\r(?!\n)"
 )
@@ -56,7 +56,7 @@ class _Escaping(io.RawIOBase):
 
 @contextmanager
 def escaping_terminals() -> Iterator[None]:
-    """Escape everything written to standard output and error, where these are terminals."""
+    """Escape everything written to standard output and standard error, if they are terminals."""
     with ExitStack() as stack:
         for stream, redirect in ((sys.stdout, redirect_stdout), (sys.stderr, redirect_stderr)):
             if stream is not None and stream.isatty():

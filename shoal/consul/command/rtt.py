@@ -1,4 +1,4 @@
-"""`shoal consul rtt`: the round trip between two nodes, by their coordinates."""
+"""`shoal consul rtt`: estimates the round-trip time between two nodes from their coordinates."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from vivaldi import Coordinate
 
 
 def rtt(line: Line) -> int:
-    """Estimate a round trip."""
+    """Estimate the round-trip time between two nodes."""
     if not 1 <= len(line.rest) <= 2:
         raise CommandError("One or two node names must be specified", shows_usage=True)
     if line.has("wan"):

@@ -17,7 +17,7 @@ _OPTIONS: Final = ("address", "id", "meta", "name", "port", "tag")
 
 
 def _definitions(line: Line, doing: str) -> list[dict[str, Any]]:
-    """Return the services of the files or of the options."""
+    """Return the service definitions in the files or in the command-line options."""
     if line.rest and any(name in line.values for name in _OPTIONS):
         reason = f"{doing} takes files or options that describe a service, not both."
         raise CommandError(reason, shows_usage=True)

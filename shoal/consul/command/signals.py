@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-#: Added to the number of a signal that ended this process, for the exit code.
+#: When a signal terminates this process, the exit code is this value plus the signal number.
 _SIGNALLED: Final = 128
-#: The signals by which a supervisor or a person stops a command.
+#: The signals with which a supervisor or a user stops a command.
 _STOPPING: Final = frozenset({signal.SIGINT, signal.SIGTERM})
 
 
@@ -34,7 +34,7 @@ def ended_by_signals(code: int) -> Iterator[None]:
     before = {
         number: signal.signal(number, end)
         for number in (*sorted(_STOPPING), signal.SIGHUP)
-        if signal.getsignal(number) is not signal.SIG_IGN  # as with `nohup`
+        if signal.getsignal(number) is not signal.SIG_IGN  # keep ignored signals ignored (`nohup`)
     }
     try:
         yield
@@ -45,7 +45,7 @@ def ended_by_signals(code: int) -> Iterator[None]:
 
 @contextmanager
 def undisturbed() -> Iterator[None]:
-    """Delay signals until the end of the block."""
+    """Defer signals until the end of a `with` block."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return

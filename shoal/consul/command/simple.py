@@ -73,7 +73,7 @@ def join(line: Line) -> int:
 
 
 def keygen(_: Line) -> int:
-    """Create a key."""
+    """Generate a gossip encryption key."""
     print(base64.b64encode(secrets.token_bytes(_KEY_BYTES)).decode())
     return 0
 

@@ -101,7 +101,7 @@ def _count(record: Any, name: str, counts: Counter[str], sizes: Counter[str]) ->
 
 
 def _size(size: int) -> str:
-    """Return a number of bytes for people.
+    """Format a number of bytes in human-readable form.
 
     >>> _size(157), _size(6554)
     ('157B', '6.4KB')

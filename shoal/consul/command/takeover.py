@@ -13,7 +13,7 @@ from shoal.consul.command.client import Client, RequestError
 
 Record: TypeAlias = dict[str, Any]
 
-#: The policy that every cluster has.
+#: The ID of the built-in management policy, which every cluster has.
 _MANAGEMENT: Final = "00000000-0000-0000-0000-000000000001"
 
 _NODE: Final = ("Node", "Address", "NodeMeta", "TaggedAddresses")
@@ -64,7 +64,7 @@ def _rights(client: Client, records: Mapping[str, list[Record]]) -> Iterator[str
         for links in ("Policies", "Roles"):
             if links in record:
                 known_ids = [link["ID"] for link in record[links] or () if link["ID"] in names]
-                body[links] = [{"Name": names[id_]} for id_ in known_ids]  # others were deleted
+                body[links] = [{"Name": names[id_]} for id_ in known_ids]  # skip deleted records
         identities = ("ServiceIdentities", "NodeIdentities")
         return body | {field: record[field] for field in identities if record.get(field)}
 
@@ -88,7 +88,7 @@ def _rights(client: Client, records: Mapping[str, list[Record]]) -> Iterator[str
         try:
             _put(client, "/v1/acl/token", id_, token)
         except RequestError as error:
-            if "in use" not in str(error):  # the management token, which is in both configurations
+            if "in use" not in str(error):  # both clusters have the same management token
                 raise
         count += 1
     left = len(records["tokens"]) - count

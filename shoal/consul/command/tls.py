@@ -29,7 +29,7 @@ _WARNING: Final = """==> WARNING: anyone with a server certificate can act as a 
 #: The supported types of CA keys.
 _Signing: TypeAlias = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
-#: Days for which a CA and a certificate are valid by default.
+#: The default validity of a CA and of a certificate, in days.
 _CA_DAYS: Final = 1825
 _CERT_DAYS: Final = 365
 _READABLE: Final = 0o644
@@ -195,7 +195,7 @@ def _refuse_file(what: str, file: str, error: Exception) -> NoReturn:
 
 
 def _free_files(prefix: str) -> tuple[Path, Path]:
-    """Return the names of the next certificate and its key."""
+    """Return unused file names for the next certificate and its key."""
     every = ((Path(f"{prefix}-{each}.pem"), Path(f"{prefix}-{each}-key.pem")) for each in count())
     return next(files for files in every if not any(file.exists() for file in files))
 

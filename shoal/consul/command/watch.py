@@ -1,4 +1,4 @@
-"""`shoal consul watch`: waits for changes, and runs a command after each."""
+"""`shoal consul watch`: waits for changes, and runs a command after each change."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from shoal.consul.command.line import Command, CommandError, Line, Option
 
 Handler: TypeAlias = Callable[[str, int], None]
 
-#: Seconds to wait after the first, second, ... failure in a row; the last is repeated.
+#: Seconds to wait after each consecutive failure. The last value is repeated.
 _PAUSES: Final = (1, 5, 20, 60, 180)
 
 #: The path of each kind of watch, and the options that it needs.
@@ -35,7 +35,7 @@ def watch(line: Line, handle: Handler | None = None) -> int:
 
     Args:
         line: The command line.
-        handle: Handles changes instead of a command: it gets the state and its index.
+        handle: Called with the state and its index after each change, instead of a command.
     """
     kind = line.get("type")
     if not kind:
@@ -67,7 +67,7 @@ def _options(line: Line, kind: str) -> dict[str, Any]:
 
 
 def _ask(line: Line, kind: str, path: str, index: int) -> tuple[Any, int]:
-    """Return the state and its index, once that differs from the given one."""
+    """Return the state and its index, once the index differs from the given index."""
     options = _options(line, kind) | ({"index": str(index)} if index else {})
     answer = line.client.ask("GET", path, None, options, timeout=None, may_lack=True)
     found = answer.json
@@ -101,7 +101,7 @@ def _run(line: Line, text: str, index: int) -> None:
     command: Any = " ".join(line.rest) if in_shell else line.rest
     try:
         environment = os.environ | {"CONSUL_INDEX": str(index)}
-        # The user's own handler.
+        # The command is the user's own handler.
         subprocess.run(command, input=text.encode(), shell=in_shell, env=environment, check=False)  # noqa: S603
     except OSError as error:
         reason = (error.strerror or "").lower()

@@ -1,9 +1,9 @@
-"""Names and services over DNS, on UDP and TCP.
+"""DNS-based service discovery, over UDP and TCP.
 
 | module | responsibility |
 |---|---|
 | resolver | the answers, from the state of the cluster |
-| recursion | questions about other names, which other servers answer |
+| recursion | forwarding of queries for other domains to upstream servers |
 | messages | encoding and decoding; truncation to the client's size limit |
 | server | the sockets |
 

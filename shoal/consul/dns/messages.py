@@ -29,8 +29,8 @@ from shoal.consul.rules.dns_config import DnsConfig
 _UDP_SIZE: Final = 512
 _TCP_SIZE: Final = 65_535
 _UDP_HEADER: Final = 8
-#: The maximum size of a question in bytes, far more than needed: parsing a question of the
-#: 64 KiB that TCP allows takes a quarter of a second.
+#: The maximum size of a query in bytes, which is far more than any valid query needs. TCP allows 64
+#: KiB, but parsing a query of that size takes a quarter of a second.
 _QUESTION_MAX: Final = 4096
 _HEADER: Final = 12
 #: The first offset that a compression pointer cannot encode, and a pointer's marker bits.
@@ -51,7 +51,7 @@ class Question:
 
     Attributes:
         message: The whole message.
-        name: The name as it was sent, with a dot at its end.
+        name: The name as it was sent, with a trailing dot.
         type: "A", "SRV", ...
     """
 
@@ -61,7 +61,7 @@ class Question:
 
 
 def read_question(data: bytes) -> Question | None:
-    """Return the question in a message; None if there is none, or it is malformed."""
+    """Return the question in a message; None if the question is missing or malformed."""
     if len(data) > _QUESTION_MAX:
         return None
     try:
@@ -82,7 +82,7 @@ def refuse(data: bytes) -> bytes | None:
     if len(data) < _HEADER:
         return None
     id_, flags = struct.unpack_from("!HH", data)
-    if flags & dns.flags.QR:  # two servers would answer each other forever
+    if flags & dns.flags.QR:  # otherwise two servers could reply to each other forever
         return None
     operation = dns.opcode.from_flags(flags)
     kept = dns.opcode.to_flags(operation) | flags & dns.flags.RD
@@ -93,7 +93,7 @@ def refuse(data: bytes) -> bytes | None:
 def write_answer(
     question: Question, answer: Answer, config: DnsConfig, *, recurses: bool, is_tcp: bool
 ) -> bytes:
-    """Return an answer as bytes."""
+    """Encode a DNS response."""
     asked = question.message
     kept = asked.flags & (dns.flags.RD | dns.flags.CD)
     flags = dns.flags.QR | kept | dns.rcode.from_text(answer.code)
@@ -118,7 +118,7 @@ def write_answer(
             return whole
         cut = _fitting(question, answer, size, compress=compress)
     else:
-        # Clients with this limit may not know compressed names either.
+        # Clients with this size limit may also lack support for name compression.
         cut = _first(answer, config.udp_answer_limit)
         cut = _fitting(question, cut, size, compress=False)
     if config.enable_truncate or is_chain:
@@ -128,7 +128,7 @@ def write_answer(
 
 
 def _fitting(question: Question, answer: Answer, size: int, *, compress: bool) -> Answer:
-    """Return an answer with as many records as fit, at least one."""
+    """Truncate an answer to the records that fit, keeping at least one record."""
     low, high = 0, len(answer.records)
     while low < high:
         middle = (low + high + 1) // 2
@@ -141,7 +141,7 @@ def _fitting(question: Question, answer: Answer, size: int, *, compress: bool) -
 
 
 def _first(answer: Answer, count: int) -> Answer:
-    """Return an answer with its first records, and their additional records."""
+    """Return an answer with only its first records and their additional records."""
     records = answer.records[:count]
     wanted = {record.data[-1] for record in records if record.type in {"SRV", "CNAME"}}
     additional = [record for record in answer.additional if record.name in wanted]
@@ -224,14 +224,14 @@ class _Writer:
 def _render(
     question: Question, answer: Answer, flags: int, options: bytes, *, compress: bool
 ) -> bytes:
-    """Return a message."""
+    """Encode a DNS message."""
     writer = _Writer(compress=compress)
     counts = len(answer.records), len(answer.authority), len(answer.additional) + bool(options)
     writer.out += struct.pack("!HHHHHH", question.message.id, flags, 1, *counts)
     asked = question.message.question[0]
     if _is_name(question.name) and "\ufffd" not in question.name:
         writer.name(question.name)
-    else:  # a name may have any bytes: repeat them as they were sent
+    else:  # a name may contain any bytes, so echo them unchanged
         writer.out += asked.name.to_wire() or b""
     writer.out += struct.pack("!HH", asked.rdtype, asked.rdclass)
     for section in (answer.records, answer.authority, answer.additional):
@@ -246,7 +246,7 @@ def _packed(address: str) -> bytes:
 
 @lru_cache(maxsize=4096)
 def _is_writable(record: Record) -> bool:
-    """Return whether a record is valid in DNS: a node's name may be longer than a label."""
+    """Return whether a record is valid in DNS; a node name may exceed the label size limit."""
     names = record.name, *(field for field in record.data if isinstance(field, str))
     return record.type == "TXT" or all(map(_is_name, names))
 

@@ -1,4 +1,4 @@
-"""Forwards questions about other domains to the recursors, one after the other."""
+"""Forwards DNS queries for other domains to the recursors, trying each recursor in order."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ class Recursion:
     """Queries the upstream DNS servers.
 
     Args:
-        servers: Their addresses, with or without ports.
-        timeout: Seconds to wait for each.
+        servers: The servers' addresses, with or without ports.
+        timeout: Seconds to wait for each server.
     """
 
     def __init__(self, servers: Sequence[str], timeout: float) -> None:
@@ -47,7 +47,7 @@ class Recursion:
         return None
 
     async def look_up(self, name: str, kind: str) -> list[Record]:
-        """Return the address records of a name, and the CNAME records that lead to them.
+        """Return the address records of a name, and the CNAME records that point to them.
 
         Args:
             name: The name.

@@ -1,4 +1,4 @@
-"""Answers questions from the state of the cluster."""
+"""Answers DNS queries from the cluster state."""
 
 from __future__ import annotations
 
@@ -39,14 +39,14 @@ P = ParamSpec("P")
 _HOPS_MAX: Final = 3
 #: The maximum number of servers in an NS or SOA answer.
 _SERVERS_MAX: Final = 3
-#: The maximum number of cached results of reads, which are valid until the state changes.
+#: The maximum number of cached read results. A result is valid until the state changes.
 _FOUND_MAX: Final = 1024
-#: The types of records that lead to an address, for each type that was asked for.
+#: The record types that resolve to an address, for each query type.
 _LEADING: Final = {"A": {"A", "CNAME"}, "AAAA": {"AAAA", "CNAME"}, "ANY": {"A", "AAAA", "CNAME"}}
 
 
 class Resolver:
-    """Answers questions for one agent.
+    """Answers DNS queries for one agent.
 
     Args:
         agent: The agent.
@@ -173,7 +173,7 @@ class Resolver:
     async def _look_up(
         self, names: Iterable[str], kind: str, hops: int
     ) -> Mapping[str, list[Record]]:
-        """Return the records that lead from host names to addresses of the kind asked for."""
+        """Return the records that resolve host names to addresses of the requested type."""
         wanted = kind if kind in _LEADING else "ANY"
         rooted_names = dict.fromkeys(rooted(name) for name in names if name)
         return {name: await self._follow(name, wanted, hops - 1) for name in rooted_names}
@@ -211,7 +211,7 @@ class Resolver:
         *args: P.args,
         **options: P.kwargs,
     ) -> Any:
-        """Read the state, with a cache: questions are far more frequent than changes.
+        """Read the state through a cache, because DNS queries are far more frequent than changes.
 
         Raises:
             ConsulError: The datacenter is unreachable, or rejects the request.

@@ -18,11 +18,10 @@ if TYPE_CHECKING:
 
 LOGGER = logging.getLogger("shoal.consul.dns")
 
-#: The maximum number of questions that are answered at a time; more are dropped, and
-#: clients repeat them.
+#: The maximum number of concurrent queries. Further queries are dropped, and clients retry them.
 _OPEN_MAX: Final = 4096
-#: The maximum number of connections, beyond which the longest idle one is evicted; and the
-#: seconds after which an idle connection is closed.
+#: The maximum number of connections, and the idle timeout in seconds. Beyond the maximum, the
+#: connection that has been idle longest is closed.
 _CONNECTIONS_MAX: Final = 256
 _IDLE_MAX: Final = 10.0
 
@@ -47,10 +46,10 @@ class DnsServer(asyncio.DatagramProtocol):
         self._streams: asyncio.Server
 
     async def listen(self, host: str, port: int) -> tuple[str, int]:
-        """Listen, and return the address.
+        """Start listening, and return the bound address.
 
         Raises:
-            OSError: The port is taken.
+            OSError: The port is in use.
         """
         loop = asyncio.get_running_loop()
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
@@ -83,14 +82,14 @@ class DnsServer(asyncio.DatagramProtocol):
     # --- datagrams
 
     def datagram_received(self, data: bytes, source: tuple[str, int]) -> None:
-        """Answer a datagram, if it is a question (asyncio calls this)."""
+        """Respond to a datagram that contains a DNS query (asyncio calls this)."""
         if len(self._open) < _OPEN_MAX:
             task = asyncio.get_running_loop().create_task(self._reply(data, source))
             self._open.add(task)
             task.add_done_callback(self._open.discard)
 
     def error_received(self, error: Exception) -> None:
-        """Ignore the error: the client has gone (asyncio calls this)."""
+        """Ignore the error, because the client is unreachable (asyncio calls this)."""
 
     async def _reply(self, data: bytes, source: tuple[str, int]) -> None:
         answer = await self._answer(data, is_tcp=False)
@@ -110,7 +109,7 @@ class DnsServer(asyncio.DatagramProtocol):
         try:
             await self._serve(task, reader, writer)
         except (OSError, TimeoutError, asyncio.IncompleteReadError, asyncio.CancelledError):
-            pass  # the client has gone or is silent, or we are closing
+            pass  # the client disconnected or timed out, or the server is closing
         finally:
             self._connections.pop(task, None)
             writer.close()

@@ -30,7 +30,7 @@ from shoal.consul.web.response import Response, empty, json_of, text_of
 from shoal.consul.web.routes import route
 from shoal.parsing.durations import SECOND
 
-#: The state of replication in the primary datacenter itself.
+#: The replication status that the primary datacenter reports.
 NOT_REPLICATED: Final = {
     "Enabled": False,
     "Running": False,
@@ -138,7 +138,7 @@ async def bootstrap(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/acl/replication", is_public=True)
 @with_acl
 async def replication(agent: Agent, request: Request) -> Response:  # noqa: ARG001
-    """Return the state of the replication from the primary datacenter."""
+    """Return the status of ACL replication from the primary datacenter."""
     copying = agent.replication
     return json_of(NOT_REPLICATED if copying is None else copying.describe())
 
@@ -179,7 +179,7 @@ async def create_policy(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/acl/policy/name/")
 @with_acl
 async def policy_by_name(agent: Agent, request: Request) -> Response:
-    """Return a policy."""
+    """Return a policy, given its name."""
     name = request.named("Bad request: Missing policy Name")
     return present(await agent.read(request, policies.policy, "", name))
 
@@ -187,7 +187,7 @@ async def policy_by_name(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/acl/policy/")
 @with_acl
 async def policy(agent: Agent, request: Request) -> Response:
-    """Return a policy."""
+    """Return a policy, given its ID."""
     return present(await agent.read(request, policies.policy, _named(request, "policy"), ""))
 
 
@@ -238,7 +238,7 @@ async def create_role(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/acl/role/name/")
 @with_acl
 async def role_by_name(agent: Agent, request: Request) -> Response:
-    """Return a role."""
+    """Return a role, given its name."""
     name = request.named("Bad request: Missing role Name")
     reply = await agent.read(request, policies.role, "", name)
     return empty(404) if reply.value is None else json_of(reply.value, headers=reply.headers)
@@ -247,7 +247,7 @@ async def role_by_name(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/acl/role/")
 @with_acl
 async def role(agent: Agent, request: Request) -> Response:
-    """Return a role."""
+    """Return a role, given its ID."""
     reply = await agent.read(request, policies.role, _named(request, "role"), "")
     return empty(404) if reply.value is None else json_of(reply.value, headers=reply.headers)
 
@@ -319,7 +319,7 @@ def _token(body: dict[str, Any]) -> dict[str, Any]:
 @route("GET", "/v1/acl/token/self")
 @with_acl
 async def own_token(agent: Agent, request: Request) -> Response:
-    """Return the token of the request itself."""
+    """Return the token with which the request was made."""
     return present(await agent.read(request, tokens.own, agent.token(request)))
 
 

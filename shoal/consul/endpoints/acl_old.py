@@ -73,7 +73,7 @@ async def clone(agent: Agent, request: Request) -> Response:
 @route("GET", "/v1/acl/info/")
 @with_acl
 async def info(agent: Agent, request: Request) -> Response:
-    """Return a list with a token; an empty list if it is unknown."""
+    """Return a list that contains one token, or an empty list if the token is unknown."""
     reply = await agent.read(request, old_tokens.token, request.named("Missing ACL"))
     return json_of([] if reply.value is None else [reply.value], headers=reply.headers)
 

@@ -74,7 +74,7 @@ async def self_(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/agent/members")
 async def members(agent: Agent, request: Request) -> Response:
-    """List the members of the datacenter; with `wan` the servers of all datacenters."""
+    """List the members of the datacenter or, with `wan`, the servers of all datacenters."""
     wan, segment = is_on(request, "wan"), request.get("segment")
     if segment and wan:
         refuse(400, "Cannot provide a segment with wan=true")
@@ -187,7 +187,7 @@ async def figures(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/agent/monitor")
 async def monitor(agent: Agent, request: Request) -> Response:
-    """Stream the agent's log until the client disconnects, or may no longer read it."""
+    """Stream the agent's log until the client disconnects or loses permission to read it."""
     await need_agent(agent, request, READ)
     level = request.get("loglevel").upper() or "INFO"
     if level not in LEVELS:
@@ -198,7 +198,7 @@ async def monitor(agent: Agent, request: Request) -> Response:
             async for line in log:
                 try:
                     await need_agent(agent, request, READ)
-                except ConsulError:  # the token was deleted meanwhile
+                except ConsulError:  # the token has been deleted
                     return
                 yield line
 

@@ -1,4 +1,4 @@
-"""`/v1/agent/check`: the checks that this agent runs, and those whose state clients report."""
+"""`/v1/agent/check`: the checks that this agent runs, and TTL checks that clients update."""
 
 from __future__ import annotations
 
@@ -87,25 +87,25 @@ async def deregister(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/agent/check/pass/")
 async def passing(agent: Agent, request: Request) -> Response:
-    """Report that a check passes."""
+    """Set a TTL check's status to passing."""
     return await _report(agent, request, "passing", request.get("note"))
 
 
 @route("PUT", "/v1/agent/check/warn/")
 async def warning(agent: Agent, request: Request) -> Response:
-    """Report that a check warns."""
+    """Set a TTL check's status to warning."""
     return await _report(agent, request, "warning", request.get("note"))
 
 
 @route("PUT", "/v1/agent/check/fail/")
 async def failing(agent: Agent, request: Request) -> Response:
-    """Report that a check is critical."""
+    """Set a TTL check's status to critical."""
     return await _report(agent, request, "critical", request.get("note"))
 
 
 @route("PUT", "/v1/agent/check/update/")
 async def update(agent: Agent, request: Request) -> Response:
-    """Report any state of a check, with its output in the body."""
+    """Set a TTL check's status and output from the request body."""
     body = request.decode(_UPDATE)
     status, output = body.get("Status", ""), body.get("Output", "")
     if status not in STATUSES:
@@ -114,7 +114,7 @@ async def update(agent: Agent, request: Request) -> Response:
 
 
 async def _report(agent: Agent, request: Request, status: str, output: str) -> Response:
-    """Store the state of a TTL check that a client reports."""
+    """Store the status that a client reports for a TTL check."""
     check = agent.local.checks.get(request.rest)
     if check is not None:
         await _need(agent, request, check.record["ServiceName"])
@@ -150,7 +150,7 @@ async def need_replaced(agent: Agent, request: Request, ids: Iterable[str]) -> N
 
 
 async def _need(agent: Agent, request: Request, service: str) -> None:
-    """Reject a token that may not write a service's checks, or the node's checks for ""."""
+    """Reject a token that may not write a service's checks; "" means the node's checks."""
     access = await agent.access(request)
     if service:
         if not access.allows("service", service, WRITE):

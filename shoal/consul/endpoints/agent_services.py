@@ -21,7 +21,7 @@ from shoal.consul.web.routes import route
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent
 
-#: The HTTP status code for the worst state of a service's checks.
+#: Maps the worst status among a service's checks to an HTTP status code.
 _STATUSES = {"passing": 200, "warning": 429, "critical": 503, "maintenance": 503}
 
 
@@ -55,7 +55,7 @@ async def need_service(agent: Agent, request: Request, name: str) -> None:
 
 
 async def may_change(agent: Agent, request: Request, id_: str) -> bool:
-    """Return whether a service is registered here; reject a token that may not write it."""
+    """Return whether a service is registered locally; reject a token that may not write it."""
     known = agent.local.services.get(id_)
     if known is not None:
         await need_service(agent, request, known.record["Service"])
@@ -127,7 +127,7 @@ async def service(agent: Agent, request: Request) -> Response:
 
 
 def describe(agent: Agent, record: Definition) -> dict[str, Any]:
-    """Return a service with the fields of the agent's endpoints."""
+    """Return a service in the response format of the agent endpoints."""
     shown = {"Kind": record["Kind"]} if record.get("Kind") else {}
     shown |= {
         "ID": record["ID"],
@@ -152,7 +152,7 @@ def describe(agent: Agent, record: Definition) -> dict[str, Any]:
 
 @route("GET", "/v1/agent/health/service/id/")
 async def health_by_id(agent: Agent, request: Request) -> Response:
-    """Return the health of an instance; the HTTP status code reflects it."""
+    """Return the health of an instance, with a matching HTTP status code."""
     access = await agent.access(request)
     if not request.rest:
         refuse(500, "Bad request: Missing serviceID")
@@ -169,7 +169,7 @@ async def health_by_id(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/agent/health/service/name/")
 async def health_by_name(agent: Agent, request: Request) -> Response:
-    """Return the health of a service's instances; the HTTP status code reflects the worst."""
+    """Return the health of a service's instances; the least healthy sets the HTTP status code."""
     access = await agent.access(request)
     if not request.rest:
         refuse(500, "Bad request: Missing service Name")
@@ -207,7 +207,7 @@ def worst_of(statuses: list[str]) -> str:
 
 
 def health_of(agent: Agent, record: Definition | None) -> dict[str, Any]:
-    """Return a service with the checks that concern it, and the worst of their states."""
+    """Return a service, the checks that apply to it, and the worst status among those checks."""
     if record is None:
         return {"AggregatedStatus": "critical", "Service": None, "Checks": None}
     concerned = [*agent.local.checks_of(""), *agent.local.checks_of(record["ID"])]

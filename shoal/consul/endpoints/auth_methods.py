@@ -98,7 +98,7 @@ async def put_method(agent: Agent, request: Request) -> Response:
 @route("DELETE", "/v1/acl/auth-method/")
 @with_acl
 async def delete_method(agent: Agent, request: Request) -> Response:
-    """Delete an auth method, with its rules and the tokens that came from it."""
+    """Delete an auth method, its binding rules, and the tokens that it issued."""
     return json_of(await agent.write(request, auth_methods.delete_method, _method_name(request)))
 
 
@@ -142,7 +142,7 @@ async def put_rule(agent: Agent, request: Request) -> Response:
     elif not written["AuthMethod"]:
         refuse(500, "Invalid Binding Rule: no AuthMethod is set")
     found = (await agent.read(request, auth_methods.method, written["AuthMethod"])).value
-    if found is not None:  # otherwise the write rejects it
+    if found is not None:  # otherwise the write rejects the rule
         check_rule(written, found["Type"], variables_of(found))
     return json_of(await agent.write(request, auth_methods.put_rule, written, not id_))
 
@@ -171,6 +171,6 @@ async def login(agent: Agent, request: Request) -> Response:
 @route("POST", "/v1/acl/logout")
 @with_acl
 async def logout(agent: Agent, request: Request) -> Response:
-    """Delete the token of the request, if it comes from a login."""
+    """Delete the request's token, if a login created the token."""
     await agent.write(request, auth_methods.log_out, agent.token(request))
     return empty()

@@ -94,7 +94,7 @@ async def connect(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/catalog/node/")
 async def node(agent: Agent, request: Request) -> Response:
-    """Return a node and its services, by ID."""
+    """Return a node and its services, keyed by service ID."""
 
     def render(value: Any) -> Any:
         if value is None:

@@ -64,8 +64,8 @@ async def need_write(agent: Agent, request: Request) -> None:
 async def check_rules(agent: Agent, request: Request, text: str, *, legacy: bool = False) -> None:
     """Reject rules that grant nothing.
 
-    The state machine cannot do this check, because servers of earlier releases must apply
-    each log entry identically. The state machine detects all other errors in rules.
+    The state machine cannot do this check, because older servers accept such rules, and all servers
+    must apply each log entry identically. The state machine detects all other errors in rules.
     """
     try:
         read_rules(text, legacy=legacy, is_new=True)
@@ -96,6 +96,6 @@ def node_meta(request: Request) -> dict[str, str]:
 
 
 def near(agent: Agent, request: Request) -> str:
-    """Return the node in `?near=`; results are sorted by their distance from it."""
+    """Return the node in `?near=`; results are sorted by their distance from that node."""
     name = request.get("near")
     return agent.settings.node_name if name == "_agent" else name

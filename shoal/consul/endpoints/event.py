@@ -56,7 +56,7 @@ async def fire(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/event/list")
 async def every(agent: Agent, request: Request) -> Response:
-    """List the events that this agent has received; with `index` wait for a new one."""
+    """List the events that this agent has received; with `index`, wait for a new event."""
     reading = request.reading()
     until = asyncio.get_running_loop().time() + reading.wait
     has_waited = False

@@ -64,7 +64,7 @@ async def service(agent: Agent, request: Request) -> Response:
     reply = await agent.read_json(request, render, health.service, name, tags, meta, origin)
     headers = reply.all_headers
     if request.has("cached") or (request.has("index") and request.reading().index):
-        # Consul serves these through its streaming backend, which never reports a leader.
+        # Consul serves these requests through its streaming backend, which never reports a leader.
         headers["X-Consul-KnownLeader"] = "false"
     if only_passing is None:
         raise ConsulError(400, "Invalid value for ?passing", headers)

@@ -19,7 +19,7 @@ _RAW: Final = {"X-Content-Type-Options": "nosniff", "Content-Security-Policy": "
 
 @route("GET", "/v1/kv/")
 async def get(agent: Agent, request: Request) -> Response:
-    """Return a key; with `recurse` all keys below a prefix, with `keys` only their names."""
+    """Return a key, all entries under a prefix (`recurse`), or only their names (`keys`)."""
     if request.has("keys") or request.has("recurse"):
         return await _list(agent, request)
     if not request.rest:
@@ -57,7 +57,7 @@ async def _list(agent: Agent, request: Request) -> Response:
 
 @route("PUT", "/v1/kv/")
 async def put(agent: Agent, request: Request) -> Response:
-    """Write a key; with `cas`, `acquire` or `release` only if that condition holds."""
+    """Write a key; `cas`, `acquire` and `release` make the write conditional."""
     request.reading()  # Consul rejects invalid read parameters for writes too
     key = request.named("Missing key name")
     _check_conflict(request, "cas", "acquire", "release")
@@ -70,7 +70,7 @@ async def put(agent: Agent, request: Request) -> Response:
 
 @route("DELETE", "/v1/kv/")
 async def delete(agent: Agent, request: Request) -> Response:
-    """Delete a key; with `recurse` all keys below a prefix."""
+    """Delete a key or, with `recurse`, all keys under a prefix."""
     request.reading()
     _check_conflict(request, "recurse", "cas")
     if request.has("recurse"):

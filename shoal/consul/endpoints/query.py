@@ -111,7 +111,7 @@ async def get(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/query/*/explain")
 async def explain(agent: Agent, request: Request) -> Response:
-    """Return the query for a name, with its template filled."""
+    """Return the prepared query for a name, with its template rendered."""
     reply = await agent.read(request, queries.explain, request.rest)
     return json_of({"Query": _found(reply)} | _meta(reply), headers=reply.all_headers)
 

@@ -56,14 +56,14 @@ async def create(agent: Agent, request: Request) -> Response:
     if session.get("Checks") == []:
         session["NodeChecks"] = []  # an empty list in either field means no checks
     if not session["NodeChecks"] or session.get("Checks") == ["serfHealth"]:
-        session.pop("Checks", None)  # the old name of `NodeChecks`; here it adds nothing
+        session.pop("Checks", None)  # the old name of `NodeChecks`; redundant here
     ttl_min = int(agent.settings.session_ttl_min * SECOND)
     return json_of({"ID": await agent.write(request, sessions.create, session, ttl_min)})
 
 
 @route("PUT", "/v1/session/destroy/")
 async def destroy(agent: Agent, request: Request) -> Response:
-    """End a session."""
+    """Destroy a session."""
     id_ = request.named("Missing session")
     return json_of(await agent.write(request, sessions.destroy, id_))
 

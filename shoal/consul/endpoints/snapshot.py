@@ -23,7 +23,7 @@ async def save(agent: Agent, request: Request) -> Response:
     """Return a snapshot of the whole state."""
     reply = await agent.read(request, snapshots.save)
     index, data = reply.found.index, reply.value
-    if not isinstance(data, bytes):  # of the local replica
+    if not isinstance(data, bytes):  # the snapshot comes from the local replica
         with data:
             data = b"".join([piece async for piece in in_turns(data)])
     meta = {

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 @route("GET", "/v1/status/leader", is_public=True)
 async def leader(agent: Agent, request: Request) -> Response:
-    """Return the leader's address, "" without a leader."""
+    """Return the leader's address, or "" if there is no leader."""
     return json_of((await consensus(agent, request.datacenter)).leader)
 
 

@@ -82,7 +82,7 @@ def _answer(body: dict[str, Any], reply: Reply | None, status: int) -> Response:
 
 
 def _steps(agent: Agent, request: Request) -> list[transactions.Step]:
-    """Return the operations of a body without empty ones."""
+    """Return the operations in a request body, omitting empty operations."""
     try:
         operations = _operations(load(request.body))
     except Malformed as error:

@@ -1,4 +1,4 @@
-"""Binding rules: they map the identity of a login to roles and ACL identities.
+"""Binding rules, which map the identity of a login to roles and ACL identities.
 
 Source: Consul's documentation of binding rules; the responses of version 1.7.3.
 """
@@ -27,7 +27,7 @@ BIND_TYPES: Final = {
     "role": re.compile(r"[A-Za-z0-9\-_]{1,256}"),
 }
 
-#: A variable, or an escaped one.
+#: Matches a variable or an escaped variable.
 _VARIABLE: Final = re.compile(r"\$\$\{|\$\{\s*([^{}]*?)\s*\}")
 
 
@@ -69,7 +69,7 @@ def check_rule(rule: Mapping[str, Any], kind: str, variables: Iterable[str]) -> 
 
     Args:
         rule: The rule.
-        kind: The type of its auth method.
+        kind: The type of the rule's auth method.
         variables: The names of the method's variables.
 
     Raises:
@@ -134,7 +134,7 @@ def bind(
 def _matches(selector: str, kind: str, identity: Identity) -> bool:
     try:
         return compile_filter(selector, FIELDS[kind])(identity.fields)
-    except FilterError:  # the type of its method has changed since
+    except FilterError:  # the auth method's type changed after the rule was written
         return False
 
 

@@ -21,8 +21,8 @@ from shoal.consul.logins.jwt import Settings
 _PATIENCE: Final = 10.0
 _ANSWER_MAX: Final = 1 << 20
 
-#: Seconds for which keys are cached, and the minimum seconds before an unknown key causes a
-#: refetch.
+#: Seconds for which keys are cached, and the minimum interval in seconds between refetches for an
+#: unknown key.
 KEPT: Final = 300.0
 PAUSE: Final = 10.0
 
@@ -58,7 +58,7 @@ async def fetch(
                 json=body,
                 headers=headers,
                 ssl=context,
-                allow_redirects=False,  # the token is for this server only
+                allow_redirects=False,  # send the token only to this server
             ) as answer,
         ):
             data = await answer.content.read(_ANSWER_MAX)
@@ -99,8 +99,8 @@ class KeySets:
             now = time.monotonic()
             if now > known_at + KEPT:
                 found = {}
-            # Anyone can attempt a login, so rate-limit requests to an issuer, even a
-            # failing one.
+            # Anyone can attempt a login, so rate-limit the requests to an issuer, even if the
+            # issuer is failing.
             if (not found or (name and name not in found)) and now > asked_at + PAUSE:
                 self._known[place] = now, known_at, found
                 found = await fetch_keys(settings)

@@ -18,8 +18,8 @@ from shoal.consul.logins.bindings import Identity
 from shoal.consul.rules.shapes import TEXT, Shape, duration, map_of, texts
 from shoal.parsing.durations import SECOND
 
-#: Public-key algorithms only: with a symmetric one, anyone who can verify tokens can issue
-#: them.
+#: Only public-key algorithms are allowed. With a symmetric algorithm, anyone who can verify tokens
+#: can also issue them.
 ALGORITHMS: Final = (
     *("RS256", "RS384", "RS512", "ES256", "ES384", "ES512", "PS256", "PS384", "PS512", "EdDSA"),
 )
@@ -62,8 +62,8 @@ class Settings:
         claims: Maps claims to the names of the attributes that they become.
         lists: Maps list claims to the names of the attributes that they become.
         expiration_leeway: Seconds for which a token without an expiration time is valid.
-        start_leeway: Seconds for which a token with only an expiration time is valid before
-            it.
+        start_leeway: Seconds for which a token with only an expiration time is valid before that
+            time.
         skew: Seconds by which clocks may differ.
     """
 
@@ -119,7 +119,7 @@ def read_settings(config: dict[str, Any]) -> Settings:
 
 
 def _leeway(nanoseconds: int, default: float) -> float:
-    """Return a leeway in seconds; as in Consul, 0 selects the default and a negative value none."""
+    """Return a leeway in seconds; as in Consul, 0 selects the default and negatives mean 0."""
     return default if nanoseconds == 0 else max(0.0, nanoseconds / SECOND)
 
 
@@ -146,7 +146,7 @@ def verify(token: str, keys: Iterable[Any], settings: Settings) -> dict[str, Any
                 leeway=settings.skew,
             )
         except (jwt.InvalidSignatureError, jwt.InvalidKeyError, TypeError, OverflowError):
-            continue  # another key may be the right one
+            continue  # another key may match
         except jwt.PyJWTError as error:
             wrong = error
             break
@@ -188,7 +188,7 @@ def identity_of(claims: dict[str, Any], settings: Settings) -> Identity:
 
 
 def _find(claims: Any, claim: str) -> Any:
-    """Return a claim by its name, or by a JSON pointer if that begins with a slash."""
+    """Return a claim by name; a name that begins with a slash is a JSON pointer."""
     steps = claim[1:].split("/") if claim.startswith("/") else [claim]
     for step in steps:
         name = step.replace("~1", "/").replace("~0", "~") if len(steps) > 1 else step

@@ -56,7 +56,7 @@ async def verify(token: str, config: dict[str, Any]) -> Identity:
     """Return the identity of the service account that owns a token.
 
     Raises:
-        ConsulError: The Kubernetes API server does not know the token, or does not respond.
+        ConsulError: The Kubernetes API server does not recognise the token, or does not respond.
     """
     try:
         jwt.decode(token, options={"verify_signature": False})  # Kubernetes verifies it

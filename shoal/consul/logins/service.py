@@ -1,7 +1,7 @@
 """The login service, which exchanges a bearer token for a Consul token.
 
-Only servers run it, because they have the auth method settings and may create tokens.
-Client agents forward logins to a server.
+Only servers run the service, because only servers have the auth method settings and may create
+tokens. Client agents forward logins to a server.
 """
 
 from __future__ import annotations
@@ -122,7 +122,7 @@ def _has_texts(meta: dict[Any, Any]) -> bool:
 
 
 def encode_login(method: str, token: str, meta: dict[str, str]) -> bytes:
-    """Return a login as a request to the login service of a server."""
+    """Encode a login request for a server's login service."""
     return bytes(msgpack.packb(("login", method, token, meta)))
 
 

@@ -1,12 +1,12 @@
 """The web page at `/ui/`: files that are sent to the browser unchanged.
 
-| file | what |
+| file | responsibility |
 |---|---|
 | index.html | the frame: navigation, token, datacenter |
-| style.css | light and dark |
-| main.js | the choice of the view, and the controls of the frame |
+| style.css | the light and dark themes |
+| main.js | view selection, and the frame's controls |
 | agent.js | requests to the agent, and waiting for changes |
-| dom.js | elements; text of users never becomes markup |
+| dom.js | DOM elements; user-supplied text is never parsed as markup |
 | views/*.js | services, nodes, keys, servers, the map |
 
 There is no build step, and the browser loads nothing from other servers.

@@ -1,4 +1,4 @@
-"""Snapshots as files: a compressed archive with its checksums, as `consul snapshot save` writes it.
+"""Snapshot files: compressed archives with checksums, in the format of `consul snapshot save`.
 
 Source: Consul snapshot/archive.go.
 """
@@ -38,7 +38,7 @@ def pack(meta: dict[str, Any], state: bytes) -> bytes:
             info.size, info.mode = len(data), 0o600
             archive.addfile(info, io.BytesIO(data))
         size = archive.offset
-    # An archive ends with two empty blocks. `tarfile` adds more, which Consul's commands
+    # An archive ends with two empty blocks. `tarfile` adds more blocks, which Consul's commands
     # reject.
     return gzip.compress(buffer.getvalue()[: size + 2 * tarfile.BLOCKSIZE], 1)
 

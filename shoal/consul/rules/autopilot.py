@@ -13,7 +13,7 @@ def _nanoseconds(value: Any) -> int:
     return round(read_seconds(value) * SECOND)
 
 
-#: The last three belong to Consul Enterprise.
+#: The last three settings exist only in Consul Enterprise.
 _READERS: Final[dict[str, Callable[[Any], Any]]] = {
     "cleanup_dead_servers": read_flag,
     "last_contact_threshold": _nanoseconds,

@@ -14,7 +14,7 @@ from shoal.parsing.durations import SECOND
 
 PASSING, WARNING, CRITICAL = "passing", "warning", "critical"
 
-#: From the best to the worst.
+#: The check statuses, from best to worst.
 ORDER: Final = (PASSING, WARNING, CRITICAL)
 
 #: The default number of bytes of a check's output that are kept.
@@ -35,7 +35,7 @@ class Result:
 
 @define
 class Streak:
-    """Decides when results change a check's state: after enough consecutive equal results.
+    """Changes a check's status only after enough consecutive results agree.
 
     The first result takes effect immediately.
 
@@ -57,7 +57,7 @@ class Streak:
         self._successes, self._failures = self.successes_needed, self.failures_needed
 
     def counts(self, status: str) -> bool:
-        """Return whether a result changes the state."""
+        """Return whether a result takes effect on the check's status."""
         if status == CRITICAL:
             self._failures, self._successes = self._failures + 1, 0
             return self._failures >= self.failures_needed
@@ -69,7 +69,7 @@ class Tail:
     """Keeps only the end of an output, to bound memory use.
 
     Args:
-        size: Bytes that are kept.
+        size: The number of bytes to keep.
     """
 
     def __init__(self, size: int) -> None:
@@ -84,7 +84,7 @@ class Tail:
 
     @property
     def text(self) -> str:
-        """The end of the output, which was kept."""
+        """The retained end of the output."""
         return self._kept.decode(errors="replace")
 
     @property
@@ -101,7 +101,7 @@ def seconds(definition: Mapping[str, Any], name: str, default: float) -> float:
 
 
 def output_max(definition: Mapping[str, Any], limit: int = 0) -> int:
-    """Return how many bytes of a check's output are kept: its own limit, capped by the agent's.
+    """Return the limit on a check's output in bytes: the check's limit, capped by the agent's.
 
     >>> output_max({}), output_max({}, 9), output_max({"OutputMaxSize": 5}, 9)
     (4096, 9, 5)

@@ -68,7 +68,7 @@ _CHECK_FIELDS: Final[dict[str, Kind]] = {
 
 
 def _snake(name: str) -> str:
-    """Return a field's name as files have it.
+    """Return a field's name in snake case, as used in configuration files.
 
     >>> _snake("DeregisterCriticalServiceAfter"), _snake("TLSSkipVerify")
     ('deregister_critical_service_after', 'tls_skip_verify')
@@ -131,7 +131,7 @@ def read_service(definition: Definition) -> tuple[Definition, list[Definition]]:
     """Return a service as the catalog stores it, and the definitions of its checks.
 
     Raises:
-        Invalid: `definition` can't be used.
+        Invalid: `definition` is invalid.
     """
     name = definition.get("Name", "")
     if not name:
@@ -192,7 +192,7 @@ def check_meta(
         may_be_consuls: Whether keys may begin with the reserved prefix "consul-".
 
     Raises:
-        Invalid: There are too many pairs, or one has a wrong key or value.
+        Invalid: There are too many pairs, or a key or value is invalid.
     """
     if len(meta) > _META_MAX:
         reason = f"Node metadata cannot contain more than {_META_MAX} key/value pairs"

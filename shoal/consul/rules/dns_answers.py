@@ -23,8 +23,8 @@ class Record(NamedTuple):
     Attributes:
         name: The name that the record belongs to.
         type: "A", "AAAA", "CNAME", "NS", "PTR", "SOA", "SRV" or "TXT".
-        ttl: Seconds for which clients may cache it.
-        data: Its values, in the order of the type's fields.
+        ttl: Seconds for which clients may cache the record.
+        data: The record's values, in the order of the type's fields.
     """
 
     name: str
@@ -95,7 +95,7 @@ def meta_records(name: str, ttl: int, node: Mapping[str, Any]) -> Iterator[Recor
 
 
 def address_records(name: str, kind: str, ttl: int, address: str, known: Known) -> Iterator[Record]:
-    """Yield the records that lead from a name to an address, which may itself be a name."""
+    """Yield the records that resolve a name to an address, which may itself be a host name."""
     if not is_ip(address):
         target = rooted(address)
         yield Record(name, "CNAME", ttl, (target,))
@@ -122,18 +122,18 @@ def is_ip(address: str) -> bool:
 
 
 def address_of(instance: Mapping[str, Any]) -> str:
-    """Return the address of an instance: the service's own, or its node's."""
+    """Return an instance's service address, or its node's address if the service has none."""
     return str(instance["Service"]["Address"] or instance["Node"]["Address"])
 
 
 def is_healthy(instance: Mapping[str, Any], *, only_passing: bool) -> bool:
-    """Return whether answers may include an instance, by the states of its checks."""
+    """Return whether an instance's check statuses allow it to appear in answers."""
     statuses = {check["Status"] for check in instance["Checks"]}
     return not (statuses - {"passing"} if only_passing else "critical" in statuses)
 
 
 def names_to_follow(kind: str, instances: Iterable[Mapping[str, Any]]) -> list[str]:
-    """Return the addresses that are names, and whose own addresses the answer may need."""
+    """Return the addresses that are host names, which the answer may need to resolve."""
     names = [place for place in map(address_of, instances) if not is_ip(place)]
     return names if kind == "SRV" else names[:1]
 
@@ -148,8 +148,8 @@ def service_answer(
 ) -> Answer:
     """Return the answer with the addresses of a service's instances.
 
-    A CNAME is returned only if there is no address, and then only one: a name that has a
-    CNAME has no other records (RFC 1034, 3.6.2).
+    A CNAME is returned only if there is no address, and at most one is returned, because a name
+    that has a CNAME has no other records (RFC 1034, 3.6.2).
     """
     if kind == "SRV":
         return _srv_answer(config, question, ttl, instances, known)
@@ -190,13 +190,13 @@ def _srv_answer(
 def _srv_target(
     config: DnsConfig, ttl: int, instance: Mapping[str, Any], known: Known, own: str
 ) -> tuple[str, list[Record]]:
-    """Return the name by which an instance is found, and its addresses.
+    """Return the target name of an instance's SRV record, and the target's addresses.
 
     Args:
         config: The settings of DNS.
         ttl: Seconds for which clients may cache the addresses.
         instance: The instance.
-        known: The records of addresses that are names.
+        known: The resolved records of addresses that are host names.
         own: The name of the instance's node.
     """
     address = address_of(instance)
@@ -238,7 +238,7 @@ def soa_record(config: DnsConfig, serial: int) -> Record:
 def servers_answer(
     config: DnsConfig, kind: str, serial: int, servers: Iterable[Mapping[str, Any]]
 ) -> Answer:
-    """Return the answer to a question for SOA or NS: the servers of the Consul domain."""
+    """Return the answer to an SOA or NS query, which names the servers of the Consul domain."""
     names, addresses = list[Record](), list[Record]()
     for server in servers:
         node, ttl = server["Node"], config.node_ttl

@@ -71,7 +71,8 @@ class DnsConfig:
         return 0 if longest is None else self.service_ttl[longest]
 
 
-#: Settings without effect here: they concern a cache that we lack, or an API that Consul removed.
+#: The settings that have no effect. They configure a cache that Shoal lacks, or an API that Consul
+#: has removed.
 _WITHOUT_EFFECT: Final = frozenset({"cache_max_age", "max_stale", "use_cache", "prefer_namespace"})
 
 
@@ -79,7 +80,7 @@ def read_dns_config(domain: str, given: Mapping[str, Any]) -> DnsConfig:
     """Return the settings of DNS in an agent's configuration.
 
     Raises:
-        ValueError: A setting is unknown, or has a wrong value.
+        ValueError: A setting is unknown, or has an invalid value.
     """
     values: dict[str, Any] = {}
     for name, value in given.items():
@@ -95,7 +96,7 @@ def read_dns_config(domain: str, given: Mapping[str, Any]) -> DnsConfig:
 
 
 def rooted(name: str) -> str:
-    """Return a name in lower case and with a dot at its end, as DNS compares names.
+    """Normalise a DNS name for comparison: lower case, with a trailing dot.
 
     >>> rooted("Consul")
     'consul.'

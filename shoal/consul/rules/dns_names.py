@@ -25,7 +25,7 @@ class Kind(Enum):
     QUERY = auto()
     ADDRESS = auto()
     REVERSE = auto()
-    NOTHING = auto()  # a name in our domain without a meaning
+    NOTHING = auto()  # an unrecognised name in the Consul domain
     FOREIGN = auto()  # a name in another domain
 
 
@@ -34,10 +34,10 @@ class Target:
     """The node, service, query or address that a name refers to.
 
     Attributes:
-        kind: The kind of thing.
+        kind: The kind of target.
         name: The name of the node, service or query, or an address.
         tag: The tag that an instance must have; "" for any.
-        datacenter: The datacenter; "" for our own.
+        datacenter: The datacenter; "" for the local datacenter.
     """
 
     kind: Kind
@@ -60,8 +60,9 @@ def read_name(name: str, domains: Iterable[str], *, is_srv: bool) -> Target:
 
     Args:
         name: The name, ending with a dot.
-        domains: Our domains, each ending with a dot.
-        is_srv: Whether an SRV record is asked for: then `_NAME._TAG` needs no `service`.
+        domains: The Consul domains, each ending with a dot.
+        is_srv: Whether the query is for an SRV record. If so, `_NAME._TAG` needs no `service`
+            label.
 
     >>> read_name("v1.web.service.dc2.consul.", ["consul."], is_srv=False)
     Target(kind=<Kind.SERVICE: 2>, name='web', tag='v1', datacenter='dc2')
@@ -108,7 +109,7 @@ def _service(parts: list[str], datacenter: str) -> Target:
 
 
 def _from_hex(text: str) -> str:
-    """Return the address that 8 or 32 hexadecimal digits stand for, "" for any other text.
+    """Decode an address from 8 or 32 hexadecimal digits; return "" for any other string.
 
     >>> _from_hex("0a000102"), _from_hex("zz")
     ('10.0.1.2', '')
@@ -122,7 +123,7 @@ def _from_hex(text: str) -> str:
 
 
 def to_hex(address: str) -> str:
-    """Return an address in hexadecimal digits, as a label of a name.
+    """Encode an address in hexadecimal, for use as a DNS label.
 
     >>> to_hex("10.0.1.2")
     '0a000102'
@@ -131,7 +132,7 @@ def to_hex(address: str) -> str:
 
 
 def _reversed(name: str) -> str:
-    """Return the address that a name in `arpa` stands for, "" if it is not complete.
+    """Return the address in a reverse-lookup (`arpa`) name; "" if the name is incomplete.
 
     >>> _reversed("1.0.0.10.in-addr.arpa.")
     '10.0.0.1'

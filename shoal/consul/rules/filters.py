@@ -5,8 +5,9 @@
            | SEL "is" ["not"] "empty" | SEL ["not"] "matches" VALUE
     SEL   := NAME ("." NAME | "[" STRING "]")*
 
-A `Fields` maps each field of a response to its type. A list of records matches if any record
-does. Where a map lacks the key, `==`, `in` and `is not empty` are false, and all others true.
+A `Fields` maps each field of a response to its type. A list of records matches if any record does.
+If a map lacks the key, the operators `==`, `in` and `is not empty` are false, and all other
+operators are true.
 
 Source: hashicorp/go-bexpr.
 """
@@ -24,7 +25,8 @@ TEXT: Final = "text"
 NUMBER: Final = "number"
 FLAG: Final = "flag"
 
-#: A field's kind: one of the above, a map with any keys (`{"*": TEXT}`), a record, or a list.
+#: A field's type: one of the constants above, a map with arbitrary keys (`{"*": TEXT}`), a record,
+#: or a list.
 Fields: TypeAlias = "str | Mapping[str, Fields] | list[Fields]"
 
 Test: TypeAlias = Callable[[Any], bool]
@@ -32,7 +34,7 @@ Test: TypeAlias = Callable[[Any], bool]
 _Step: TypeAlias = tuple[str, bool]
 T = TypeVar("T")
 
-#: How deeply parentheses and `not` may be nested.
+#: The maximum nesting depth of parentheses and `not`.
 _DEPTH_MAX: Final = 100
 
 _TOKEN: Final = re.compile(
@@ -80,7 +82,7 @@ def compile_filter(expression: str, fields: Fields) -> Test:
 
 
 def select(expression: str, fields: Fields, values: Iterable[T]) -> list[T]:
-    """Return the values for which an expression is true; all of them if it is empty."""
+    """Return the values that match an expression; an empty expression matches all values."""
     if not expression:
         return list(values)
     return list(filter(compile_filter(expression, fields), values))
@@ -105,7 +107,7 @@ class _Parser:
         self._next = 0
 
     def either(self, depth: int) -> Test:
-        """Read expressions between `or`."""
+        """Parse expressions that are joined by `or`."""
         tests = [self._both(depth)]
         while self._take("or"):
             tests.append(self._both(depth))
@@ -139,7 +141,7 @@ class _Parser:
         start = self._next
         kind, text, _ = self._peek()
         if kind in {"word", "string", "number"}:
-            # A word is a value if `in` follows, and else a selector.
+            # A word is a value if `in` follows it. Otherwise the word is a selector.
             self._next += 1
             is_negated = self._take("not")
             if self._take("in"):
@@ -234,7 +236,7 @@ def _value(text: str) -> str:
 
 
 def _resolve(fields: Fields, selector: list[str]) -> tuple[Fields, list[_Step]]:
-    """Return the kind of the field that a selector names, and the steps to it."""
+    """Return the type of the field that a selector names, and the path to that field."""
     kind = fields
     steps = []
     for place, name in enumerate(selector, 1):
@@ -259,7 +261,7 @@ def _operators(kind: Fields) -> tuple[str, ...]:
 
 
 def _comparison(operator: str, kind: Fields, value: str, name: str) -> Test:
-    """Return the test of one value."""
+    """Return a predicate that tests one value."""
     if operator.endswith("empty"):
         wants_empty = operator == "is empty"
         return lambda found: (not found) == wants_empty
@@ -300,6 +302,6 @@ def _walk(value: Any, steps: list[_Step], test: Test, operator: str) -> bool:
             return any(_walk(item, steps[place:], test, operator) for item in value)
         if is_key and (value is None or name not in value):
             return operator not in _FALSE_WITHOUT_KEY
-        # A field that a record lacks counts as empty; a key that a map lacks was handled above.
+        # A missing record field is treated as empty. A missing map key was handled above.
         value = None if value is None else value.get(name)
     return test(value)

@@ -22,7 +22,7 @@ class Networks:
         self._networks = [ip_network(text) for text in texts]
 
     def has(self, host: str) -> bool:
-        """Return whether an IP address is in one of the networks; an invalid address is in none."""
+        """Return whether an IP address is in one of the networks; False for an invalid address."""
         if not self._networks:
             return True
         try:

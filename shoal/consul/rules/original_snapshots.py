@@ -13,8 +13,9 @@ import msgpack
 
 from shoal.consul.rules.archives import BadArchive
 
-#: The record types that are imported. Sessions end with the servers that know them, and
-#: other records are recreated by the servers and agents, or belong to the service mesh.
+#: The record types that are imported. Sessions are omitted because they do not outlive their
+#: cluster. The other records are recreated by the servers and agents, or belong to the service
+#: mesh.
 _TYPES: Final = {
     0: "registrations",
     2: "keys",
@@ -24,7 +25,7 @@ _TYPES: Final = {
     23: "roles",
 }
 
-#: How the header begins: a map with one field.
+#: The first bytes of the header, which is a map with one field.
 _HEADER: Final = b"\x81\xa9LastIndex"
 
 
@@ -34,7 +35,7 @@ def is_original(state: bytes) -> bool:
 
 
 def read_records(state: bytes) -> dict[str, list[dict[str, Any]]]:
-    """Return the records by their kinds. Values of keys are bytes.
+    """Return the records, grouped by type. The values of key-value entries are bytes.
 
     Raises:
         BadArchive: `state` is damaged.

@@ -22,12 +22,13 @@ class BadRules(ValueError):
 
 
 class GrantsNothing(BadRules):
-    """A rule that grants nothing, which Consul rejects but earlier releases of Shoal accepted."""
+    """A rule grants nothing. Consul rejects such rules, but stored policies may contain them."""
 
 
 _LEVELS: Final = {level.name.lower(): level for level in Level}
 
-#: For each resource: the type of its rules in Consul's source, and the field that has their label.
+#: For each resource: the type of its rules in Consul's source, and the field that holds a rule's
+#: label.
 _GO: Final = {
     "agent": ("AgentRule", "Node"),
     "event": ("EventRule", "Event"),
@@ -51,7 +52,7 @@ def read_rules(
     Args:
         text: HCL or JSON.
         legacy: Whether every label is a prefix, as before Consul 1.4.
-        capitals: Whether levels may have capitals, which servers of earlier releases reject.
+        capitals: Whether access levels may contain capital letters, which older servers reject.
         is_new: Whether to reject rules that grant nothing, like `agent = "read"` without a block.
             Stored policies may contain such rules.
 

@@ -152,7 +152,7 @@ DEREGISTRATION: Final = Shape(
     {
         "Datacenter": TEXT,
         "Node": TEXT,
-        "Address": TEXT,  # means nothing, but Consul's own clients send it
+        "Address": TEXT,  # ignored, but Consul's own clients send it
         "ServiceID": TEXT,
         "CheckID": TEXT,
     },
@@ -191,7 +191,7 @@ def _fields(shape: Shape) -> dict[str, Fields]:
 NODE_FIELDS: Final[Fields] = _fields(NODE)
 CHECK_FIELDS: Final[Fields] = _fields(CHECK)
 
-#: Fields of a service mesh: always empty, but filters may name them.
+#: The service mesh fields. They are always empty, but filters may refer to them.
 _PROXY: Final[Fields] = {
     "DestinationServiceName": IS_TEXT,
     "DestinationServiceID": IS_TEXT,

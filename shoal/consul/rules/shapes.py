@@ -28,7 +28,7 @@ class UnknownField(Malformed):
     """The JSON has a field that the shape lacks.
 
     Attributes:
-        path: The names that lead to the field, as they were sent.
+        path: The path to the field, with the names as the client sent them.
     """
 
     def __init__(self, path: tuple[str, ...]) -> None:
@@ -38,7 +38,7 @@ class UnknownField(Malformed):
 
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)")
 
-#: Longer integers are read as floats; every 64-bit integer is shorter.
+#: Integers with more digits are read as floats. Every 64-bit integer has fewer digits.
 _DIGITS_MAX: Final = 40
 
 #: A function that reads a value other than null; its second argument names the field in errors.
@@ -46,7 +46,7 @@ Kind: TypeAlias = Callable[[Any, str], Any]
 
 
 def load(body: bytes) -> Any:
-    """Return the first JSON value of a body; what follows it is ignored.
+    """Return the first JSON value in a body, and ignore any trailing data.
 
     Raises:
         Malformed: `body` does not begin with a JSON value.
@@ -139,7 +139,7 @@ def unsigned(value: Any, field: str) -> int:
 
 
 def data(value: Any, field: str) -> bytes:
-    """Read bytes in base64."""
+    """Read base64-encoded bytes."""
     if not isinstance(value, str):
         raise _wrong(value, field, "[]uint8")
     try:
@@ -217,7 +217,7 @@ class Shape:
     Args:
         name: The type's name in Consul's source, for errors.
         fields: The kind of each field, by name.
-        aliases: Other names of fields, in lower case, and the fields that they mean.
+        aliases: Maps alternative field names, in lower case, to the canonical names.
         is_open: Whether unknown fields are ignored instead of rejected.
 
     >>> shape = Shape("Thing", {"ID": TEXT, "Port": number})
@@ -239,7 +239,7 @@ class Shape:
         self._is_open = is_open
 
     def __call__(self, value: Any, field: str) -> dict[str, Any]:
-        """Read a record inside another: a shape is itself a `Kind`."""
+        """Read a nested record. This method makes a shape usable as a `Kind`."""
         return self.read(value, field) or {}
 
     def read(self, value: Any, field: str = "") -> dict[str, Any] | None:

@@ -37,7 +37,7 @@ def check_template(query: Mapping[str, Any]) -> None:
 
 
 def render(query: Mapping[str, Any], name: str) -> dict[str, Any]:
-    """Return a query with its template filled, for a name that begins with the query's own.
+    """Render a query template for a name that begins with the query's name.
 
     Raises:
         BadTemplate: The template has an unknown variable.

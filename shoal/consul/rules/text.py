@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-#: A URL up to its password, and the password.
+#: Matches the part of a URL before the password, and then the password.
 _PASSWORD: Final = re.compile(r"(^\w+://[^/?#@:]*:)[^/?#]*@")
 
 

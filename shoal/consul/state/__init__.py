@@ -1,1 +1,1 @@
-"""The replicated state: write and query functions. Pure, like the sans-I/O state machines."""
+"""The write and query functions of the replicated state. The functions do no I/O."""

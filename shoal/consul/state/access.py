@@ -31,7 +31,7 @@ class Access(Protocol):
         """Return whether a permission is granted on all keys with a prefix."""
 
     def may_name(self, key: str) -> bool:
-        """Return whether a request may name a key or a prefix at all."""
+        """Return whether a request is allowed to refer to a key or prefix."""
 
 
 class Everything:
@@ -58,9 +58,9 @@ EVERYTHING: Final = Everything()
 class Asked:
     """The permissions of one request, with a record of whether any has been checked.
 
-    Consul's own records are stored under hidden keys in the same tree as the users' keys.
-    No token, not even a management token, can access a hidden key through the key-value
-    API, whatever name, prefix or operation it uses.
+    Consul's own records are stored under hidden keys in the same tree as the users' keys. No token,
+    not even a management token, can access a hidden key through the key-value API, whatever name,
+    prefix or operation the request uses.
 
     Args:
         access: The permissions of the request's token.

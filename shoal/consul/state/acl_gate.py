@@ -1,8 +1,9 @@
-"""Holds requests back until the replicated ACL settings are as strict as this server's own.
+"""Delays requests until the replicated ACL settings are as strict as this server's own.
 
 Permissions are checked against settings in the replicated state, which the leader writes after its
-election. Until then the state has no settings, or those of the previous run. The gate is local to
-one server: it decides what is read and proposed there, never how a log entry is applied.
+election. Until then the state has no settings, or has the settings of the previous run. The gate is
+local to one server. It controls which reads and proposals that server accepts, and never affects
+how a log entry is applied.
 """
 
 from __future__ import annotations
@@ -28,7 +29,8 @@ class AclGate:
         denies: Whether `acl.default_policy` is "deny".
         key_list_policy: `acl.enable_key_list_policy`.
         has_caught_up: Whether the server has applied everything that was committed before it
-            started. Until then, a write could follow weaker settings that are still in the log.
+            started. Until then, a write could be checked against weaker settings that are still in
+            the log.
     """
 
     enabled: bool = False

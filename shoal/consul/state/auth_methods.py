@@ -1,6 +1,6 @@
 """Auth methods, binding rules, and the tokens of logins: `/v1/acl/auth-method`, `binding-rule`.
 
-Servers of the last release reject these calls. Upgraded servers therefore reject them too
+Servers that predate auth methods reject these calls. Upgraded servers therefore reject them too
 while any older server is in the cluster; otherwise the replicas would diverge.
 
 Source: Consul's HTTP API documentation; the responses of version 1.7.3.
@@ -37,7 +37,7 @@ def _need_write(state: Draft) -> None:
 
 
 def put_method(state: Draft, method: Record) -> Record:
-    """Write an auth method; return it."""
+    """Write an auth method, and return the stored record."""
     _need_write(state)
     name, ttl = method["Name"], method["MaxTokenTTL"]
     check_name(name)
@@ -79,7 +79,7 @@ def check_type(known: Record, method: Record) -> None:
 
 
 def delete_method(state: Draft, name: str) -> bool:
-    """Delete an auth method with its rules and all tokens that came from it."""
+    """Delete an auth method, its binding rules, and the tokens that it issued."""
     _need_write(state)
     if state.delete(_METHODS, name):
         for rule in list(state.records(_RULES)):
@@ -126,7 +126,7 @@ def _described(record: Record | None) -> Record:
 
 
 def put_rule(state: Draft, rule: Record, is_new: bool) -> Record:
-    """Write a binding rule; return it."""
+    """Write a binding rule, and return the stored record."""
     _need_write(state)
     id_, name = rule["ID"], rule["AuthMethod"]
     check_id(id_, "binding rule")
@@ -145,7 +145,7 @@ def put_rule(state: Draft, rule: Record, is_new: bool) -> Record:
 
 
 def delete_rule(state: Draft, id_: str) -> bool:
-    """Delete a binding rule; an absent one is ignored."""
+    """Delete a binding rule; an unknown ID is ignored."""
     _need_write(state)
     check_id(id_, "binding rule")
     if state.delete(_RULES, id_):
@@ -180,16 +180,16 @@ def with_rules(state: Reader, name: str) -> Found:
 
 
 def log_in(state: Draft, name: str, token: Record) -> Record:
-    """Create a token for a login that a server has checked; return it.
+    """Create and return a token for a login that a server has verified.
 
     Args:
         state: The state.
         name: The auth method.
-        token: The fields of the token; roles are given by their names, and unknown ones ignored.
+        token: The token's fields. Roles are given by name, and unknown roles are ignored.
     """
     _need_write(state)
     known = state.record(_METHODS, name)
-    if known is None:  # it was deleted a moment ago
+    if known is None:  # the auth method was just deleted
         raise denied()
     found = [role_by_name(state, link["Name"]) for link in token["Roles"]]
     roles = list(dict.fromkeys(role["ID"] for role in found if role is not None))
@@ -208,7 +208,7 @@ def log_in(state: Draft, name: str, token: Record) -> Record:
 
 
 def log_out(state: Draft, secret: str) -> bool:
-    """Delete the token with a secret, if it comes from a login."""
+    """Delete the token with the given secret, if a login created the token."""
     token = token_of(state, secret)
     if token is None:
         raise ConsulError(403, "ACL not found")

@@ -24,7 +24,7 @@ DEFAULT: Final[Record] = {
     "UpgradeVersionTag": "",
 }
 
-#: The index of the default settings, which no change ever has.
+#: The index of the default settings. No write ever has this index.
 INDEX: Final = 1
 
 

@@ -86,7 +86,7 @@ def name_of(function: Callable[..., Any]) -> str:
 
 
 def encode_call(call: Call) -> bytes:
-    """Return a call as bytes."""
+    """Encode a call as bytes."""
     return bytes(msgpack.packb((call.name, call.arguments, call.token, call.at)))
 
 
@@ -97,17 +97,18 @@ def decode_call(data: bytes) -> Call:
 
 
 _ALL: Final = {name_of(call): call for module in MODULES for call in module.CALLS}
-#: By name: the functions that return `Found`, and those that change the state.
+#: The read functions, which return `Found`, and the write functions, each keyed by name.
 READS: Final = {
     name: call for name, call in _ALL.items() if call.__annotations__["return"] == "Found"
 }
 WRITES: Final = {name: call for name, call in _ALL.items() if name not in READS}
-#: Functions that need no valid token: they check it themselves, or return no secret.
+#: The functions that need no valid token, because they check the token themselves or return no
+#: secret.
 OPEN: Final = frozenset({"tokens.own", "rights.resolve", "servers.consensus"})
-#: Functions that may return data or change the state without checking a permission. No
-#: token exists yet that could authorise the ACL bootstrap; a prepared query runs with its
-#: own token's permissions; and a request that reads a legacy token, or logs out, contains
-#: the token's secret. Any other function that does not check a permission is rejected.
+#: The functions that may return data or change the state without checking a permission. The ACL
+#: bootstrap runs before any token exists that could authorise it. A prepared query runs with its
+#: own token's permissions. A request that reads a legacy token, or logs out, contains the token's
+#: secret. A call to any other function is rejected if the function does not check a permission.
 UNASKED: Final = OPEN | {
     "tokens.bootstrap",
     "auth_methods.log_out",

@@ -94,7 +94,7 @@ def register(state: Draft, request: Record, datacenter: str) -> bool:
 
 
 def deregister(state: Draft, node: str, service: str, check: str) -> bool:
-    """Remove a service, a check, or a node with all its records; absent ones are ignored."""
+    """Remove a service, a check, or a node with all its records; ignore unknown records."""
     if not node:
         raise ConsulError(500, "Must provide node")
     _check_right_to_remove(state, node, service, check)
@@ -148,7 +148,7 @@ def _check_rights(
 def _check_right_to_check(
     state: Draft, node: str, service: Record | None, check: Record, *, may_node: bool
 ) -> None:
-    """Reject a check without permission to register it and to replace the existing one."""
+    """Reject a check unless the request may register it and may replace the existing check."""
     if check["Node"] != node:
         reason = f"Node '{check['Node']}' for check '{check['CheckID']}'"
         raise ConsulError(500, f"{reason} doesn't match register request node '{node}'")
@@ -191,7 +191,7 @@ def _need_service(state: Draft, name: str) -> None:
 
 
 def nodes(state: Reader, meta: dict[str, str], near: str) -> Found:
-    """Return the nodes with all the pairs of `meta` in their metadata."""
+    """Return the nodes whose metadata contains all the pairs in `meta`."""
     shown = [
         node
         for node in state.records("nodes")
@@ -201,7 +201,7 @@ def nodes(state: Reader, meta: dict[str, str], near: str) -> Found:
 
 
 def services(state: Reader, meta: dict[str, str]) -> Found:
-    """Return the tags of all services by their names."""
+    """Return the tags of all services, keyed by service name."""
     shown: dict[str, dict[str, None]] = {}
     passed: dict[str, bool] = {}
     for key, service in state.items("services"):

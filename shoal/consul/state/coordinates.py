@@ -16,7 +16,7 @@ from vivaldi import Coordinate
 
 T = TypeVar("T")
 
-#: The dimensions of a coordinate in Serf.
+#: The number of dimensions of a Serf coordinate.
 DIMENSIONS: Final = 8
 
 
@@ -54,7 +54,7 @@ def node(state: Reader, name: str) -> Found:
     shown = [
         _describe(record)
         for record in state.records("coordinates", name.lower())
-        if state.access.allows("node", record["Node"], READ)  # the name may differ in its case
+        if state.access.allows("node", record["Node"], READ)  # the name may differ in case
     ]
     return state.found(shown, "coordinates")
 
@@ -78,7 +78,7 @@ def by_distance(
         name = node_of(value)
         if name not in found:
             there = coordinate_of(state, name)
-            # In whole nanoseconds, so that nodes with nearly the same distance keep their order.
+            # Use whole nanoseconds, so that nodes with nearly the same distance keep their order.
             found[name] = inf if there is None else int(here.distance_to(there) * 1e9)
     return sorted(values, key=lambda value: found[node_of(value)])
 

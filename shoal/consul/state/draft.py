@@ -1,4 +1,4 @@
-"""A pending write: it can read its own changes, which are applied atomically."""
+"""A pending write, which can read its own changes and applies them atomically."""
 
 from __future__ import annotations
 
@@ -69,10 +69,11 @@ class Draft(Reader):
 
         Args:
             record: The record.
-            table: Its table.
-            names: Its name in the table.
-            owner: The session whose end deletes the record; "" for none.
-            is_change: Whether it gets a new index even if it is the same.
+            table: The record's table.
+            names: The record's name in the table.
+            owner: The session that owns the record; "" for none. The record is deleted when the
+                session ends.
+            is_change: Whether the record gets a new index even if its content is unchanged.
         """
         key, data = path(table, *names), encode(record)
         row = self._row(key)
@@ -86,7 +87,7 @@ class Draft(Reader):
         return is_new
 
     def delete(self, table: str, *names: str) -> bool:
-        """Delete a record; return whether it was there."""
+        """Delete a record; return whether the record existed."""
         key = path(table, *names)
         was_there = self._row(key) is not None
         if was_there:
@@ -124,7 +125,7 @@ class Draft(Reader):
         If any operation is rejected, nothing is changed.
 
         Raises:
-            ConsulError: Everything was applied, but the results are too large to return.
+            ConsulError: All changes were applied, but the results are too large to return.
         """
         if not (operations or self._written or self._touched or self._ended):
             self._begun.clear()
@@ -188,7 +189,7 @@ class Draft(Reader):
         return None if data is None else self._stamped(key, data)
 
     def _rows(self, prefix: str) -> Iterator[Row]:
-        """Yield the current rows with a prefix; later writes do not affect them."""
+        """Yield the current rows with a prefix; later writes do not affect the result."""
         written = self._written_below(prefix)
         if not written:
             return iter([*super()._rows(prefix)])

@@ -107,12 +107,12 @@ _KINDS: Final = {
 }
 
 
-#: The id fields of services and checks, and the fields that are used if they are empty.
+#: The ID fields of services and checks, each with the fallback field for an empty ID.
 _IDS: Final = {"Service": ("ID", "Service"), "Check": ("CheckID", "Name")}
 
 
 def _identified(kind: str, what: Record) -> Record:
-    """Return an operation whose record has an id: by default its name."""
+    """Return an operation whose record has an ID; the ID defaults to the record's name."""
     if kind not in _IDS:
         return what
     (id_, name), record = _IDS[kind], what[kind]
@@ -155,7 +155,7 @@ def run(state: Reader, kind: str, what: Record) -> list[Record]:
 
 
 def fault(state: Reader, kind: str, what: Record) -> str:
-    """Return why an operation is rejected before the transaction runs, or ""."""
+    """Return the reason for rejecting an operation before the transaction runs, or ""."""
     if what.get("Verb") == "get":
         return ""
     record = what[kind]
@@ -167,7 +167,7 @@ def fault(state: Reader, kind: str, what: Record) -> str:
     if kind == "Service":
         if record.get("ID") and not record.get("Service"):
             return "Must provide service name with ID"
-        # Compared, not bound.
+        # This address is only compared; no socket is bound to it.
         if record.get("Address", "") in {"0.0.0.0", "::", "[::]"}:  # noqa: S104
             return "Invalid service address"
     return "" if _may_write(state, kind, _identified(kind, what)) else "Permission denied"

@@ -59,7 +59,7 @@ def status(state: Reader, wanted: str, meta: dict[str, str], near: str) -> Found
 
 
 def service(state: Reader, name: str, tags: list[str], meta: dict[str, str], near: str) -> Found:
-    """Return the instances of a service, each with its node and the checks of both."""
+    """Return the instances of a service, each with its node, node checks and service checks."""
     index, watch = service_index(state, name, "nodes", "services", "checks")
     shown = [
         entry | {"Service": tagged(entry["Service"]), "Checks": [*map(tagged, entry["Checks"])]}

@@ -22,7 +22,7 @@ def check_binding(node: str, check_id: str) -> str:
 
 
 def find_node(state: Reader, node: str) -> Record | None:
-    """Return a node, whatever the case of its name."""
+    """Return a node by name, ignoring case."""
     return state.record("nodes", node.lower())
 
 
@@ -50,7 +50,7 @@ def checks_by_service(state: Reader, node: str) -> dict[str, list[Record]]:
 
 
 def may_change_check(state: Reader, node: str, check_id: str) -> bool:
-    """Return whether the request may replace a check; True if there is none."""
+    """Return whether the request may replace a check; True if the check does not exist."""
     check = state.record("checks", node.lower(), check_id)
     if check is None:
         return True
@@ -60,7 +60,7 @@ def may_change_check(state: Reader, node: str, check_id: str) -> bool:
 
 
 def instances_of(state: Reader, name: str) -> Iterator[tuple[Record, Record]]:
-    """Yield the instances of a service with their nodes, in the order of nodes."""
+    """Yield the instances of a service with their nodes, sorted by node."""
     find = cache(partial(state.record, "nodes"))
     for node_name, service_id in state.names("instances", name.lower()):
         node = find(node_name)
@@ -78,13 +78,13 @@ def checks_named(state: Reader, name: str) -> Iterator[Record]:
 
 
 def has_meta(node: Record, meta: dict[str, str]) -> bool:
-    """Return whether a node has all the pairs of `meta` in its metadata."""
+    """Return whether a node's metadata contains all the pairs in `meta`."""
     known = node.get("Meta") or {}
     return all(known.get(name) == value for name, value in meta.items())
 
 
 def has_tags(instance: Record, tags: list[str]) -> bool:
-    """Return whether a service has all the tags, whatever their case."""
+    """Return whether a service has all the given tags, ignoring case."""
     known = {tag.lower() for tag in instance["Tags"] or ()}
     return all(tag.lower() in known for tag in tags)
 

@@ -1,6 +1,6 @@
 """The key-value store: `/v1/kv`.
 
-`kvstore` keeps an entry's `LockIndex`, `Session`, `CreateIndex` and `ModifyIndex`.
+`kvstore` maintains an entry's `LockIndex`, `Session`, `CreateIndex` and `ModifyIndex`.
 """
 
 from __future__ import annotations
@@ -41,7 +41,8 @@ def get(state: Reader, key: str) -> Found:
     need(state.access, "key", key, READ)
     row = state.store.state.tree.records.get(key)
     if row is None:
-        # The index of the newest write: a query that waits from there misses nothing.
+        # Return the index of the latest write, so that a blocking query from that index misses no
+        # change.
         return Found(None, state.keys_index, (KEY_WATCH, key))
     return Found(describe(row), row[MOD_REVISION], (KEY_WATCH, key))
 
@@ -65,7 +66,7 @@ def names(state: Reader, prefix: str, separator: str) -> Found:
 
 
 def _need_list(state: Reader, prefix: str) -> None:
-    """Reject a listing of hidden keys, or one without the `list` permission if that is required."""
+    """Reject a listing of hidden keys, or a listing that lacks a required `list` permission."""
     if not state.access.may_name(prefix):
         raise denied()
     if state.access.lists_need_right:
@@ -81,7 +82,7 @@ def _readable(state: Reader, prefix: str) -> Iterator[Row]:
 
 
 def _index_below(state: Reader, prefix: str) -> int:
-    """Return the index of the last change below a prefix, or of any key if there is none below."""
+    """Return the index of the last change under a prefix; if there is none, of any key."""
     tree, end = state.store.state.tree, prefix_end(prefix)
     if prefix and (tree.keys.has(prefix, end) or tree.deleted_keys.has(prefix, end)):
         return state.store.index_below(prefix)
@@ -116,7 +117,7 @@ def put(
 
 
 def delete(state: Draft, key: str, cas: int | None) -> bool:
-    """Delete a key; return whether it is gone, which is False only if `cas` fails."""
+    """Delete a key; return False only if the `cas` condition fails."""
     need(state.access, "key", key, WRITE)
     return _done(state, Delete(key, cas))
 

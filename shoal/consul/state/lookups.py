@@ -1,8 +1,8 @@
 """In-memory secondary indexes, which find records by name or by service.
 
-The indexes are not part of the replicated state. Each server builds the index of a
-directory on the first lookup there, and then updates it as the directory changes. Data from
-earlier releases therefore needs no migration, and servers of different releases agree.
+The indexes are not part of the replicated state. Each server builds the index of a directory on the
+first lookup there, and then updates it as the directory changes. Existing data therefore needs no
+migration, and servers of different versions have the same replicated state.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from kvstore.keys import VISIBLE
 from kvstore.store import Store
 from shoal.consul.state.tree import Record, decode, path, table_of
 
-#: The keys of records by their lower-case index key; no entry is empty.
+#: Maps a lower-case index key to the keys of the matching records. No entry is empty.
 _Index: TypeAlias = dict[str, dict[str, None]]
 
 #: The index key of prepared query templates, which match names other than their own.
 TEMPLATE: Final = "\0template"
 
-#: By table: the case-insensitive index key of its records.
+#: For each table, the function that returns a record's case-insensitive index key.
 _TEXTS: Final[Mapping[str, Callable[[Record], Any]]] = {
     "checks": lambda check: check["ServiceID"],
     "policies": lambda policy: policy["Name"],
@@ -46,7 +46,7 @@ class Lookups:
     """The indexes of one store.
 
     Args:
-        store: The store; `follow` must be called for all its changes.
+        store: The store; `follow` must be called for every change to the store.
     """
 
     def __init__(self, store: Store) -> None:

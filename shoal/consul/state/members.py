@@ -1,6 +1,6 @@
 """The agents in the catalog: the leader records their gossip membership status.
 
-Source: Consul agent/consul/leader.go (handleAliveMember and its siblings).
+Source: Consul agent/consul/leader.go (handleAliveMember and related functions).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def alive(state: Draft, node: Record, service: Record | None) -> None:
     Args:
         state: The state.
         node: The agent's node. Addresses and metadata that the agent registered are kept.
-        service: The service `consul` of a server, None for a client.
+        service: The `consul` service for a server; None for a client agent.
     """
     need(state.access, "operator", "", WRITE)
     known = find_node(state, node["Node"])
@@ -39,7 +39,7 @@ def alive(state: Draft, node: Record, service: Record | None) -> None:
 
 
 def failed(state: Draft, node: str) -> None:
-    """Record that an agent has failed, which ends its sessions."""
+    """Record that an agent has failed, which invalidates the agent's sessions."""
     need(state.access, "operator", "", WRITE)
     if find_node(state, node) is not None:
         _put_health(state, node, *_FAILED)

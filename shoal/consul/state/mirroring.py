@@ -18,7 +18,7 @@ from shoal.consul.state.rights import ACL
 from shoal.consul.state.tokens import delete_token, put_token
 from shoal.consul.state.tree import Record
 
-#: The tables that are copied, dependencies first.
+#: The tables that are replicated, with dependencies first.
 TABLES: Final = ("policies", "roles", "tokens")
 
 _INDEXES: Final = ("CreateIndex", "ModifyIndex")
@@ -26,7 +26,7 @@ _INDEXES: Final = ("CreateIndex", "ModifyIndex")
 
 def records(state: Reader) -> Found:
     """Return the records to replicate, each as its table, ID and content."""
-    need(state.access, "acl", "", WRITE)  # as there are secrets in it
+    need(state.access, "acl", "", WRITE)  # the records contain secrets
     shown = [
         [table, id_, {name: value for name, value in record.items() if name not in _INDEXES}]
         for table in TABLES
@@ -37,7 +37,7 @@ def records(state: Reader) -> Found:
 
 
 def copied(state: Reader) -> Found:
-    """Return the tables and the ids of all records that were copied."""
+    """Return the table and the ID of each replicated record."""
     need(state.access, "acl", "", WRITE)
     return Found([*state.names(COPIED)], 0)
 

@@ -10,7 +10,7 @@ from shoal.consul.state.reader import Found, Reader
 
 
 def owner(state: Reader, address: str) -> Found:
-    """Return the node, or else the service, at an address as ("node" or "service", name)."""
+    """Return ("node" or "service", name) for an address; a node takes precedence."""
     may = state.access.allows
     for node in state.records("nodes"):
         if node["Address"] == address and may("node", node["Node"], READ):

@@ -62,7 +62,7 @@ def token(state: Reader, secret: str) -> Found:
 
 
 def tokens(state: Reader) -> Found:
-    """Return all tokens in the legacy format, which has secrets and so needs write permission."""
+    """Return all tokens in the legacy format; this reveals secrets and needs write permission."""
     need(state.access, "acl", "", WRITE)
     shown = [_describe(record) for record in state.records("tokens") if _is_old(record)]
     return state.found(shown, "tokens")

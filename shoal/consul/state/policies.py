@@ -32,7 +32,7 @@ _ALLOWED: Final = "Only alphanumeric characters, '-' and '_' are allowed"
 
 
 def put_policy(state: Draft, policy: Record, is_new: bool) -> Record:
-    """Write a policy; return it."""
+    """Write a policy, and return the stored record."""
     need(state.access, "acl", "", WRITE)
     id_, name = policy["ID"], policy["Name"]
     check_home(state, "policies", "" if is_new else id_)
@@ -61,7 +61,7 @@ def put_policy(state: Draft, policy: Record, is_new: bool) -> Record:
 
 
 def delete_policy(state: Draft, id_: str) -> bool:
-    """Delete a policy; an absent one is ignored."""
+    """Delete a policy; an unknown ID is ignored."""
     need(state.access, "acl", "", WRITE)
     if id_ == GLOBAL_MANAGEMENT:
         _refuse("Delete operation not permitted on the builtin global-management policy")
@@ -117,7 +117,7 @@ def _check_rules(state: Reader, text: str) -> None:
 
 
 def put_role(state: Draft, role: Record, is_new: bool) -> Record:
-    """Write a role; return it."""
+    """Write a role, and return the stored record."""
     need(state.access, "acl", "", WRITE)
     id_, name = role["ID"], role["Name"]
     check_home(state, "roles", "" if is_new else id_)
@@ -139,7 +139,7 @@ def put_role(state: Draft, role: Record, is_new: bool) -> Record:
 
 
 def delete_role(state: Draft, id_: str) -> bool:
-    """Delete a role; an absent one is ignored."""
+    """Delete a role; an unknown ID is ignored."""
     need(state.access, "acl", "", WRITE)
     check_id(id_, "role")
     check_home(state, "roles", id_)
@@ -187,7 +187,7 @@ def link_policies(state: Reader, links: Iterable[Record]) -> list[str]:
     """Return the ids of linked policies.
 
     Raises:
-        ConsulError: One of them is unknown.
+        ConsulError: A linked policy is unknown.
     """
     found: dict[str, None] = {}
     for link in links:
@@ -222,12 +222,12 @@ def check_identities(owner: Record) -> None:
 
 
 def distinct_identities(owner: Record) -> Record:
-    """Return the identities of services and nodes without duplicates, in the order of names."""
+    """Return the service identities and node identities, deduplicated and sorted by name."""
     services: dict[str, Record] = {}
     for identity in owner["ServiceIdentities"]:
         name, places = identity["ServiceName"], identity.get("Datacenters")
         known = services.get(name)
-        if known is not None:  # without a list it means all datacenters
+        if known is not None:  # no list means all datacenters
             theirs = known.get("Datacenters")
             places = sorted({*places, *theirs}) if places and theirs else None
         services[name] = {

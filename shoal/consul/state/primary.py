@@ -1,4 +1,4 @@
-"""Restricts changes to replicated tokens, policies and roles to the primary datacenter."""
+"""Ensures that only the primary datacenter changes replicated tokens, policies and roles."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ _HIDDEN: Final = "<hidden>"
 
 
 def create(state: Draft, query: Record) -> str:
-    """Create a query; return its id."""
+    """Create a prepared query, and return its ID."""
     _check_right(state.access, query)
     _put(state, query)
     return str(query["ID"])
@@ -52,7 +52,7 @@ def delete(state: Draft, id_: str) -> None:
 
 
 def _known(state: Draft, id_: str) -> Record:
-    """Return a query to change, after checking the permission for it."""
+    """Return a query that is about to be changed, after checking the permission."""
     if (fault := check_uuid(id_)) is not None:
         _refuse(f"Prepared Query lookup failed: failed prepared query lookup: {fault}")
     known = state.record("queries", id_)
@@ -82,7 +82,7 @@ def _put(state: Draft, query: Record) -> None:
 
 
 def _rivals(state: Draft, query: Record) -> list[Record]:
-    """Return the queries whose name or id is the name of another one, in the order of ids."""
+    """Return the queries whose name or ID equals the given query's name, sorted by ID."""
     name = query["Name"].lower()
     found = [other for other in _templates(state) if other["Name"].lower() == name]
     found += _plain(state, name)
@@ -103,7 +103,7 @@ def _templates(state: Reader) -> Iterator[Record]:
 
 
 def _clash(one: Record, other: Record) -> bool:
-    """Return whether two queries can't have the same name."""
+    """Return whether two queries would conflict if they had the same name."""
     has_name = bool(other["Name"]) or bool(other["Template"]["Type"])
     return has_name and bool(one["Template"]["Type"]) == bool(other["Template"]["Type"])
 
@@ -139,7 +139,7 @@ def _ttl_fault(text: str) -> str | None:
 
 
 def query(state: Reader, id_: str) -> Found:
-    """Return a query in a list, or None."""
+    """Return a list that contains one query, or None."""
     if (fault := check_uuid(id_)) is not None:
         _refuse(f"failed prepared query lookup: {fault}")
     record = state.record("queries", id_)
@@ -161,7 +161,7 @@ def queries(state: Reader) -> Found:
 
 
 def explain(state: Reader, name: str) -> Found:
-    """Return the query for a name, with its template filled, or None."""
+    """Return the query for a name, with its template rendered, or None."""
     record = resolve(state, name)
     if record is not None and not _may(state.access, record, READ):
         raise denied()
@@ -174,8 +174,8 @@ def execute(state: Reader, name: str, here: str, near: str, seed: int) -> Found:
     Args:
         state: The state.
         name: An id, a name, or a name that matches a template.
-        here: The node of the agent that got the request.
-        near: The node to sort by distance from, instead of the query's own.
+        here: The node of the agent that received the request.
+        near: The reference node for sorting by distance; overrides the query's setting.
         seed: The seed for shuffling the instances.
     """
     record = resolve(state, name)
@@ -183,7 +183,7 @@ def execute(state: Reader, name: str, here: str, near: str, seed: int) -> Found:
 
 
 def found_by(state: Reader, record: Record) -> Found:
-    """Return the instances that a query of another datacenter finds here."""
+    """Return the local instances that match a query from another datacenter."""
     found = run(state, record, "", "", 0)
     shown = [instance | {"Checks": instance["Checks"] or None} for instance in found]
     return Found(shown, 0)
@@ -225,7 +225,7 @@ def _by_rights_of(state: Reader, token: str) -> Reader:
 
 
 def _is_fine(instance: Record, *, only_passing: bool, ignored: list[str] | None) -> bool:
-    """Return whether an instance is healthy enough."""
+    """Return whether an instance meets a query's health requirement."""
     statuses = {
         check["Status"] for check in instance["Checks"] if check["CheckID"] not in (ignored or ())
     }
@@ -233,7 +233,7 @@ def _is_fine(instance: Record, *, only_passing: bool, ignored: list[str] | None)
 
 
 def resolve(state: Reader, name: str) -> Record | None:
-    """Return the query for a name, with its template filled, or None."""
+    """Return the query for a name, with its template rendered, or None."""
     if check_uuid(name) is None:
         record = state.record("queries", name)
         if record is not None:
@@ -257,7 +257,7 @@ def _may(access: Access, record: Record, level: int) -> bool:
 
 
 def _has_name(record: Record) -> bool:
-    """Return whether a query has a name for access rules; otherwise its id is its secret."""
+    """Return whether a query has a name for ACL rules; an unnamed query's ID acts as a secret."""
     return bool(record["Name"] or record["Template"]["Type"])
 
 

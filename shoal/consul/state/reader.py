@@ -18,7 +18,7 @@ _T = TypeVar("_T")
 #: The keys that a blocking query waits for: one key, or all with a prefix.
 Watch: TypeAlias = tuple[str, str]
 
-#: A key with its value and the indexes of its creation and its last change.
+#: A key with its value, its creation index and its modification index.
 Row: TypeAlias = tuple[str, bytes, int, int]
 
 KEY_WATCH: Final = "key"
@@ -35,7 +35,7 @@ class Found:
     Attributes:
         value: The value.
         index: The index of the value, for `X-Consul-Index`.
-        watch: The keys whose change may change the result.
+        watch: The keys on which the result depends.
         seen: The store's index at the time of the read, from which a blocking query waits.
     """
 
@@ -48,8 +48,8 @@ class Found:
 class Shown:
     """A list of rows that are converted to the response format lazily, during iteration.
 
-    This cuts the time for which a long list blocks the event loop to a tenth. Rows are
-    immutable, so the list reflects the state at the time it was created.
+    Lazy conversion makes a long list block the event loop for a tenth as long. Rows are immutable,
+    so the list reflects the state at the time it was created.
 
     Args:
         rows: The rows.
@@ -91,7 +91,7 @@ class Reader:
         self.access = access
         self.at = at
         self.keys_index = keys_index
-        #: Returns the state of the server's own Raft; only for reads.
+        #: Returns this server's Raft status. Only reads may use it.
         self.consensus: Callable[[], Record] = dict
 
     @property
@@ -117,7 +117,7 @@ class Reader:
                 yield record
 
     def items(self, table: str, *names: str) -> Iterator[tuple[tuple[str, ...], Record]]:
-        """Yield the records, each with the rest of its name after `names`."""
+        """Yield each record with the remainder of its name after the prefix `names`."""
         prefix = path(table, *names, "")
         for row in self._rows(prefix):
             yield tuple(map(unescape, row[0][len(prefix) :].split("/"))), _record(row)

@@ -3,10 +3,10 @@
 A change sets the index of its table, and of every service whose health it may affect. When
 a service loses its last instance, only the index of that change remains, in `VANISHED`.
 
-The public functions check the permission for a record both before and after the change.
+The public functions check the permission for both the old and the new version of a record.
 Dependent records (a node's services, and the checks of both) need no additional permission.
-Deviation: Consul checks only the permission for a node's new name, and so lets a token
-replace any node whose ID it knows.
+Deviation: Consul checks only the permission for a node's new name, and so lets a token replace any
+node whose ID it knows.
 
 Source: Consul agent/consul/state/catalog.go.
 """
@@ -35,7 +35,7 @@ CRITICAL: Final = "critical"
 
 
 def put_node(state: Draft, node: Record) -> None:
-    """Write a node; a node with the same id and another name is renamed."""
+    """Write a node; an existing node with the same ID and another name is renamed."""
     name, id_ = node["Node"], node["ID"]
     before = find_node(state, name)
     _need(state, "node", name, *(() if before is None else (before["Node"],)))
@@ -147,7 +147,7 @@ def _delete_node(state: Draft, node: str) -> None:
     state.delete("nodes", node.lower())
     state.touch("nodes")
     state.end_sessions(node_binding(node))
-    state.end_sessions(f"node:{record['Node']}")  # the binding in old data
+    state.end_sessions(f"node:{record['Node']}")  # the binding name that old data uses
 
 
 def delete_service(state: Draft, node: str, service_id: str) -> None:
@@ -174,7 +174,7 @@ def _delete_service(
 
 
 def delete_check(state: Draft, node: str, check_id: str) -> None:
-    """Delete a check, and end the sessions that are bound to it."""
+    """Delete a check, and invalidate the sessions that are bound to the check."""
     check = state.record("checks", node.lower(), check_id)
     if check is not None:
         _need_either(state, node, check["ServiceName"] if check["ServiceID"] else "")
@@ -209,7 +209,7 @@ def _need_either(state: Draft, node: str, service: str) -> None:
 
 def shape_service(service: Record) -> Record:
     """Return a service with all its fields, in their order."""
-    # Without a kind the field is left out, so that old records still have the same bytes.
+    # An empty `Kind` is omitted, so that old records keep the same encoding.
     kind = {"Kind": service["Kind"]} if service.get("Kind") else {}
     return kind | {
         "ID": service.get("ID", ""),
@@ -226,7 +226,7 @@ def shape_service(service: Record) -> Record:
 
 
 def _weights(given: Record | None) -> Record:
-    """Return the weights of a service: the given ones, or the defaults if they are invalid."""
+    """Return a service's weights, or the default weights if the given weights are invalid."""
     try:
         return read_weights(given)
     except Invalid:
@@ -268,14 +268,14 @@ def _index_by_name(state: Draft, check: Record) -> None:
 
 
 def _touch_services(state: Draft, node: str) -> None:
-    """Touch all services of a node; a service written later is touched by its own write."""
+    """Update the index of each service of a node; a later service write updates its own index."""
     if state.begins("touching services", node.lower()):
         for service in services_of(state, node):
             state.touch(SERVICE, service["Service"].lower())
 
 
 def _touch_checked(state: Draft, check: Record) -> None:
-    """Touch the services whose health a check affects."""
+    """Update the index of each service whose health a check affects."""
     if check["ServiceID"]:
         state.touch(SERVICE, check["ServiceName"].lower())
     else:
@@ -283,7 +283,7 @@ def _touch_checked(state: Draft, check: Record) -> None:
 
 
 def _forget_instance(state: Draft, node: str, service: Record, *, may_vanish: bool = True) -> None:
-    """Remove an instance from its service, which vanishes with the last one.
+    """Remove an instance from its service; removing the last instance removes the service.
 
     `may_vanish` is False if the caller knows of another instance.
     """

@@ -1,9 +1,9 @@
-"""One replica of the state: it applies log entries and serves reads.
+"""One replica of the state, which applies log entries and serves reads.
 
-An entry is either a `kvstore` command, such as the leader's internal commands, or a call:
-the name of a function in this package and its arguments. The function runs on every server
-when the entry is applied, so no other change can interleave. It must use only the state and
-its arguments: no clock and no randomness.
+An entry is either a `kvstore` command, such as the leader's internal commands, or a call: the name
+of a function in this package and its arguments. The function runs on every server when the entry is
+applied, so no other change can interleave. The function must be deterministic: it may use only the
+state and its arguments, and no clock or randomness.
 """
 
 from __future__ import annotations
@@ -40,17 +40,19 @@ from shoal.node.state.replica import ANSWER_BYTES_MAX, Replica
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Refused, Retry
 
-#: The first byte of a call, which no command of `kvstore` has, as msgpack never begins with it.
+#: The first byte of a call. No `kvstore` command begins with this byte, because msgpack never uses
+#: it.
 CALL: Final = b"\xc1"
 
-#: The prefix of a read that only a leader with a valid lease serves, and of its response. Without a
-#: call after it, the read returns the commit index. Servers of 0.2 respond with an error instead.
+#: The prefix of a lease read and of its response. Only a leader with a valid lease serves such a
+#: read. If no call follows the prefix, the read returns the commit index. Servers of version 0.2
+#: respond with an error instead.
 LEASED: Final = CALL + CALL
 
 #: The first bytes of the response to a successful read: status 200, and an array of four elements.
 _FOUND: Final = b"\x92" + msgpack.packb(200) + b"\x94"
 
-#: Reads that depend only on Consul's own records, so that writes of users' keys do not affect them.
+#: The reads that depend only on Consul's own records, and not on the users' keys.
 _OF_RECORDS: Final = ("catalog.", "coordinates.", "health.", "overview.")
 #: Reads that depend only on the state and the token, and not on the time or on Raft.
 _CACHEABLE: Final = (*_OF_RECORDS, "keys.", "sessions.")
@@ -64,8 +66,9 @@ SETTINGS: Final = path("settings", ACL)
 #: A key whose revision is the index at which the cluster was last recovered from one server.
 _RECOVERED: Final = path("recovery", "last")
 
-#: The store's configuration: Consul's limits, except for those that our own records exceed, and
-#: that of values, which an operator may raise: `agent.settings` has its highest value.
+#: The store's configuration. It uses Consul's limits, except where Shoal's own records need higher
+#: limits. The value size limit also differs, because an operator may raise it; `agent.settings`
+#: defines its upper bound.
 CONFIG: Final = attrs.evolve(
     CONSUL_CONFIG,
     key_size_max=65_536,
@@ -118,7 +121,7 @@ class ConsulReplica(Replica):
         return self._keys_index
 
     def restore(self, data: bytes) -> None:
-        """Replace the state by one that `snapshot` returned."""
+        """Replace the state with a result of `snapshot`."""
         super().restore(data)
         self._records_version += 1
         self.lookups = Lookups(self.store)
@@ -127,7 +130,7 @@ class ConsulReplica(Replica):
         self._recovered_at = 0 if recovered is None else recovered.mod_revision
 
     def skip_to(self, index: int) -> None:
-        """Skip to an index; no read reports a lower one, so all blocking queries return."""
+        """Skip to an index. No read then reports a lower index, so all blocking queries return."""
         super().skip_to(index - 1)
         self.store.apply(Put(_RECOVERED, b"\x80"), index=index)  # an empty record
         self._records_version += 1
@@ -171,7 +174,7 @@ class ConsulReplica(Replica):
     # --- requests of other agents
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:
-        """Reject anything but an agent's call: only calls carry a token and are checked."""
+        """Reject any request that is not a call, because only calls carry a token to check."""
         if kind in _CALLED:
             is_call = not data or data.startswith(CALL)
             call = data
@@ -225,7 +228,7 @@ class ConsulReplica(Replica):
         assert call.name.startswith(_CACHEABLE), f"{call.name} cannot be cached"
         if not self.admits(call):
             raise ConsulError(500, NOT_IN_EFFECT)
-        self._access(call)  # a token expires without any change of the state
+        self._access(call)  # a token can expire without a state change
         is_of_records = call.name.startswith(_OF_RECORDS)
         return self._records_version, 0 if is_of_records else self.store.applied_index
 
@@ -294,8 +297,7 @@ class ConsulReplica(Replica):
         def apply(command: Command) -> Result:
             _check_asked(call, access)
             if not covers_records and (refusal := _refusal(command)) is not None:
-                # Take the same steps as servers of earlier releases, whose store rejects
-                # the value.
+                # Take the same steps as older servers, whose store rejects the value.
                 self._apply(index, Noop(), now, largest)
                 return refusal
             return self._apply(index, command, now, largest)
@@ -318,17 +320,17 @@ class ConsulReplica(Replica):
             self.store = draft.replacement
             self._records_version += 1
             self.lookups = Lookups(self.store)
-            self._apply(index, Noop(), now, largest)  # so that its index is above all earlier ones
+            self._apply(index, Noop(), now, largest)  # advance the index past all earlier indexes
             if settings is not None:  # the snapshot's ACL settings must never apply
                 self._apply(index, Put(SETTINGS, settings.value), now, largest)
             self._keys_index = self.store.applied_index
         return value
 
     def _next(self, index: int) -> int:
-        """Return the index of the next change: the entry's, unless that is used already.
+        """Return the index of the next change, which is the entry's index unless that is in use.
 
-        One entry may change the tree in several steps, and a snapshot of another cluster may have
-        brought higher indexes.
+        One entry may change the tree in several steps, and a snapshot restored from another cluster
+        may contain higher indexes.
         """
         return max(index, self.store.applied_index + 1)
 
@@ -363,14 +365,14 @@ def _check_asked(call: Call, access: Access) -> None:
 
 @attrs.frozen
 class _TooLargeYet(TooLarge):
-    """A value that servers of earlier releases reject."""
+    """A value is too large for older servers."""
 
     def __str__(self) -> str:
         return f"{TooLarge.__str__(self)} until all servers are upgraded"
 
 
 def _refusal(command: Command) -> TxnFailed | None:
-    """Return the error for values that are too large for servers of earlier releases."""
+    """Return the error for values that are too large for older servers."""
     for number, operation in enumerate(command.then if isinstance(command, Txn) else (command,)):
         size = len(getattr(operation, "value", None) or b"")
         if size > VALUE_SIZE_MAX:
@@ -380,10 +382,10 @@ def _refusal(command: Command) -> TxnFailed | None:
 
 
 def answered(decide: Callable[[], Any]) -> bytes:
-    """Return the result of a function, or its rejection, as bytes.
+    """Encode the result of a function, or its rejection, as bytes.
 
-    Any other exception also becomes a rejection: all servers have the same entry in their
-    logs, and it must not crash them.
+    Any other exception also becomes a rejection. All servers apply the same log entry, so an
+    uncaught exception would crash every server.
     """
     try:
         return bytes(msgpack.packb((200, decide()), default=_whole))

@@ -18,11 +18,11 @@ from shoal.consul.state.access import EVERYTHING, Access, Level
 from shoal.consul.state.reader import Found, Reader
 from shoal.consul.state.tree import Record, path
 
-#: The policy that grants all permissions, and the anonymous token.
+#: The IDs of the policy that grants all permissions and of the anonymous token.
 GLOBAL_MANAGEMENT: Final = "00000000-0000-0000-0000-000000000001"
 ANONYMOUS: Final = "00000000-0000-0000-0000-000000000002"
 
-#: The name that is touched when permissions may have changed.
+#: The name whose index is updated whenever permissions may have changed.
 ACL: Final = "acl"
 
 #: The key with the index of the last ACL change, which every request reads.
@@ -63,7 +63,7 @@ class TokenAccess:
         return self._authorizer.decide_prefix(prefix, level).allowed
 
     def may_name(self, key: str) -> bool:  # noqa: ARG002
-        """Return True: see `Asked`."""
+        """Return True; `Asked` protects the hidden keys."""
         return True
 
 

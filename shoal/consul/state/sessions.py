@@ -1,8 +1,8 @@
 """Sessions: `/v1/session`.
 
-A Consul session consists of a `kvstore` session, which has the locks and the TTL, and a
-record owned by that session. When the session ends, the record is deleted and the locks are
-released in one step.
+A Consul session consists of a `kvstore` session, which holds the locks and the TTL, and a record
+owned by that session. When the session ends, the record is deleted and the locks are released in
+one step.
 
 Source: Consul agent/consul/session_endpoint.go, agent/consul/state/session.go.
 """
@@ -32,7 +32,7 @@ _ALL: Final = path("sessions", "")
 
 
 def create(state: Draft, session: Record, ttl_min: int = 10 * SECOND) -> str:
-    """Create a session; return its id."""
+    """Create a session, and return its ID."""
     node = session["Node"]
     if not node:
         raise ConsulError(500, "Must provide Node")
@@ -73,14 +73,14 @@ def create(state: Draft, session: Record, ttl_min: int = 10 * SECOND) -> str:
     record = session | {"Behavior": behavior}
     state.put(record, "sessions", session["ID"], owner=session["ID"])
     done = state.commit()
-    if isinstance(done, TxnFailed):  # a session without a record could not be found or ended
+    if isinstance(done, TxnFailed):  # a session without a record could never be destroyed
         state.apply(SessionClose(session["ID"]))
         raise ConsulError(500, f"apply failed: {done.errors[0].refusal}")
     return str(session["ID"])
 
 
 def destroy(state: Draft, id_: str) -> bool:
-    """End a session; an unknown one is ignored."""
+    """Destroy a session; an unknown ID is ignored."""
     _check_id(id_, "apply failed: ")
     session = state.record("sessions", id_)
     if session is not None:
@@ -101,7 +101,7 @@ def renew(state: Draft, id_: str) -> Record | None:
 
 
 def info(state: Reader, id_: str) -> Found:
-    """Return a list with the session, or [] if it is unknown or may not be read."""
+    """Return a list with the session, or [] if the session is unknown or access is denied."""
     _check_id(id_)
     session = state.record("sessions", id_)
     if session is None or not state.access.allows("session", session["Node"], READ):
@@ -136,7 +136,7 @@ def _check_ttl(text: str, least: int) -> int:
 
 
 def _allow(state: Draft, ttl: int) -> None:
-    """Lower the store's minimum TTL if a session has a shorter one."""
+    """Lower the store's minimum TTL if a session needs a shorter TTL."""
     config = state.store.config
     if 0 < ttl < config.session_ttl_min:
         state.apply(Configure(evolve(config, session_ttl_min=ttl)))

@@ -28,7 +28,7 @@ def allowed(state: Reader) -> Found:
 
 
 def save(state: Reader) -> Found:
-    """Return the whole state, in pieces that may be fetched while it changes."""
+    """Return the whole state in chunks, which can be read while the state keeps changing."""
     need(state.access, "acl", "", WRITE)
     return Found(SnapshotWriter(state.store.view()), state.store.applied_index)
 
@@ -40,7 +40,7 @@ def stage(state: Draft, id_: str, place: int, part: bytes) -> None:
 
 
 def restore(state: Draft, id_: str) -> None:
-    """Replace the whole state by the snapshot in the stored parts."""
+    """Replace the whole state with the snapshot in the stored parts."""
     need(state.access, "acl", "", WRITE)
     reader = SnapshotReader(Store.importer)
     try:

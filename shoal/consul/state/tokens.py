@@ -122,9 +122,9 @@ def bootstrap(state: Draft, accessor: str, secret: str, reset: int) -> Record:
         state: The state.
         accessor: The token's accessor.
         secret: The token's secret.
-        reset: The index in the reset file, with which an operator allows another bootstrap;
-            0 without the file. It is accepted only with the servers' own token, because
-            other clients could guess it.
+        reset: The index in the reset file, with which an operator allows another bootstrap; 0
+            without the file. The index is accepted only with the servers' own token, because other
+            clients could guess the index.
     """
     if primary := primary_of(state):
         raise denied(f"the first token is made in the primary datacenter, {primary}")
@@ -149,13 +149,13 @@ def bootstrap(state: Draft, accessor: str, secret: str, reset: int) -> Record:
 
 
 def create(state: Draft, token: Record, ttl: int, expires: float = 0.0) -> Record:
-    """Create a token; return it.
+    """Create and return a token.
 
     Args:
         state: The state.
-        token: Its fields, with an accessor and a secret.
-        ttl: Nanoseconds after which it expires; 0 for never.
-        expires: When it expires, in seconds since 1970, instead of `ttl`.
+        token: The token's fields, with an accessor and a secret.
+        ttl: Nanoseconds after which the token expires; 0 for never.
+        expires: When the token expires, in seconds since 1970, instead of `ttl`.
     """
     need(state.access, "acl", "", WRITE)
     if not token.get("Local"):
@@ -239,7 +239,7 @@ def clone(state: Draft, source: str, accessor: str, secret: str, description: st
 
 
 def delete(state: Draft, accessor: str) -> bool:
-    """Delete a token; an absent one is ignored."""
+    """Delete a token; an unknown ID is ignored."""
     need(state.access, "acl", "", WRITE)
     check_id(accessor, "token")
     if accessor == ANONYMOUS:
@@ -259,7 +259,7 @@ def token(state: Reader, accessor: str) -> Found:
 
 
 def own(state: Reader, secret: str) -> Found:
-    """Return the token of the request itself, or None."""
+    """Return the token with which the request was made, or None."""
     record = token_of(state, secret) if secret else None
     if record is not None and record["Expires"] and record["Expires"] <= state.at:
         record = None
@@ -279,7 +279,7 @@ def tokens(state: Reader, policy: str, role: str) -> Found:
 
 
 def expired(state: Reader) -> Found:
-    """Return the accessors of all expired tokens that are to be deleted here."""
+    """Return the accessor IDs of the expired tokens that this datacenter must delete."""
     need(state.access, "acl", "", READ)
     shown = [
         record["AccessorID"]
@@ -339,7 +339,7 @@ def _linked(state: Reader, token: Record) -> Record:
 
 
 def put_token(state: Draft, token: Record) -> None:
-    """Write a token, which has all fields of `EMPTY`, and `AuthMethod` if it is from a login."""
+    """Write a token. It must have all fields of `EMPTY`, plus `AuthMethod` after a login."""
     kept = {name: token[name] for name in EMPTY}
     if token.get("AuthMethod"):
         kept["AuthMethod"] = token["AuthMethod"]

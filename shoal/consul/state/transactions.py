@@ -31,7 +31,7 @@ Step: TypeAlias = "Sequence[Any]"
 #: The results, and the errors with the indexes of their operations.
 Outcome: TypeAlias = "tuple[Iterable[Record], list[Record]]"
 
-#: What an operation returns: a result, or a key as it is stored, for `_shown`.
+#: The return value of an operation: a result, or a stored row that `_shown` converts later.
 _Result: TypeAlias = "Record | Row"
 
 _KV_WRITES: Final = ("set", "cas", "lock", "unlock", "delete", "delete-tree", "delete-cas")
@@ -40,8 +40,8 @@ KV_VERBS: Final = (
     *_KV_WRITES,
     *("get", "get-tree", "check-index", "check-session", "check-not-exists"),
 )
-#: A check that always fails: it rolls back a rejected transaction, but still reports key
-#: errors.
+#: A check that always fails. It rolls back a rejected transaction, while errors in key operations
+#: are still reported.
 _NEVER: Final = Check("\0never")
 
 

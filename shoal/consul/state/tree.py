@@ -5,8 +5,9 @@ r"""The keys of Consul's own records: hidden keys, in the same tree as the users
     \0consul/changed/nodes          touched whenever the table changes: its index
     \0consul/changed/service/NAME   touched whenever the health of a service may have changed
 
-A record's `CreateIndex` and `ModifyIndex` are its key's indexes, writing the same record again
-changes nothing, and a blocking query waits for one key of `changed`, whatever it reads.
+A record's `CreateIndex` and `ModifyIndex` are its key's indexes. Writing an identical record
+changes nothing. A blocking query waits for one key under `changed`, regardless of how many records
+it reads.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ Record: TypeAlias = dict[str, Any]
 
 ROOT: Final = "\0consul/"
 
-#: Names in `changed` other than table names: for single services, and for vanished
-#: services.
+#: The names under `changed` that are not table names: one for individual services, and one for
+#: removed services.
 SERVICE: Final = "service"
 VANISHED: Final = "vanished"
 
@@ -50,7 +51,7 @@ def escape(name: str) -> str:
 
 
 def unescape(part: str) -> str:
-    """Return the argument of `escape`.
+    """Reverse `escape`.
 
     >>> unescape(escape("a/b%"))
     'a/b%'

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from attrs import define
 
-#: How `decode` and `encode` treat bytes of values that are not UTF-8, so that files get them back.
+#: The error handler with which `decode` and `encode` preserve bytes that are not valid UTF-8.
 BYTES: Final = "surrogateescape"
 
 
@@ -145,7 +145,7 @@ def _text(encoded: str | None) -> str:
     return base64.b64decode(encoded or "").decode(errors=BYTES)
 
 
-#: For each kind of data the function that returns its request.
+#: For each kind of data, the function that builds its request.
 KINDS: Final[Mapping[str, Callable[[str, dict[str, str]], Request]]] = {
     "datacenters": lambda _, options: Request("/v1/catalog/datacenters", options, list),
     "key": _key,

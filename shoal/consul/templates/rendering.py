@@ -38,7 +38,7 @@ class Rendered:
 
 
 class _KeepLineEndings(Extension):
-    """Restores the ending of each line of the source, which Jinja2's lexer turns into LF."""
+    """Restores the source's line endings, which Jinja2's lexer converts to LF."""
 
     def preprocess(self, source: str, name: str | None, filename: str | None = None) -> str:  # noqa: ARG002
         """Record the line endings."""
@@ -121,7 +121,7 @@ class Template:
         }
         try:
             text = self._template.render(functions)
-        except Exception as error:  # expressions of users may raise anything
+        except Exception as error:  # user-written expressions may raise any exception
             if not missing:
                 raise TemplateFault(f"{self._name}: {type(error).__name__}: {error}") from error
             text = ""

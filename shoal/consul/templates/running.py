@@ -19,7 +19,8 @@ from shoal.consul.templates.rendering import Template, TemplateFault
 from shoal.serf.files import replace
 from vivaldi.saved_text import decode_saved
 
-#: Seconds without another change before files are written, so that a burst writes them once.
+#: The quiet period in seconds before files are written, so that a burst of changes causes only one
+#: write.
 _QUIET: Final = 0.1
 #: Seconds to wait after each consecutive failure; the last value is repeated.
 _PAUSES: Final = (0.25, 0.5, 1, 2, 5, 10, 30)
@@ -137,7 +138,7 @@ class Runner:
             return self._version, dict(self._known)
 
     def _wait(self, version: int) -> None:
-        """Wait for a change, and then until there is no further one for a moment."""
+        """Wait for a change, and then for a short period without further changes."""
         with self._news:
             while self._version == version:
                 self._news.wait()
@@ -168,7 +169,7 @@ class Runner:
                     "GET", request.path, None, options, timeout=None, may_lack=True
                 )
                 found = request.read(answer.json)
-            except (RequestError, KeyError, TypeError, ValueError) as error:  # or no agent answers
+            except (RequestError, KeyError, TypeError, ValueError) as error:  # or no agent responds
                 if not failures:
                     print(f"template: {error}; trying again", file=sys.stderr)
                 time.sleep(_PAUSES[min(failures, len(_PAUSES) - 1)])
@@ -210,7 +211,7 @@ def _write(job: Job, text: str) -> int:
     replace(job.target, data, mode)
     if not job.command:
         return 0
-    # The operator's command; no data enters it.
+    # The operator supplies this command, and no cluster data is substituted into it.
     code = subprocess.run(job.command, shell=True, check=False).returncode  # noqa: S602
     if code:
         print(f"template: {job.command!r} exited with code {code}", file=sys.stderr)

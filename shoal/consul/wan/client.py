@@ -1,8 +1,7 @@
 """A client agent's access to other datacenters, through its own datacenter's servers.
 
-The session is between the client and the remote datacenter, so a write is executed once
-even if messages are lost on the way. Servers discover each other through the WAN pool; see
-`pool`.
+The session is between the client and the remote datacenter, so a write is executed once even if
+messages are lost in transit. Servers discover each other through the WAN pool; see `pool`.
 """
 
 from __future__ import annotations
@@ -44,7 +43,7 @@ class WanClient:
         self._requests: dict[str, StoreClient] = {}
 
     async def refresh(self) -> None:
-        """Update the datacenters and their servers, by asking one of our servers."""
+        """Update the datacenters and their servers by querying a local server."""
         with suppress(ShoalError):  # keep the last known datacenters
             answer = await self._node.requests.read(
                 msgpack.packb(("known",)), kind=RequestKind.RELAY
@@ -57,7 +56,7 @@ class WanClient:
             self._coordinates = {name: coordinate for name, *_, coordinate in peers}
 
     def coordinate(self, name: str) -> dict[str, object]:
-        """Return the coordinate of a server, by its name in the pool; {} if it isn't known."""
+        """Return a server's coordinate, given its name in the WAN pool; {} if unknown."""
         return self._coordinates.get(name, {})
 
     def requests(self, datacenter: str) -> StoreClient:
@@ -90,7 +89,7 @@ class WanClient:
         return await self._node.requests.send_once(RequestKind.RELAY, msgpack.packb(asked))
 
     async def close(self) -> None:
-        """End all requests."""
+        """Stop all pending requests."""
         for requests in self._requests.values():
             await requests.close()
 

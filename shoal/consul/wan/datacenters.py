@@ -27,7 +27,7 @@ class Elsewhere:
     """Another datacenter, as the `Place` for a `StateClient`.
 
     Args:
-        requests: Sends requests to its servers.
+        requests: Sends requests to that datacenter's servers.
     """
 
     replica_here = None
@@ -36,7 +36,7 @@ class Elsewhere:
         self.requests = requests
 
     def contact(self) -> tuple[int, bool]:
-        """Report that a leader is known; the remote servers make the real check."""
+        """Always report that a leader is known; the remote servers perform the actual check."""
         return 0, True
 
 
@@ -57,7 +57,8 @@ class Datacenters:
         settings: The agent's settings.
         node: The agent's node, in its own datacenter.
         link: The connection to the state of the local datacenter.
-        pool: The pool of all datacenters' servers; for a client, its view through our servers.
+        pool: The pool of all datacenters' servers; a client agent sees the pool through the local
+            servers.
     """
 
     def __init__(
@@ -87,7 +88,7 @@ class Datacenters:
         """Return the connection to the state of a datacenter; "" is the local datacenter.
 
         Raises:
-            ConsulError: The datacenter can't be reached.
+            ConsulError: The datacenter is unreachable.
         """
         await self.check(name)
         if name not in self._links:
@@ -146,7 +147,7 @@ class Datacenters:
     async def fail_over(
         self, token: str, query: dict[str, Any], origin: str
     ) -> tuple[str, int, list[dict[str, Any]]]:
-        """Execute a prepared query in other datacenters, after it found nothing in its own.
+        """Execute a prepared query in other datacenters, after its own datacenter had no results.
 
         Args:
             token: The secret of the token to use.
@@ -154,8 +155,8 @@ class Datacenters:
             origin: The query's own datacenter; "" for the local one.
 
         Returns:
-            The datacenter that responded, how many were tried, and what was found, with addresses
-            that can be reached from here.
+            The datacenter that responded, the number of datacenters tried, and the results. The
+            results contain addresses that are reachable from the local datacenter.
         """
         wanted, origin = query["Service"]["Failover"], origin or self._settings.datacenter
         others = [name for name in await self.names() if name != origin]
@@ -191,7 +192,7 @@ class Datacenters:
     # --- the servers of all datacenters
 
     def members(self) -> list[dict[str, Any]]:
-        """Return the members of the WAN pool, if this agent is one of them."""
+        """Return the members of the WAN pool, if this agent is in the pool."""
         peers = self._pool.peers if isinstance(self._pool, WanPool) else ()
         return [describe(peer) for peer in peers]
 

@@ -35,12 +35,12 @@ WAN_PORT: Final = 8302
 #: The prefix of events for one datacenter; the datacenter's name follows the prefix.
 EVENT: Final = "shoal:event:"
 
-#: Seconds between two searches for servers of our own datacenter that are not in the pool.
+#: The interval in seconds between checks for local servers that are not in the WAN pool.
 _LOOK: Final = 3.0
 
 
 class WanPool:
-    """This server's member of the WAN pool.
+    """This server's membership in the WAN pool.
 
     Args:
         settings: The agent's settings.
@@ -70,13 +70,13 @@ class WanPool:
         """Join the pool; return the local port.
 
         Raises:
-            CannotStart: The port is taken.
+            CannotStart: The port is in use.
         """
         await self._member.start()
         return int(self._member.address[1])
 
     async def attach(self, node: ConsulNode) -> None:
-        """Announce this server's port for other servers to the pool."""
+        """Announce this server's server port to the WAN pool."""
         own = next(peer for peer in node.known if peer.name == node.name)
         server = parse_server(own.tags.get(TAG, ""))
         assert server is not None, "only servers may join the WAN pool"
@@ -121,7 +121,7 @@ class WanPool:
             return 1e9
 
     def coordinate(self, name: str) -> dict[str, object]:
-        """Return the coordinate of a server, by its name in the pool; {} if it isn't known."""
+        """Return a server's coordinate, given its name in the WAN pool; {} if unknown."""
         known = self._member.machine.coordinates
         found = known.own if name == self._member.name else known.of(name)
         return {} if found is None else dict(found.to_json())
@@ -172,7 +172,7 @@ class WanPool:
         return await self._member.gossip_keys(change, key)
 
     async def events(self, node: ConsulNode, prefix: str) -> None:
-        """As the leader, fire the events received from other datacenters in the local one."""
+        """On the leader, fire events from other datacenters in the local datacenter."""
         async for event in self._member.events():
             home = EVENT + self._settings.datacenter
             if isinstance(event, UserEventReceived) and event.name == home and node.leads:
@@ -188,6 +188,6 @@ class WanPool:
                 port = read_port(peer.tags.get("wan_join_port", ""))
                 name = f"{peer.name}.{self._settings.datacenter}"
                 if peer.status is Status.ALIVE and port and name not in there:
-                    with suppress(CannotJoin):  # the next search tries again
+                    with suppress(CannotJoin):  # the next periodic check retries
                         await self._member.join([with_port(peer.address[0], port)])
             await asyncio.sleep(_LOOK)

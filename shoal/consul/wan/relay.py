@@ -1,4 +1,4 @@
-"""A server's relay for clients, which can't reach other datacenters themselves; see `client`."""
+"""A server's relay for client agents, which cannot reach other datacenters; see `client`."""
 
 from __future__ import annotations
 

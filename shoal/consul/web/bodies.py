@@ -1,8 +1,8 @@
 """Limits on incoming request bodies: a timeout for each, and a total size for all.
 
-A body's timeout is `TIME`, plus one second for each `RATE` bytes received. If the
-incomplete bodies together exceed `SIZE_MAX` bytes, the oldest is aborted; a client that
-sends its body without pausing finishes before it becomes the oldest.
+A body's timeout is `TIME`, plus one second for each `RATE` bytes received. If the incomplete bodies
+together exceed `SIZE_MAX` bytes, the oldest body is aborted. A body that is sent without pauses is
+complete before it becomes the oldest.
 """
 
 from __future__ import annotations
@@ -14,10 +14,12 @@ from aiohttp import StreamReader
 
 from shoal.consul.errors import ConsulError
 
-#: The base timeout of a body in seconds, and the bytes that extend it by one second.
+#: The base timeout of a body in seconds, and the number of received bytes that extends the timeout
+#: by one second.
 TIME: Final = 30.0
 RATE: Final = 10_000
-#: The maximum number of bytes of all unfinished bodies, unless a single one may be larger.
+#: The maximum total size of all incomplete bodies in bytes, unless the limit for a single body is
+#: higher.
 SIZE_MAX: Final = 128 << 20
 
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
 
-#: Older versions are treated as 1.2, because current libraries only partly support them.
+#: Older TLS versions are treated as 1.2, because current libraries only partly support them.
 _VERSIONS: Final = {
     "tls10": ssl.TLSVersion.TLSv1_2,
     "tls11": ssl.TLSVersion.TLSv1_2,
@@ -21,7 +21,8 @@ _VERSIONS: Final = {
 class ReplaceableContext(ssl.SSLContext):
     """A listener's context that delegates each new connection to `current`.
 
-    Reloading into one context is not enough: OpenSSL cannot make a context forget a CA.
+    Reloading the files into one context is not enough, because OpenSSL cannot remove a CA from a
+    context.
     """
 
     current: ssl.SSLContext
@@ -35,7 +36,7 @@ def https_context(settings: Settings) -> ssl.SSLContext:
     """Return the context for HTTPS.
 
     Raises:
-        ConfigurationError: A file is missing or wrong, or a cipher suite is unknown.
+        ConfigurationError: A file is missing or invalid, or a cipher suite is unknown.
     """
     if settings.cert_file is None or settings.key_file is None:
         raise ConfigurationError("HTTPS needs 'cert_file' and 'key_file'")

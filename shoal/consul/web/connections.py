@@ -1,14 +1,14 @@
 """HTTP client connections, and the limits on the resources that each can use.
 
-| a client that | |
+| a client that | consequence |
 |---|---|
-| opens a connection, or sends a part of a request's head | has `HEAD_TIME` for the rest |
+| opens a connection, or sends part of the request headers | has `HEAD_TIME` for the rest |
 | is one of more than `SILENT_MAX` such clients | is disconnected, oldest first |
-| takes too long for the handshake of TLS | has `HANDSHAKE_TIME` |
+| does not finish the TLS handshake | is disconnected after `HANDSHAKE_TIME` |
 | is idle between requests | is disconnected after 2 minutes, or to make room for others |
 | has more than `http_max_conns_per_client` connections | gets an error response |
 
-`bodies` has the limits of bodies.
+The `bodies` module limits request bodies.
 """
 
 from __future__ import annotations
@@ -27,17 +27,18 @@ from aiohttp import web
 
 from shoal.net.limiter import Evictor, files_max, files_reserved
 
-#: Seconds for the head of a request, from the opening of the connection or from its first byte.
+#: The timeout for the request headers in seconds, measured from the opening of the connection or
+#: from the request's first byte.
 HEAD_TIME: Final = 30.0
 #: The maximum number of connections with incomplete request headers.
 SILENT_MAX: Final = 1000
-#: Seconds for the handshake of TLS. Source: Consul's `https_handshake_timeout`.
+#: The TLS handshake timeout in seconds. Source: Consul's `https_handshake_timeout`.
 HANDSHAKE_TIME: Final = 5.0
 
 _REFUSAL: Final = (
     b"Your IP is issuing too many concurrent connections, please rate limit your calls"
 )
-#: All characters that a URL may have as they are.
+#: The characters that a URL may contain unescaped.
 _SAFE: Final = string.punctuation
 _TOO_MANY: Final = (
     b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n"
@@ -45,7 +46,8 @@ _TOO_MANY: Final = (
 )
 
 
-#: A request line with characters that should be escaped in a URL, but that curl sends as typed.
+#: Matches a request line with characters that should be percent-encoded, but that curl sends
+#: unescaped.
 _UNESCAPED: Final = re.compile(rb"[A-Z]+ (\S*[\x80-\xff]\S*) HTTP/1\.[01]\r?\n")
 
 
@@ -58,8 +60,7 @@ class _Connection(web.RequestHandler):
 
     def data_received(self, data: bytes) -> None:
         """Process bytes from the client (asyncio calls this)."""
-        # Between requests, the bytes are not part of a body; body bytes must stay
-        # unchanged.
+        # Bytes that arrive between requests are not part of a body. Body bytes must stay unchanged.
         is_head = self._waiter is not None and not data.isascii()
         if is_head and (line := _UNESCAPED.match(data)) is not None:
             path = quote(line[1], safe=_SAFE).encode()
@@ -68,7 +69,7 @@ class _Connection(web.RequestHandler):
         if self._messages or self._current_request is not None:
             self.limiter.asked(self)
         else:
-            self.limiter.begun(self)  # a part of a request's head
+            self.limiter.begun(self)  # part of the request headers
 
     async def _handle_request(self, *args: Any) -> Any:
         self.limiter.asked(self)
@@ -79,7 +80,7 @@ class _Connection(web.RequestHandler):
 
 
 class ConnectionLimiter:
-    """Tracks the connections with no request in flight, and closes the oldest over a limit.
+    """Tracks connections with no request in flight, and closes the oldest to enforce limits.
 
     Args:
         room: Returns how many more connections are allowed; negative if some must be

@@ -14,7 +14,7 @@ from shoal.consul.rules.shapes import Malformed, Shape, load
 from shoal.consul.state.access import Access, Asked
 from shoal.parsing.durations import SECOND, parse_duration
 
-#: Seconds that a blocking query waits by default, and at most.
+#: The default and the maximum wait of a blocking query, in seconds.
 WAIT: Final = 300.0
 WAIT_MAX: Final = 600.0
 
@@ -28,7 +28,7 @@ _SPACED: Final = re.compile(
 
 
 class BadQuery(ValueError):
-    """The options of a request can't be decoded."""
+    """The query string of a request cannot be decoded."""
 
 
 @frozen(kw_only=True)
@@ -59,7 +59,7 @@ class Checks:
     """Tracks whether any permission has been checked for a request.
 
     Attributes:
-        by_state: Whether a function of `state` was called; these check each record.
+        by_state: Whether a function of `state` was called; those functions check each record.
         rights: The permission objects handed to endpoints for their own checks.
     """
 
@@ -87,7 +87,7 @@ class Request:
         options: The query parameters, in order.
         headers: The headers; the server's mapping ignores the case of names.
         body: The body.
-        route: The endpoint's own part of the path; the rest is its argument.
+        route: The part of the path that selects the endpoint. The rest of the path is the argument.
         checks: Tracks whether the request's permissions have been checked.
     """
 
@@ -118,22 +118,22 @@ class Request:
     # --- the options
 
     def has(self, option: str) -> bool:
-        """Return whether an option is present, with or without a value."""
+        """Return whether a query parameter is present, with or without a value."""
         return option in self.options
 
     def get(self, option: str) -> str:
-        """Return the first value of an option, "" if it is missing."""
+        """Return the first value of a query parameter, or "" if the parameter is missing."""
         return self.options.get(option, [""])[0]
 
     def all(self, option: str) -> list[str]:
-        """Return all values of an option."""
+        """Return all values of a query parameter."""
         return list(self.options.get(option, []))
 
     def number(self, option: str) -> int | None:
-        """Return an option that is an unsigned number, None if it is missing.
+        """Return a query parameter as an unsigned integer, or None if the parameter is missing.
 
         Raises:
-            ConsulError: The option is not such a number.
+            ConsulError: The value is not an unsigned integer.
         """
         if option not in self.options:
             return None
@@ -146,7 +146,7 @@ class Request:
 
     @property
     def token(self) -> str:
-        """The secret of the request's token, "" without a token."""
+        """The secret of the request's token; "" if the request has no token."""
         if token := self.get("token") or self.headers.get("x-consul-token", ""):
             return token
         bearer = _BEARER.fullmatch(self.headers.get("authorization", ""))
@@ -158,7 +158,7 @@ class Request:
         return self.get("dc")
 
     def at(self, datacenter: str) -> Request:
-        """Return the request with another datacenter; unchanged if the name is ""."""
+        """Return the request with another target datacenter; unchanged if the name is ""."""
         return evolve(self, options={**self.options, "dc": [datacenter]}) if datacenter else self
 
     def by(self, token: str) -> Request:

@@ -17,7 +17,7 @@ from shoal.consul.state.reader import Shown
 JSON: Final = "application/json"
 PLAIN: Final = "text/plain; charset=utf-8"
 
-#: The number of records that are encoded in one step, in less than a millisecond.
+#: The number of records that are encoded in one step. A step takes less than a millisecond.
 LONG: Final = 64
 
 
@@ -62,7 +62,7 @@ def text_of(
 
 
 def write_json(value: Any, *, pretty: bool = False) -> bytes:
-    r"""Return a value as JSON; bytes as base64, as Go does.
+    r"""Encode a value as JSON, with bytes in base64 as in Go.
 
     >>> write_json({"Value": b"v", "Key": "ü"})
     b'{"Value":"dg==","Key":"\xc3\xbc"}'
@@ -84,7 +84,7 @@ def is_long(value: Any) -> bool:
 
 
 def json_pieces(value: Any, *, pretty: bool = False) -> Iterator[bytes]:
-    """Yield what `write_json` returns for a list or an object, in pieces of some records.
+    """Yield the output of `write_json` for a list or an object, a few records at a time.
 
     >>> [*json_pieces({"a": 1, "b": 2})]
     [b'{', b'"a":1,"b":2', b'}']
@@ -130,9 +130,9 @@ def compressed(pieces: Iterable[bytes]) -> Iterator[bytes]:
 async def in_turns(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
     """Yield pieces, producing each in a separate event-loop iteration.
 
-    The whole agent shares one event loop, so long operations are split into pieces; gossip
-    probes, Raft heartbeats and other requests are handled in between. A separate thread
-    would delay them more, because they would wait 5 ms for the GIL after each system call.
+    The whole agent shares one event loop, so long operations are split into pieces. Gossip probes,
+    Raft heartbeats and other requests are handled between the pieces. A separate thread would delay
+    that work more, because the event loop would wait 5 ms for the GIL after each system call.
     """
     for piece in pieces:
         if piece:

@@ -38,8 +38,8 @@ class JsonBody:
         pretty: Whether the JSON is indented.
 
     Attributes:
-        data: The whole body. For a long list, it is None until `encode` has returned, and it stays
-            None if the body is larger than `cache.RESULT_MAX`: use `pieces` then.
+        data: The whole body. For a long list, `data` is None until `encode` has returned. It stays
+            None if the body is larger than `cache.RESULT_MAX`; in that case, use `pieces`.
         gzipped: The compressed `data`, once a response has needed it.
     """
 
@@ -109,7 +109,7 @@ class ResponseCache:
         Args:
             request: The request.
             token: The secret of the request's token.
-            read: Runs the read; it uses the result of the lookup if there is one.
+            read: Runs the read, using the cached result if the lookup finds one.
             render: Converts the result of the read to the value of the response.
         """
         key = [request.path, token]

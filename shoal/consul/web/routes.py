@@ -26,7 +26,8 @@ if TYPE_CHECKING:
 
 Endpoint: TypeAlias = "Callable[[Agent, Request], Awaitable[Response]]"
 
-#: Endpoints by path, then by method. A path that ends with a slash also has all paths below it.
+#: The endpoints by path, then by method. A path that ends with a slash also matches all paths below
+#: it.
 ROUTES: Final[dict[str, dict[str, Endpoint]]] = {}
 
 

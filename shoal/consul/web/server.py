@@ -55,13 +55,14 @@ Address: TypeAlias = tuple[str, int]
 
 LOGGER = logging.getLogger("shoal.consul.http")
 
-#: Shorter responses are not compressed, even if the client accepts compression.
+#: The minimum size of a response to compress, in bytes. Smaller responses are never compressed.
 _COMPRESS_FROM: Final = 1400
 #: Responses larger than this many bytes are compressed in a separate thread.
 _LARGE: Final = 1 << 18
-#: Connections that may wait to be accepted; clients try further ones again after a second.
+#: The listen backlog. If the backlog is full, a client retries its connection after a second.
 _BACKLOG: Final = 4096
-#: Connections accepted in one loop iteration: far fewer than the reserved file descriptors.
+#: The maximum number of connections accepted in one event-loop iteration. It is far below the
+#: number of reserved file descriptors.
 _ACCEPTED: Final = 100
 #: The maximum number of bytes of a request line or a header.
 _HEADERS_MAX: Final = 1 << 20
@@ -88,7 +89,7 @@ class HttpServer:
     def __init__(self, agent: Agent) -> None:
         self._agent = agent
         settings = agent.settings
-        # A prefix without a slash would block nothing.
+        # A prefix without a leading slash would block nothing.
         self._blocked = tuple(f"/{path.lstrip('/')}" for path in settings.http_block_endpoints)
         self._writers = Networks(settings.allow_write_http_from)
         self._extra = dict(settings.http_response_headers)
@@ -110,7 +111,7 @@ class HttpServer:
         """Accept connections; return the addresses for HTTP and HTTPS.
 
         Raises:
-            ConfigurationError: The certificates can't be used.
+            ConfigurationError: The certificates are invalid.
             OSError: A port is in use.
         """
         settings = self._agent.settings
@@ -136,7 +137,7 @@ class HttpServer:
         )
 
     async def _serve(self, host: str, port: int, context: ssl.SSLContext | None) -> Address:
-        """Accept connections at a port; return the first address. -1 disables the port."""
+        """Listen on a port, and return the first address. Port -1 disables the listener."""
         if port < 0:
             return "", 0
         assert self._runner is not None
@@ -160,7 +161,7 @@ class HttpServer:
         self._secure.current = context
 
     async def close(self) -> None:
-        """End all connections."""
+        """Close all connections."""
         if self._runner is not None:
             await self._runner.cleanup()
 
@@ -191,13 +192,13 @@ class HttpServer:
         headers = {**extra, **common, **answer.headers}
         response = await self._send(incoming, answer, headers, is_pretty=is_pretty)
         if "Expect" in incoming.headers and not incoming.content.is_eof():
-            response.force_close()  # the client may leave out the body, as it is not wanted
+            response.force_close()  # the client may omit the rejected body
         return response
 
     def _moved(self, raw: str, path: str, route: str | None) -> str | None:
         """Return the path to redirect to, None if `path` needs no redirect.
 
-        Only the slashes of the path as it was sent count: escaped ones belong to a name.
+        Only literal slashes separate path segments. A percent-encoded slash is part of a name.
         """
         cleaned = None if _clean(raw) is None else _clean(path)
         if cleaned is None and route is None:
@@ -250,7 +251,7 @@ class HttpServer:
                 headers=incoming.headers,
                 route=route,
             )
-            if (method, route) == ("PUT", "/v1/snapshot"):  # a large body needs permission
+            if (method, route) == ("PUT", "/v1/snapshot"):  # check before reading a large body
                 await self._agent.read(ask(), snapshots.allowed)
             request = ask(body=await self._body(incoming, route))
             check_namespace(request)
@@ -258,7 +259,7 @@ class HttpServer:
         except ConsulError as error:
             return text_of(error.text, error.status, headers=error.headers)
         except Exception:
-            LOGGER.exception("%s %s failed", method, route)  # the rest of a path may be a secret
+            LOGGER.exception("%s %s failed", method, route)  # the rest of the path may be a secret
             return text_of("internal error", 500)
         finally:
             self._agent.telemetry.answered(method, route, began)
@@ -268,7 +269,7 @@ class HttpServer:
         limit, name = self._limits.get(route, (_BODY_MAX, "limits"))
         size = incoming.content_length or 0
         body, content = b"", incoming.content
-        if size <= limit and content.is_eof():  # all of it came with the headers
+        if size <= limit and content.is_eof():  # the whole body arrived with the headers
             body = content.read_nowait()
             size = len(body)
         elif size <= limit and incoming.body_exists:
@@ -334,7 +335,7 @@ async def _stream(
     headers: Mapping[str, str],
     parts: AsyncIterator[bytes],
 ) -> web.StreamResponse:
-    """Send a body in parts, as the client takes them."""
+    """Send a body in chunks, as fast as the client reads them."""
     response = web.StreamResponse(status=status, headers=headers)
     await response.prepare(incoming)
     with suppress(ConnectionResetError):
@@ -362,7 +363,7 @@ def _checked(request: Request, answer: Response) -> Response:
     if (
         request.checks.were_made
         or (request.method, request.route) in PUBLIC
-        or is_empty  # a list that lacks what is hidden
+        or is_empty  # an empty list reveals no hidden data
         or answer.status >= HTTPStatus.BAD_REQUEST
     ):
         return answer

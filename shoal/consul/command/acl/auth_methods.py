@@ -14,7 +14,7 @@ from shoal.consul.command.acl.output import (
 )
 from shoal.consul.command.line import CommandError, Line
 
-#: The fields of a method and of a rule by their options.
+#: Maps command-line options to the fields of an auth method and of a binding rule.
 _METHOD: Final = {
     "Type": "type",
     "Description": "description",
@@ -30,7 +30,7 @@ _RULE: Final = {
     "Selector": "selector",
 }
 
-#: The fields of a method's `Config` that have options of their own.
+#: The fields of an auth method's `Config` that have dedicated options.
 _CONFIG: Final = {
     "Host": "kubernetes-host",
     "CACert": "kubernetes-ca-cert",
@@ -53,7 +53,7 @@ def _need(line: Line, *options: str) -> None:
 
 
 def _method(line: Line, known: Record) -> Record:
-    """Return an auth method with the changes of the options."""
+    """Return an auth method with the command-line options applied."""
     sent: Record = known | {"Name": line.get("name")} | _given(line, _METHOD)
     if "config" in line.values:
         try:

@@ -19,7 +19,7 @@ PLURALS: Final = {
     "token": "tokens",
 }
 
-#: The length of a full ID; a shorter string is an ID prefix, or a name in `_FIXED`.
+#: The length of a full ID. A shorter string is an ID prefix, or a name in `_FIXED`.
 _ID_SIZE: Final = 36
 _FIXED: Final = {
     ("policy", "global-management"): "00000000-0000-0000-0000-000000000001",
@@ -73,7 +73,7 @@ def links_of(line: Line) -> Record:
 
 
 def merged(known: list[Record] | None, new: list[Record]) -> list[Record]:
-    """Merge new links or identities into a list, replacing any with the same name."""
+    """Merge new links or identities into a list, replacing entries with the same name."""
 
     def is_new(link: Record) -> bool:
         return any(name in each and each[name] == link.get(name) for each in new for name in _KEYS)

@@ -33,7 +33,7 @@ def show(line: Line, record: Any, describe: Describe, between: str = "\n\n") -> 
 
 
 def _meta(record: Record) -> list[tuple[str, Any]]:
-    """Return the rows of -meta."""
+    """Return the rows that `-meta` adds."""
     if "Hash" not in record:
         return []
     hash_ = base64.b64decode(record["Hash"]).hex()

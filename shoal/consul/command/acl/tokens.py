@@ -16,7 +16,7 @@ from shoal.consul.command.acl.output import describe_token, show
 from shoal.consul.command.client import Client
 from shoal.consul.command.line import CommandError, Line
 
-#: The options by which `token update` adds to a field instead of replacing it.
+#: The options that make `token update` add to a field instead of replacing the field.
 _MERGED: Final = {
     "Policies": "merge-policies",
     "Roles": "merge-roles",
@@ -26,7 +26,7 @@ _MERGED: Final = {
 
 
 def bootstrap(line: Line) -> int:
-    """Create the first token."""
+    """Bootstrap the ACL system by creating the first token."""
     return show(line, line.client.put("/v1/acl/bootstrap"), describe_token)
 
 
