@@ -89,7 +89,7 @@ class WebTokens(Tokens):
         ttl: A token's lifetime in seconds.
         key: The signing key.
         is_upgraded: Returns whether all servers accept JSON Web Tokens. Until they do, this server
-            issues and accepts the simple tokens of release 0.2.
+            issues and accepts the simple tokens of version 0.2.0.
         clock: Returns the Unix time.
     """
 
