@@ -286,6 +286,6 @@ def test_without_file_locks_everything_works_but_a_server(tmp_path: Path) -> Non
         "try:\n"
         f"    shoal.sync.Node('n1', directory={str(tmp_path)!r}, bind='127.0.0.1:0').start()\n"
         "except shoal.CannotStart as error:\n"
-        "    print('only Linux' in str(error))\n"
+        "    print('requires Linux' in str(error))\n"
     )
     assert said == "1\nTrue\n"
