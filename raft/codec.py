@@ -98,13 +98,6 @@ _Pack: TypeAlias = Callable[[Any], tuple[Any, ...]]
 _Unpack: TypeAlias = Callable[[Any], Any]
 
 
-def _count(value: Any) -> int:
-    """Validate and return an index, a term or a size."""
-    if type(value) is not int or not 0 <= value <= INDEX_MAX:
-        raise ValueError(f"not a count: {type(value).__name__}")
-    return value
-
-
 def _priority(value: Any) -> int:
     """Validate and return a priority."""
     if type(value) is not int or not -_PRIORITY_MAX <= value <= _PRIORITY_MAX:
@@ -149,14 +142,16 @@ class _Field:
 
     __slots__ = ("pack", "size", "unpack")
 
-    def __init__(self, unpack: _Unpack, size: int = 1, pack: _Pack | None = None) -> None:
+    def __init__(self, unpack: _Unpack | None, size: int = 1, pack: _Pack | None = None) -> None:
+        # None for a count (an index, a term or a size). Most fields are counts, so `decode` checks
+        # them without a call.
         self.unpack = unpack
         self.size = size
         # None if the value needs no conversion.
         self.pack = pack
 
 
-_COUNT = _Field(_count)
+_COUNT = _Field(None)
 _PRIORITY = _Field(_priority)
 _FLAG = _Field(_flag)
 _ID = _Field(_id)
@@ -197,11 +192,12 @@ _APPENDED: dict[type[Message], int] = {HeartbeatResponse: 2, TimeoutNow: 1}
 class _Layout:
     """The encoding of one kind of message."""
 
-    __slots__ = ("get", "kind", "packs", "size", "size_min", "unpacks", "wide")
+    __slots__ = ("fields", "get", "kind", "packs", "size", "size_min", "unpacks", "wide")
 
     def __init__(self, kind: int, message: type[Message]) -> None:
         fields = (*_HEAD, *_FIELDS[message])
         self.kind = kind
+        self.fields = slice(2, 2 + len(fields))
         self.get: Callable[[Message], tuple[Any, ...]] = attrgetter(*message.__match_args__)
         self.unpacks = [(at, field.unpack) for at, field in enumerate(fields, 2)]
         # Process the fields last to first, because a multi-element field shifts all later elements.
@@ -249,7 +245,7 @@ def _packed(elements: Sequence[Any]) -> bytes:
     return data
 
 
-def decode(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Message:
+def decode(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Message:  # noqa: C901  # hot
     """Decode a message.
 
     Args:
@@ -260,25 +256,29 @@ def decode(data: bytes, *, size_max: int = MESSAGE_BYTES_MAX) -> Message:
         DecodeError: `data` is not a message of this version.
     """
     elements = _unpack(data, size_max)
-    if len(elements) < 2:
+    count = len(elements)
+    if count < 2:
         raise DecodeError("malformed", "the message header is missing")
     kind = elements[1]
     if type(kind) is not int or not 0 <= kind < len(_BY_KIND):
         raise DecodeError("kind", describe_number(kind))
     make, layout = _BY_KIND[kind]
     unpacks = layout.unpacks
-    if len(elements) < layout.size:
-        if len(elements) < layout.size_min:
-            raise DecodeError("malformed", f"{len(elements)} elements are too few")
-        unpacks = unpacks[: len(elements) - layout.size]
+    if count < layout.size:
+        if count < layout.size_min:
+            raise DecodeError("malformed", f"{count} elements are too few")
+        unpacks = unpacks[: count - layout.size]
     trailer = elements[layout.size :]
     for begin, end in layout.wide:
         elements[begin:end] = [elements[begin:end]]
     try:
-        values = []
         for at, unpack in unpacks:
-            values.append(unpack(elements[at]))
-        message = make(*values)
+            value = elements[at]
+            if unpack is not None:
+                elements[at] = unpack(value)
+            elif type(value) is not int or not 0 <= value <= INDEX_MAX:
+                raise ValueError(f"not a count: {type(value).__name__}")  # noqa: TRY301
+        message = make(*elements[layout.fields])
         if trailer and type(trailer[0]) is str:
             message.cluster_id = trailer[0]
             if len(trailer) > 1:
