@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from hashlib import sha256
 from random import Random
+from typing import Any
 
 from attrs import evolve
 
@@ -249,12 +250,15 @@ class Raft:
         """
         queue = self._queue
         while queue:
-            item = queue.popleft()
-            output = item[0](item[1]) if isinstance(item, tuple) else item
+            output: Any = queue.popleft()
+            if type(output) is tuple:
+                build, argument = output
+                output = build(argument)
+                if output is None:
+                    continue
             if type(output) is SendMessage:
                 output.message.cluster_id = self._core.cluster_id
-            if output is not None:
-                return output
+            return output  # type: ignore[no-any-return]
         return None
 
     def next_timeout(self) -> float | None:

@@ -102,7 +102,9 @@ class Core:
         Raises:
             ValueError, TypeError: `now` is not a time.
         """
-        self.now = max(self.now, check_time(now))
+        time = check_time(now)
+        if time > self.now:  # noqa: PLR1730  # hot
+            self.now = time
 
     def emit(self, output: Output) -> None:
         """Queue one output."""

@@ -83,9 +83,8 @@ class Durability:
         """Sequence number of the last `Persist` that was reported as durable."""
         return self._confirmed
 
-    @property
     def is_behind(self) -> bool:
-        """Whether the write backlog is so large that no more entries should be accepted."""
+        """Return whether the write backlog is so large that no more entries should be accepted."""
         config = self._core.config
         return (
             self._core.log.last_index - self.index >= config.uncommitted_entries_max
@@ -232,9 +231,8 @@ class Durability:
             )
         if now != self._core.now:
             self._core.clock(now)
-        outstanding = self._outstanding
-        while outstanding and outstanding[0][0] <= seq:
-            self._confirmed, self.index, self._durable_size = outstanding.popleft()
+        while self._confirmed < seq:
+            self._confirmed, self.index, self._durable_size = self._outstanding.popleft()
         if self._dirty and not self._queued:
             self.changed()
         if self.snapshot_due is not None and self._snapshot_seq <= self._confirmed:

@@ -47,7 +47,7 @@ class Following:
             core.leader_heard_at = core.now
         else:
             self._elections.heard(message.source)
-        if count and self._durability.is_behind:
+        if count and self._durability.is_behind():
             core.reject(message, "disk behind")
             return
         prev, log = message.prev_index, core.log

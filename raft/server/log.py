@@ -86,11 +86,9 @@ class Log:
 
     def entries_within(self, first: int, last: int, count_max: int, size_max: int) -> Entries:
         """Return as many entries from `first` on as the limits allow, and at least one."""
-        found = self._memo
         if last >= first + count_max:
             last = first + count_max - 1
-        if found.first_index != first or len(found.payloads) != last - first + 1:
-            found = self.entries(first, last)
+        found = self.entries(first, last)
         if found.size <= size_max:
             return found
         sizes = list(map(len, found.payloads))

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from enum import Enum
-from typing import Any
+from typing import Any, Final
 
 
 class ProgressState(Enum):
@@ -23,7 +23,10 @@ class ProgressState(Enum):
     """The follower needs compacted entries, so the leader sends a snapshot."""
 
 
-PROBE, REPLICATE, SNAPSHOT = ProgressState.PROBE, ProgressState.REPLICATE, ProgressState.SNAPSHOT
+# Final, so that compiled code does not look them up by name.
+PROBE: Final = ProgressState.PROBE
+REPLICATE: Final = ProgressState.REPLICATE
+SNAPSHOT: Final = ProgressState.SNAPSHOT
 
 
 class Progress:
@@ -86,7 +89,7 @@ class Progress:
         self.id = follower
         self.match = 0
         self.next = next_index
-        self.state = PROBE
+        self.state: ProgressState = PROBE
         self.paused = False
         self.probe_due = False
         self.sent_commit = 0

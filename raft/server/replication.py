@@ -111,9 +111,12 @@ class Replication:
     def committed_index(self) -> int:
         """Return the highest index that is durable on a quorum, this server included."""
         self._own.match = self._durability.index
-        return quorum_reached(
-            [peer.match for peer in self._voters], [peer.match for peer in self._outgoing]
-        )
+        matches = []
+        for voter in self._voters:
+            matches.append(voter.match)  # noqa: PERF401  # hot: a comprehension is a call
+        if self._outgoing:
+            return quorum_reached(matches, [peer.match for peer in self._outgoing])
+        return quorum_reached(matches)
 
     def quorum_round(self) -> int:
         """Return the latest round of heartbeats that a quorum has acknowledged."""
@@ -246,6 +249,8 @@ class Replication:
         """Return the follower's next entries: as many as fit one message, and at least one."""
         core = self._core
         log, size_max = core.log, core.config.append_size_max
+        if peer.next == log.last_index:
+            return log.entries(peer.next, peer.next)
         entries = log.entries_within(
             peer.next, log.last_index, core.config.append_entries_max, size_max
         )
@@ -343,7 +348,7 @@ class Replication:
         if peer is None:
             return
         index = message.index
-        if not 0 <= index <= core.log.last_index:
+        if index < 0 or index > core.log.last_index:
             core.reject(message, "index beyond the log")
             return
         peer.heard_at = core.now

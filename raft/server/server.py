@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import Any
+from typing import Any, Final
 
 from raft.arguments import Time, check_message
 from raft.config import Config
@@ -55,7 +55,7 @@ from raft.server.streaming import SnapshotRetention
 from raft.server.transfer import Transfer
 from raft.stored import SnapshotFile, Stored
 
-FOLLOWER = Role.FOLLOWER
+FOLLOWER: Final = Role.FOLLOWER
 
 #: Client requests that a follower forwards. They have no term and are never stale.
 _TERMLESS = frozenset((Propose, ReadIndex, TransferLeadership))
@@ -144,14 +144,14 @@ class Server:
         Raises:
             UnknownSequence: `seq` was never returned by `poll`.
         """
-        core = self.core
-        snapshot = self.durability.confirm(seq, now)
+        core, durability = self.core, self.durability
+        snapshot = durability.confirm(seq, now)
         if snapshot is not None:
             self.retention.track(is_restoring=True)
             self.applying.installed(snapshot)
-        if self.leader is not None and self.durability.index > core.commit:
+        if self.leader is not None and durability.index > core.commit:
             self.leader.replication.try_commit()
-        self.durability.release()
+        durability.release()
         if core.commit > core.applied:
             self.applying.apply()
 
@@ -187,20 +187,21 @@ class Server:
             return
         if now != core.now:
             core.clock(now)
+        term = message.term
         if message.to != core.id or message.source == core.id:
             core.reject(message, "not for us" if message.to != core.id else "from ourselves")
             return
         if message.cluster_id != core.cluster_id and self._is_foreign(message):
             core.reject(message, "another cluster")
             return
-        if message.term > core.term and self._is_removed(message.source):
+        if term > core.term and self._is_removed(message.source):
             self._turn_away(message)
             return
         if core.down:
             self.reachable(message.source)
         if core.quiescent and self.is_reason_to_wake(message):
             self.wake()
-        if message.term == core.term > 0 or self.admit(message):
+        if (term == core.term and term > 0) or self.admit(message):
             handler(self, message)
 
     def _is_foreign(self, message: Message) -> bool:
@@ -473,7 +474,7 @@ class Server:
 
 
 #: The handler of each message type. It is defined outside the class because of a mypyc limitation.
-HANDLERS: dict[type, Callable[[Any, Any], None]] = {
+HANDLERS: Final[dict[type, Callable[[Any, Any], None]]] = {
     AppendEntries: Server._on_append,
     AppendEntriesResponse: Server._on_append_response,
     Heartbeat: Server._on_heartbeat,

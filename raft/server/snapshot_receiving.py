@@ -85,7 +85,7 @@ class SnapshotReceiving:
             self._answer(message, 0, refused=True)
             return
         is_writing = core.streaming or self._durability.snapshot_due is not None
-        if is_writing and self._durability.is_behind:
+        if is_writing and self._durability.is_behind():
             core.reject(message, "disk behind")
             return
         identity = (message.index, message.index_term, message.size, message.checksum)
