@@ -8,8 +8,8 @@ Every Shoal state machine follows this contract:
    outputs but never loses them.
 3. Then sleep until `next_timeout` and call `handle_timeout`: an early call does nothing, and a late
    call fires each timer once.
-4. `now` is in seconds on any monotonic clock; a value below an earlier one is treated as the
-   highest value seen.
+4. `now` is in seconds on any monotonic clock; if `now` decreases, the highest earlier value is used
+   instead.
 5. The same arguments, seed and inputs give the same outputs, byte for byte.
 6. Effects (`SendDatagram`, `OpenStream`, `SendStream`, `CloseStream`; or only `SendMessage` for a
    member without an address) are for the driver and may fail; everything

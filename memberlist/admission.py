@@ -1,4 +1,4 @@
-"""Local admission rules for members: versions, sizes, addresses, count and the application.
+"""Local admission rules for members: versions, sizes, addresses, count, application filter.
 
 The rules are stateless, and independent of incarnations and member states.
 """
@@ -45,8 +45,9 @@ class Admission:
 
         Args:
             node: The new record.
-            known: The record that it would replace, if there is one.
-            members: The number of members, including admitted ones that are not in the table yet.
+            known: The record that the new record would replace, if any.
+            members: The number of members, including admitted members that are not in the table
+                yet.
         """
         versions = node.versions
         if len(versions) >= 3 and not 0 < versions[0] <= versions[1]:

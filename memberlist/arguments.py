@@ -26,20 +26,20 @@ TIME_MAX: Final = 1e12
 
 
 def check_type(value: object, kind: type[Any], what: str) -> None:
-    """Reject a value of another class; `what` names it in the message."""
+    """Reject a value of the wrong class; `what` is the value's name in the message."""
     if not isinstance(value, kind):
         raise TypeError(f"{what} must be a {kind.__name__}, not {type(value).__name__}")
 
 
 def check_bytes(value: bytes, what: str) -> bytes:
-    """Return `value`, which must be bytes; `what` names it in the message."""
+    """Return `value`, which must be bytes; `what` is the value's name in the message."""
     if not isinstance(value, bytes):
         raise TypeError(f"{what} must be bytes, not {type(value).__name__}")
     return value
 
 
 def check_text(value: str, what: str) -> str:
-    """Return `value`, which must be a string; `what` names it in the message."""
+    """Return `value`, which must be a string; `what` is the value's name in the message."""
     if not isinstance(value, str):
         raise TypeError(f"{what} must be a string, not {type(value).__name__}")
     return value
@@ -82,7 +82,7 @@ def check_seeds(seeds: Sequence[Any], check: Callable[[Any], Address]) -> list[A
 
 
 def check_names(names: Sequence[str], seeds: Sequence[Address]) -> list[str]:
-    """Return the names of the members at some seeds: none, or one for each."""
+    """Return the expected member names for some seeds: either no names, or one per seed."""
     if isinstance(names, str) or not isinstance(names, Iterable):
         raise TypeError(f"names must be a list of names, not {names!r}")
     names = [check_name(name) for name in names]

@@ -1,9 +1,9 @@
-"""The queues of messages that still have to be sent: SWIM's infection-style dissemination buffer.
+"""The queues of messages that await gossip: SWIM's infection-style dissemination buffer.
 
-This module owns the order in which broadcasts are sent, supersession by key and the transmit limit.
-It is independent of packets, members and time. `take` costs O(messages returned), whatever the
-length of the queue: broadcasts are kept in tiers by transmit count, and in buckets by size within a
-tier.
+This module owns the order in which broadcasts are sent, the replacement of broadcasts by key, and
+the transmit limit. It is independent of packets, members and time. `take` costs O(messages
+returned), regardless of the queue's length. To achieve that, broadcasts are stored in tiers by
+transmit count, and in buckets by size within a tier.
 
 Source: SWIM section 4.1 (prefer the least-sent); memberlist `queue.go`.
 """
@@ -19,7 +19,7 @@ SKIPPED_MAX = 8
 
 
 def retransmit_limit(mult: int, n: int) -> int:
-    """Return how often each broadcast is sent in a cluster of n members.
+    """Return the number of times that each broadcast is sent in a cluster of n members.
 
     Source: SWIM section 4.1 (lambda log n); memberlist `retransmitLimit`.
 
@@ -33,11 +33,13 @@ class Broadcast:
     """One message in the queue.
 
     Attributes:
-        message: The bytes, type byte included.
-        key: A newer broadcast of this key supersedes it; None if nothing does.
+        message: The encoded message, including the type byte.
+        key: A newer broadcast with the same key supersedes this broadcast. None means that the
+            broadcast is never superseded.
         number: The ID that the queue's owner assigned.
-        transmits: How often it was sent.
-        queued: Whether it is still queued; False once it is sent enough, superseded or dropped.
+        transmits: The number of times that the broadcast was sent.
+        queued: Whether the broadcast is still queued. False once it has reached the retransmit
+            limit, or was superseded or dropped.
     """
 
     __slots__ = ("key", "message", "number", "queued", "transmits")
@@ -51,7 +53,7 @@ class Broadcast:
 
 
 class _Tier:
-    """Broadcasts that were sent equally often: stacks by size, newest on top."""
+    """The broadcasts with the same transmit count, in one stack per size with the newest on top."""
 
     __slots__ = ("buckets", "sizes")
 
@@ -74,11 +76,11 @@ class _Tier:
 
 
 class BroadcastQueue:
-    """Broadcasts, least-sent first; among these the largest that fits, then the newest.
+    """Orders broadcasts least-sent first, then largest that fits, then newest.
 
     Deviation: the newest broadcast of a tier is the one that entered the tier last, so a stack
-    keeps the order at no cost. memberlist compares sequence numbers, and loses a message when they
-    restart.
+    keeps the order at no cost. memberlist compares sequence numbers, and loses a message when the
+    numbering restarts.
 
     >>> queue = BroadcastQueue()
     >>> _ = queue.add(b"old", key="a"), queue.add(b"news", key="a"), queue.add(b"b")
@@ -99,7 +101,7 @@ class BroadcastQueue:
         return self.count
 
     def add(self, message: bytes, *, key: str | None = None, number: int = 0) -> Broadcast | None:
-        """Queue a message and return the one that it superseded, if any."""
+        """Queue a message, and return the broadcast that it superseded, if any."""
         superseded = None if key is None else self.discard(key)
         self.add_all([Broadcast(message, key, number)])
         return superseded
@@ -123,7 +125,7 @@ class BroadcastQueue:
         return key in self._keyed
 
     def discard(self, key: str) -> Broadcast | None:
-        """Remove the broadcast of this key and return it, if there is one."""
+        """Remove and return the broadcast with this key, if there is one."""
         broadcast = self._keyed.pop(key, None)
         if broadcast is None:
             return None
@@ -141,7 +143,7 @@ class BroadcastQueue:
         Args:
             room: The available bytes. Each message costs its size plus 2 for its length entry.
             parts: The maximum number of messages to return.
-            limit: How often a message is sent before it is finished.
+            limit: The number of transmissions after which a message is finished.
             times: The number of transmissions to count for each returned message.
 
         Returns:
@@ -157,7 +159,7 @@ class BroadcastQueue:
                     for broadcast in chunk:
                         broadcast.transmits = transmits + times
         finished: list[Broadcast] = []
-        # In reverse, so that the newest ends on top of its new stack again.
+        # Iterate in reverse, so that the newest broadcast is again on top of its new stack.
         for size, chunk in reversed(taken):
             transmits = chunk[0].transmits
             if transmits < limit:
@@ -178,7 +180,7 @@ class BroadcastQueue:
         messages: list[bytes],
         taken: list[tuple[int, list[Broadcast]]],
     ) -> int:
-        """Move broadcasts that fit from one tier to `taken`, by stacks; return the room left."""
+        """Move the broadcasts that fit from one tier to `taken`; return the remaining space."""
         sizes = tier.sizes
         index = bisect_right(sizes, room - 2) - 1
         while index >= 0 and len(messages) < parts:
@@ -241,7 +243,7 @@ class BroadcastQueue:
             del self._keyed[broadcast.key]
 
     def _compact(self) -> None:
-        """Remove superseded broadcasts from the stacks; `discard` calls it when they are many."""
+        """Remove superseded broadcasts from the stacks; `discard` calls this if there are many."""
         tiers = self._tiers
         self._tiers = [_Tier() for _ in tiers]
         for old, new in zip(tiers, self._tiers, strict=True):
@@ -253,7 +255,7 @@ class BroadcastQueue:
 
 
 class OrderedQueue:
-    """The application's broadcasts: least-sent first, and among these the oldest first.
+    """Orders the application's broadcasts least-sent first, then oldest first.
 
     Deviation: memberlist sends the newest first. That suits membership updates, but the first
     messages of a burst then arrive last, when receivers such as Serf reject them as too old.

@@ -26,7 +26,7 @@ _Check = Callable[[Any, "Attribute[Any]", Any], None]
 
 
 def _number(low: float, high: float, *, kind: type = float) -> _Check:
-    """Return a validator: a finite number (an int where `kind` says so) within [low, high]."""
+    """Return a validator for a finite number of type `kind` within [low, high]."""
 
     def check(_: object, attribute: Attribute[Any], value: object) -> None:
         allowed = (int,) if kind is int else (int, float)
@@ -50,7 +50,7 @@ def _seconds(low: float = 0.001, high: float = 1e6) -> _Check:
 
 
 def _period() -> _Check:
-    """Return a validator: seconds between two rounds, or 0 to turn them off."""
+    """Return a validator for an interval in seconds, where 0 disables the periodic task."""
     number = _seconds()
 
     def check(instance: object, attribute: Attribute[Any], value: object) -> None:
@@ -78,64 +78,71 @@ class Config:
         slow_helpers: Whether a longer `probe_timeout` is accepted. Only fast helpers can then
             prevent the suspicion of a member whose direct ack was lost.
         indirect_checks: Number of helpers used when a direct ping fails (k of SWIM).
-        stream_pings: Whether a stream ping is sent in addition to the indirect ones.
-        awareness_max: Health scores run from 0 to this minus 1 (S of Lifeguard, 8).
+        stream_pings: Whether a stream ping is sent in addition to the indirect pings.
+        awareness_max: Health scores range from 0 to `awareness_max` - 1 (S of Lifeguard, 8).
         suspicion_mult: Minimum suspicion timeout in probe intervals x log10(n) (alpha).
         suspicion_timeout_max_mult: Ratio of the maximum to the minimum suspicion timeout (beta).
         buddy_system: Whether a probe of a suspected member also carries the suspect message.
         scale_probe_timeout: Whether the probe timeout and the protocol period also grow with the
             health score, as in the Lifeguard paper. memberlist scales only the deadline of a probe.
-        blame_lateness: How a late `handle_timeout` call (a paused process) is treated. True: the
+        blame_lateness: How a late `handle_timeout` call (a paused process) is treated. If True, the
             failed probe counts against the peer, as in memberlist, and suspicions expire during the
-            pause. False: a late probe counts against the local health score, and suspected members
-            get the minimum timeout again.
-        gossip_interval: Period of gossip while there is something to send; 0 turns it off.
-        gossip_nodes: Number of members that receive each gossip round; 0 turns gossip off.
-        gossip_to_the_dead_time: How long a dead member still gets gossip, and stays in the table.
+            pause. If False, a late probe raises the local health score, and suspected members get
+            the minimum timeout again.
+        gossip_interval: Interval between gossip rounds while broadcasts are queued; 0 disables
+            gossip.
+        gossip_nodes: Number of members that receive each gossip round; 0 disables gossip.
+        gossip_to_the_dead_time: How long a dead member still receives gossip, and stays in the
+            table.
         retransmit_mult: Each broadcast is sent `retransmit_mult` x ceil(log10(n + 1)) times (lambda
             of SWIM). The last round goes to all of its receivers even if that exceeds the limit.
-        push_pull_interval: Period of full state exchanges, before scaling; 0 turns it off.
+        push_pull_interval: Interval between full state exchanges, before scaling by cluster size; 0
+            disables the exchanges.
         dead_reclaim_time: After a member has been dead this long, it may rejoin at another address
             immediately. Before that, and always if this is 0, its old address is pinged first.
-        heal_interval: Period in which one remembered dead member or configured seed is contacted,
-            to heal a partition longer than `gossip_to_the_dead_time`; 0 turns it off.
+        heal_interval: Interval at which one remembered dead member or configured seed is contacted,
+            to heal a partition longer than `gossip_to_the_dead_time`; 0 disables healing.
         remembered_max: How many dead members that left the table are remembered for healing.
         remembered_time: How long each of those dead members is remembered.
-        stream_timeout: Timeout of every stream, from its opening to its end; only a stream ping
-            ends earlier, with its probe.
+        stream_timeout: Timeout of every stream, from opening to closing. Only a stream ping times
+            out earlier, when its probe ends.
         datagram_size: Maximum size of an outgoing packet, including all headers.
-        message_size: For a member without an address: the maximum size of a `SendMessage`. It must
-            hold `datagram_size`, the member's name and 3 bytes; larger data is split.
+        message_size: For a member without an address: the maximum size of a `SendMessage`. The size
+            must have room for `datagram_size`, the member's name and 3 bytes; larger data is split.
         protocol_version: The protocol version in use, 1 to 5. Version 1 uses padded encryption
             (encryption version 0).
-        app_versions: The application's protocol: minimum, maximum, current; 0 to 255 each.
-        label: Cluster label, 0 to 255 bytes; packets and streams with another one are rejected.
+        app_versions: The minimum, maximum and current version of the application's protocol; 0 to
+            255 each.
+        label: Cluster label, 0 to 255 bytes; packets and streams with another label are rejected.
         label_check_skipped: Whether a proxy removes the label from incoming packets and streams.
             With encryption, `label` is still required, because the label is authenticated with the
             data.
-        verify_incoming: With a keyring: whether plaintext is rejected.
-        verify_outgoing: With a keyring: whether outgoing data is encrypted.
+        verify_incoming: Whether plaintext is rejected if there is a keyring.
+        verify_outgoing: Whether outgoing data is encrypted if there is a keyring.
         compression: Whether to compress with LZW. As in memberlist, streams are always compressed,
             and packets only if that makes them smaller.
-        compression_size_min: Smaller packets are not compressed; streams of any size are.
+        compression_size_min: Minimum size of a packet to compress. Streams of any size are
+            compressed.
         allowed_networks: CIDR networks that members' addresses must lie in; None allows all.
         meta_size_max: Maximum size of this member's metadata, at most 512. The limit for other
             members' metadata is always 512, as in memberlist.
-        members_max: Maximum number of members in the table, dead ones included.
+        members_max: Maximum number of members in the table, including dead members.
         user_broadcasts_max: Maximum number of queued user broadcasts.
-        user_broadcast_share: Share of the packets, 0 to 1, in which user broadcasts go first when
-            membership updates are also queued; the other kind gets the remaining space.
+        user_broadcast_share: Fraction of the packets, 0 to 1, in which user broadcasts have
+            priority over queued membership updates. The kind without priority gets the remaining
+            space.
         streams_max: Maximum number of concurrent inbound streams; memberlist's limit of push/pulls
             is 128.
         outbound_streams_max: Maximum number of concurrent outbound streams; at the limit, joins and
             reliable messages are rejected.
-        requests_remembered_max: For a member without an address: joins, state exchanges and
-            reliable messages that are remembered, each for twice `stream_timeout`, to detect
-            duplicates. Further requests are dropped until there is room.
+        requests_remembered_max: For a member without an address: the maximum number of joins, state
+            exchanges and reliable messages that are remembered to detect duplicates. Each request
+            is remembered for twice `stream_timeout`. Further requests are dropped until there is
+            room.
         pending_pings_max: Maximum number of pings awaiting an ack: the application's pings,
             indirect pings for other members, and pings that check a member's old address.
-        parts_max: Maximum number of parts in one received packet, nested ones counted.
-        nesting_max: Maximum depth of compounds and compressions in a packet.
+        parts_max: Maximum number of parts in one received packet, including nested parts.
+        nesting_max: Maximum nesting depth of compound and compressed messages in a packet.
         packet_decompressed_max: Maximum decompressed size of one packet. The default is the maximum
             packet size, because senders compress to save bytes and not to fit more data.
         streams_buffered_max: Maximum bytes of incomplete messages buffered across all streams.
@@ -238,7 +245,7 @@ class Config:
         networks = () if self.allowed_networks is None else self.allowed_networks
         if isinstance(networks, str | bytes) or not isinstance(networks, Iterable):
             raise TypeError(f"allowed_networks must be a tuple of networks, not {networks!r}")
-        if isinstance(networks, Iterator):  # Validation would exhaust it, and no member could join.
+        if isinstance(networks, Iterator):  # Validation would exhaust the iterator.
             raise TypeError("allowed_networks must be a tuple of networks, not an iterator")
         for network in networks:
             ipaddress.ip_network(network)
@@ -252,7 +259,7 @@ class Config:
 
     @property
     def versions(self) -> bytes:
-        """The six bytes of an alive message: protocol and application minimum, maximum, current."""
+        """The minimum, maximum and current version of the protocol, then of the application."""
         low, high, current = self.app_versions
         return bytes(
             (PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, self.protocol_version, low, high, current)

@@ -26,8 +26,8 @@ class Core:
         config: The member's configuration.
         rng: The only source of randomness.
         now: The latest time passed to any input, in seconds; it never decreases.
-        outputs: Not yet fetched outputs, oldest first.
-        timers: The state machine's deadlines, of all parts.
+        outputs: The outputs that have not been polled yet, oldest first.
+        timers: The deadlines of all parts of the state machine.
         stats: The state machine's counters.
         awareness: The local health score. Change it with `adjust_health`, which emits the event.
         leaving: Whether `leave` was called. A leaving member does not refute dead messages.
@@ -60,7 +60,7 @@ class Core:
         """Advance the clock to the caller's time; an earlier time is ignored."""
         if type(now) is float and self.now <= now <= TIME_MAX:
             self.now = now
-        elif type(now) is not float or not now <= self.now:  # true for nan as well
+        elif type(now) is not float or not now <= self.now:  # also true for nan
             self.now = max(check_time(now), self.now)
 
     def emit(self, output: Output) -> None:
@@ -68,7 +68,7 @@ class Core:
         self.outputs.append(output)
 
     def adjust_health(self, delta: int, cause: str) -> None:
-        """Change the health score, and report it if it differs."""
+        """Adjust the health score, and emit an event if the score changed."""
         previous = self.awareness.score
         score = self.awareness.apply(delta)
         if score != previous:

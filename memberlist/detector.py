@@ -43,8 +43,8 @@ from memberlist.wire.codec import (
 from memberlist.wire.messages import IndirectPing, Nack, Suspect
 from memberlist.wire.packet import encode_compound
 
-#: The method that handles an ack, and its first argument; the others are the ack's payload and the
-#: address that it came from.
+#: The method that handles an ack, and its first argument. The other arguments are the ack's payload
+#: and source address.
 _Waiting: TypeAlias = tuple[Callable[[Any, bytes, Address], None], Any]
 
 _SEQUENCE_MASK = 2**32 - 1
@@ -68,11 +68,11 @@ class Probe:
     """One probe in progress.
 
     Attributes:
-        node: The member, as it was when the probe began.
-        sequence: Number of the direct ping and the indirect ones.
-        sent_at: When the direct ping went out.
+        node: The member's record at the start of the probe.
+        sequence: The sequence number of the direct ping and the indirect pings.
+        sent_at: When the direct ping was sent.
         health: The local health score when the probe began.
-        timer: Ends the current stage.
+        timer: The timer that ends the current stage.
         deadline: When the probe fails; set when the indirect pings are sent.
         helpers: The members that were sent an indirect ping.
         nackers: Addresses of helpers that have sent a nack.
@@ -82,7 +82,7 @@ class Probe:
         failed: Whether the probe has failed. Only nacks are counted after that.
     """
 
-    # Most probes are answered immediately, and need only these class-level defaults.
+    # Most probes are acknowledged immediately, and need only these class-level defaults.
     deadline: float = math.inf
     helpers: tuple[Node, ...] = ()
     nackers: tuple[Address, ...] = ()
@@ -114,7 +114,7 @@ class Probe:
 
 @define(eq=False)
 class _Relay:
-    """A ping that we send for another member."""
+    """A ping that this member sends on behalf of another member."""
 
     sequence: int
     requester: Address
@@ -124,7 +124,7 @@ class _Relay:
 
 @define(eq=False)
 class _Manual:
-    """A ping that the application asked for."""
+    """A ping that the application requested."""
 
     sequence: int
     name: str
@@ -137,12 +137,12 @@ class _Question:
     """A ping that checks whether a named member is at an address.
 
     Attributes:
-        sequence: Number of the ping.
-        name: The name.
+        sequence: The ping's sequence number.
+        name: The expected member's name.
         address: The address that is pinged.
         tries: The number of remaining attempts.
-        ended: Called with whether it was answered.
-        timer: Ends the current try.
+        ended: Called with whether the ping was acknowledged.
+        timer: The timer that ends the current attempt.
     """
 
     sequence: int
@@ -154,7 +154,7 @@ class _Question:
 
 
 class FailureDetector:
-    """Probes one member per period, round robin; responds to pings and relays indirect ones."""
+    """Probes one member per period, round robin; responds to pings and relays indirect pings."""
 
     def __init__(
         self,
@@ -190,7 +190,7 @@ class FailureDetector:
         self._tick_timer = self._core.timers.arm(self._core.now + delay, self._tick)
 
     def stop(self) -> None:
-        """Forget every probe and ping; the state machine clears the timers."""
+        """Discard every probe and ping; the state machine clears the timers."""
         for _, waiting in self._waiting.values():
             if isinstance(waiting, _Manual):
                 self._core.emit(PingFailed(waiting.sequence, waiting.name))
@@ -203,12 +203,12 @@ class FailureDetector:
         self._payload = payload
 
     def set_address(self, address: Address) -> None:
-        """Set the address to which acks for our pings are sent."""
+        """Set the address to which acks for this member's pings are sent."""
         self._own_address = address
         self._source = source_fields(address, self._core.name)
 
     def next_answer(self, notify: Callable[[Node], None]) -> None:
-        """Call `notify` once, with the next member that answers a probe.
+        """Call `notify` once, with the next member that acknowledges a probe.
 
         That member is random, because probes go in random order, and it is known to be at its
         address. The table alone may be out of date, and another member may have taken the address.
@@ -226,7 +226,7 @@ class FailureDetector:
         return len(self._waiting)
 
     def _next_sequence(self) -> int:
-        # No ping waits so long that its number could be used again.
+        # No ping stays pending long enough for its sequence number to be reused.
         self._sequence = (self._sequence + 1) & _SEQUENCE_MASK
         return self._sequence
 
@@ -306,7 +306,7 @@ class FailureDetector:
             self._answered(probe.node)
 
     def _end(self, probe: Probe) -> None:
-        """Forget the probe and arm the next tick, at the next multiple of the period."""
+        """Discard the probe, and arm the next tick at the next multiple of the period."""
         core = self._core
         self._waiting.pop(probe.sequence, None)
         if self._nacks:
@@ -348,7 +348,7 @@ class FailureDetector:
         probe.timer = core.timers.arm(probe.deadline, self._give_up, probe)
         if (
             config.stream_pings
-            and probe.node.ip  # A message transport has no second path to try.
+            and probe.node.ip  # A message transport has no alternative path.
             and supports_stream_ping(probe.node.versions)
             and self._may_stream_ping(probe.node)
         ):
@@ -360,7 +360,7 @@ class FailureDetector:
         probe.stream = "answered" if answered else "failed"
 
     def nacked(self, nack: Nack, source: Address) -> None:
-        """Record a nack: the helper is alive but got no ack either. Each helper counts once."""
+        """Record a nack: the helper is alive but received no ack. Each helper is counted once."""
         probe = self._nacks.get(nack.sequence)
         if probe is None or source in probe.nackers or len(probe.nackers) >= probe.nacks_expected:
             return
@@ -380,7 +380,8 @@ class FailureDetector:
             return
         late = core.now - probe.deadline > config.probe_timeout
         if late and not config.blame_lateness:
-            # This process was paused and the ack may be buffered, so only local health is affected.
+            # This process was paused and the ack may still be buffered, so only the local health
+            # score changes.
             core.stats.probes_late += 1
             core.adjust_health(+1, "late")
             self._end(probe)
@@ -500,12 +501,12 @@ class FailureDetector:
         """Check by ping whether a member is at an address; return False if no ping can be sent.
 
         The ping carries no gossip, because a member of another cluster may be at the address and
-        would accept it.
+        would accept the gossip.
 
         Args:
-            name: The name.
+            name: The expected member's name.
             address: The address to ping.
-            ended: Called once, with whether the ping was answered.
+            ended: Called once, with whether the ping was acknowledged.
             tries: The number of pings to send before concluding that the member is not there.
         """
         if len(self._waiting) >= self._core.config.pending_pings_max:

@@ -54,21 +54,22 @@ class Dissemination:
         self._transport = transport
         # Bytes of a packet that remain for messages after all headers.
         self.room = core.config.datagram_size - packets.overhead
-        # Largest message that fits a compound.
+        # The maximum size of a message that fits in a compound message.
         self.message_size_max = self.room - COMPOUND_OVERHEAD - COMPOUND_PART_OVERHEAD
-        # Longest name, in bytes, that fits a ping together with our name.
+        # The maximum size in bytes of a name that fits in a ping together with the local name.
         self._name_size_max = self.message_size_max - PROBE_SIZE - len(core.name.encode())
         self._membership = BroadcastQueue()
-        # The application's queues by priority; invariant: `_priorities` is descending.
+        # The application's queues by priority. Invariant: `_priorities` is in descending order.
         self._user: dict[int, OrderedQueue] = {}
         self._priorities: list[int] = []
         self._user_count = 0
         self._next_number = 1
         self._limit_for = (0, 0)
-        # Accumulates `user_broadcast_share`; at 1 the application goes first in one packet.
+        # Accumulates `user_broadcast_share`. When the sum reaches 1, user broadcasts have priority
+        # in one packet.
         self._credit = 0.0
         self._gossip_timer: Timer | None = None
-        # Whether this member's leave message was sent as often as it should be.
+        # Whether this member's leave message has reached the retransmit limit.
         self.farewell_told = False
 
     def fits_probe(self, name: str) -> bool:
@@ -102,7 +103,7 @@ class Dissemination:
     # --- broadcasts --------------------------------------------------------------------------
 
     def announce(self, name: str, message: bytes) -> None:
-        """Gossip a membership message; it supersedes older ones about the same member."""
+        """Gossip a membership message, superseding older messages about the same member."""
         if len(message) > self.message_size_max:
             self._core.stats.reject("too-large-to-gossip")
             self._membership.discard(name)
@@ -137,7 +138,7 @@ class Dissemination:
             PayloadTooLarge: The payload would not fit a packet.
             QueueFull: The queue is full.
         """
-        if len(payload) >= self.message_size_max:  # A type byte comes in front.
+        if len(payload) >= self.message_size_max:  # Allow for the type byte.
             raise PayloadTooLarge(len(payload), self.message_size_max - 1)
         queue = self._user.get(priority)
         replaces = key is not None and queue is not None and queue.holds(key)
@@ -185,8 +186,8 @@ class Dissemination:
     def wake(self) -> None:
         """Arm the gossip timer if there are broadcasts and a member to send them to.
 
-        An idle member does not wake at all. The first round after a pause comes at a random offset
-        in the interval, as a free-running ticker's would.
+        An idle member has no gossip timer. The first round after an idle period starts at a random
+        offset in the interval, as it would with a continuously running ticker.
         """
         if self._gossip_timer is not None:
             return
@@ -220,18 +221,18 @@ class Dissemination:
     def _accuse(self, node: Node) -> None:
         """Send a member the suspect or dead message about it, so that it can refute if alive.
 
-        The packet contains nothing else: a member of another cluster may have its address by now,
-        and would accept our gossip.
+        The packet contains nothing else, because a member of another cluster may now have that
+        address and would accept the gossip.
         """
         accuse = encode_suspect if node.state is SUSPECT else encode_dead
         accusation = accuse(node.incarnation, node.name, self._core.name)
         self.send_plain(node.address, accusation, node)
 
     def _wants_gossip(self, node: Node) -> bool:
-        """Return whether a member that is not alive gets gossip, so that it can refute.
+        """Return whether a member that is not alive receives gossip, so that it can refute.
 
-        Suspects always get gossip, dead members for `gossip_to_the_dead_time`, and members that
-        have left never.
+        Suspected members always receive gossip. Dead members receive gossip for
+        `gossip_to_the_dead_time`. Members that have left receive none.
         """
         if node.state is SUSPECT:
             return True
@@ -242,9 +243,9 @@ class Dissemination:
     # --- fair shares -------------------------------------------------------------------------
 
     def _collect(self, room: int, parts: int, times: int = 1) -> list[bytes]:
-        """Return what fits from both queues, for a packet that is sent `times` times.
+        """Return the messages that fit from both queues, for a packet that is sent `times` times.
 
-        While both queues have messages, `user_broadcast_share` decides which goes first.
+        While both queues have messages, `user_broadcast_share` decides which queue has priority.
 
         Deviation: memberlist gives the application only the space that membership updates leave, so
         that user messages starve under churn (memberlist #299).
@@ -301,7 +302,7 @@ class Dissemination:
         return collected
 
     def stop(self) -> None:
-        """Stop gossiping, and report every user broadcast that still waits as dropped."""
+        """Stop gossiping, and report every queued user broadcast as dropped."""
         self._core.timers.cancel(self._gossip_timer)
         self._gossip_timer = None
         self._membership.clear()

@@ -10,7 +10,7 @@ from memberlist.suspicion import Suspicion
 
 
 def dump_members(table: MemberTable) -> dict[str, dict[str, Any]]:
-    """Return what is known of each member, by name. O(n)."""
+    """Return the record of each member, by name. O(n)."""
     return {
         node.name: {
             "state": node.state.name.lower(),

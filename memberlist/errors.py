@@ -1,7 +1,7 @@
 """The exceptions of the `memberlist` package.
 
 A command that raises has changed nothing. `DecodeError` is raised by the codec's functions only;
-inside the state machine it becomes a `PacketRejected` or `StreamRejected` event.
+inside the state machine, the error becomes a `PacketRejected` or `StreamRejected` event.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class UnknownMember(MemberlistError):
 
 
 class PayloadTooLarge(MemberlistError):
-    """A payload or metadata that can't be sent within its limit.
+    """A payload or a member's metadata exceeds the size limit.
 
     Attributes:
         size: The actual size in bytes.

@@ -1,8 +1,8 @@
 """Streams: joins, push/pulls, reliable messages and fallback pings, one exchange each.
 
 This module owns every stream that is open and its deadline, joins in progress, and the periodic
-push/pull. It is independent of sockets (the driver's) and bytes (streams.py), and leaves the
-merging of a peer's state to membership.py.
+push/pull. The driver handles the sockets, streams.py handles the encoding, and membership.py merges
+a peer's state.
 
 Source: memberlist `net.go` (streams) and `state.go` (push/pull). SWIM has no streams.
 """
@@ -43,9 +43,10 @@ from memberlist.wire.streams import (
     seal_stream,
 )
 
-#: Seeds of one join that are contacted concurrently.
+#: The number of seeds of one join that are contacted concurrently.
 JOIN_CONCURRENCY = 8
-#: Seconds without a byte after which an accepted stream is evicted if there are too many.
+#: The idle time in seconds after which an inbound stream may be evicted if there are too many
+#: streams.
 SILENCE_MAX = 1.0
 #: Above this number of members, the push/pull interval grows.
 PUSH_PULL_SCALE_THRESHOLD = 32
@@ -103,11 +104,11 @@ class _Stream:
 
     Attributes:
         number: Even for an outbound stream, odd for an inbound stream.
-        peer: The other side.
-        purpose: The kind of its exchange.
-        decoder: Reads what the other side sends.
+        peer: The peer's address.
+        purpose: The kind of exchange.
+        decoder: Decodes the data from the peer.
         timer: Closes the stream when it times out.
-        opened: Whether it is connected.
+        opened: Whether the stream is connected.
         heard_at: When the stream was created or last received data.
         join: The join that the stream belongs to; `seed` is the index of its seed in the join.
         name: The member that a user message is for.
@@ -130,7 +131,7 @@ class _Stream:
 
 
 class Exchanges:
-    """Every stream of one member."""
+    """Manages all streams of one member."""
 
     def __init__(
         self,
@@ -160,8 +161,8 @@ class Exchanges:
             user_state: Returns the application's part of a push/pull; True is passed for a join.
             ask: Pings an address, twice if necessary, to check whether a named member is there, and
                 calls back with the result; returns False if no ping can be sent now.
-            stream_ping_ended: Called with how a fallback ping ended.
-            next_answer: Calls back with the next member that answers a probe.
+            stream_ping_ended: Called with the result of a fallback ping.
+            next_answer: Calls back with the next member that acknowledges a probe.
             contacted: Called with each seed, and whether states were exchanged with it.
             announce: Sends the local record to an address, after a merge that caused a refutation.
         """
@@ -190,7 +191,8 @@ class Exchanges:
         self._streams: dict[int, _Stream] = {}
         # Seeds whose expected member is being pinged, keyed by join number and seed index.
         self._asked: dict[tuple[int, int], _Join] = {}
-        # Invariant: bytes that all decoders together hold; at most `streams_buffered_max`.
+        # The total number of bytes that all decoders buffer. Invariant: at most
+        # `streams_buffered_max`.
         self._buffered = 0
         self._accepted = 0
         self._next_opened = 2
@@ -226,7 +228,8 @@ class Exchanges:
         """Exchange states with another member, some rounds of gossip after a join.
 
         Members that join concurrently learn of each other only by gossip, which occasionally misses
-        one. Without this exchange, that member would be missing until the next periodic push/pull.
+        a member. Without this exchange, that member would be missing until the next periodic
+        push/pull.
         """
         config = self._core.config
         if not config.push_pull_interval:
@@ -249,7 +252,7 @@ class Exchanges:
 
     @property
     def open_count(self) -> int:
-        """Streams that are open or opening."""
+        """The number of streams that are open or opening."""
         return len(self._streams)
 
     # --- what the application asks for -------------------------------------------------------
@@ -265,7 +268,7 @@ class Exchanges:
             raise QueueFull("outbound streams", limit)
 
     def join(self, seeds: Sequence[Address], names: Sequence[str] = ()) -> int:
-        """Exchange states with each seed; the result comes as `JoinFinished`."""
+        """Exchange states with each seed; `JoinFinished` reports the result."""
         join = _Join(self._next_join, tuple(seeds), [None] * len(seeds), tuple(names))
         self._next_join += 1
         self._begin(join)
@@ -294,7 +297,7 @@ class Exchanges:
         self._connect(stream, timeout)
 
     def push_pull_next(self) -> None:
-        """Exchange states with the next member that answers a probe.
+        """Exchange states with the next member that acknowledges a probe.
 
         Deviation: memberlist chooses any member that it considers alive. If that member has just
         died, and a member of another cluster got its address, the exchange would merge both
@@ -396,7 +399,7 @@ class Exchanges:
         return number
 
     def opened(self, number: int) -> None:
-        """Send the request on a connected stream; building it now keeps it up to date."""
+        """Send the request on a connected stream; it is built only now, to be up to date."""
         stream = self._streams.get(number)
         if stream is None or stream.opened or stream.purpose is SERVE:
             return
@@ -416,7 +419,7 @@ class Exchanges:
             self._send(stream, ping)
 
     def received(self, number: int, data: bytes) -> None:
-        """Process bytes of a stream; malformed ones end it."""
+        """Process a stream's bytes; malformed data closes the stream."""
         stream = self._streams.get(number)
         if stream is None:
             return
@@ -447,7 +450,7 @@ class Exchanges:
         return message
 
     def closed(self, number: int) -> None:
-        """Process the end of a stream: it confirms a user message, and fails any other exchange."""
+        """Handle a stream's end, which confirms a user message and fails any other exchange."""
         stream = self._streams.get(number)
         if stream is None:
             return
@@ -504,7 +507,7 @@ class Exchanges:
         self._fail(stream, reason)
 
     def _local_state(self, *, join: bool) -> bytes:
-        """Return our whole state as a message."""
+        """Return the full local state as a message."""
         state = self._user_state(join)
         if len(state) > self._core.config.user_state_size_max:
             self._core.stats.reject("user-state-too-large")
@@ -528,7 +531,7 @@ class Exchanges:
             ended(False)
 
     def _seed_answered(self, join: _Join, place: int, answered: bool) -> None:
-        """Exchange states with a seed if the member that is expected there answered."""
+        """Exchange states with a seed if the expected member acknowledged the ping."""
         del self._asked[join.number, place]
         if answered:
             self._contact_seed(join, place)

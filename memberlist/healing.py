@@ -6,11 +6,11 @@ pinged by name, with one small packet, and states are exchanged only if it respo
 seeds are contacted without that ping: seeds at which no member was ever reached, and host names,
 which may resolve to a different address each time.
 
-The rates apply to the whole cluster: each of n members does an n-th of the work, so that neither a
-seed nor the address of a dead member gets more packets from a thousand members than from three.
+The rates apply to the whole cluster: each of n members does 1/n of the work. A seed or a dead
+member's address therefore receives no more packets from a thousand members than from three.
 
-Source: foca's periodic announce to down members; ScaleCube's sync with seeds. memberlist has
-nothing like it: its halves stay apart forever (memberlist #222).
+Source: foca's periodic announce to down members; ScaleCube's sync with seeds. memberlist has no
+such mechanism, so the two sides stay separate forever (memberlist #222).
 """
 
 from __future__ import annotations
@@ -28,7 +28,8 @@ from memberlist.timers import Timer
 
 #: Maximum number of remembered seeds; the oldest seeds are forgotten first.
 SEEDS_MAX: Final = 64
-#: How often each lost member is pinged and each seed tried in a round, by all members together.
+#: The number of times per round that each lost member is pinged and each seed is tried, summed over
+#: all members.
 TRIES: Final = 2
 #: The maximum number of lost members that one member pings in a round.
 ASKED_MAX: Final = 128
@@ -39,7 +40,7 @@ class _Seed:
     """The state of one seed address that the application passed to `join`.
 
     Attributes:
-        address: As it was given.
+        address: The address as the application passed it.
         reached: Whether a member was ever reached there. That member is then tracked by name.
         failing_since: When the address stopped responding; None if the last attempt succeeded.
     """
@@ -65,7 +66,8 @@ class Healer:
         Args:
             core: Clock, timers and randomness.
             table: The members.
-            ask: Sends one ping for a name to an address, and calls back if it is answered.
+            ask: Sends one ping for a name to an address, and calls back if the ping is
+                acknowledged.
             contact: Exchanges states with the members at some addresses.
         """
         self._core = core
@@ -74,7 +76,8 @@ class Healer:
         self._contact = contact
         # Keyed by canonical address, so that two notations of one IP are one seed.
         self._seeds: dict[Address, _Seed] = {}
-        # Lost members that left the table, with the time and address; at most `remembered_max`.
+        # The lost members that were removed from the table, each with the time and address. There
+        # are at most `remembered_max`.
         self._remembered: dict[str, tuple[float, Address]] = {}
         self._timer: Timer | None = None
 
@@ -96,7 +99,7 @@ class Healer:
         self.wake()
 
     def contacted(self, address: Address, *, reached: bool) -> None:
-        """Record whether a member was reached at an address, if that is a seed."""
+        """Record whether a member was reached at an address, if the address is a seed."""
         seed = self._seeds.get(canonical(address))
         if seed is None:
             return
@@ -111,7 +114,7 @@ class Healer:
 
         If there are too many, the members lost first and last are kept, because a partition may
         begin before or after a series of crashes. Members at seed addresses are also kept, because
-        they may be the only ones that other members know.
+        they may be the only members that other members know.
         """
         limit = self._core.config.remembered_max
         self._remembered.pop(name, None)
@@ -154,7 +157,7 @@ class Healer:
         self.wake()
 
     def _ask_the_lost(self, share: float) -> None:
-        """Ping some lost members by name, and exchange states with those that answer.
+        """Ping some lost members by name, and exchange states with those that respond.
 
         The number of members pinged grows with the number lost, so that a reachable member is found
         equally fast among many permanently lost members as among few.
@@ -162,7 +165,7 @@ class Healer:
         random = self._core.rng.random
         lost = self._lost()
         expected = min(len(lost) * share, ASKED_MAX)
-        asked = int(expected + random())  # The fraction is the chance of one more.
+        asked = int(expected + random())  # Round up with a probability equal to the fraction.
         inhabited = self._inhabited() if asked else set()
         for place in range(asked):
             pick = place + int(random() * (len(lost) - place))

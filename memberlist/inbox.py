@@ -1,7 +1,7 @@
 """Dispatch each message of a packet to the component that handles its type.
 
 This module owns the table of message types, and the limits on what one packet may request. It is
-independent of layers (packet.py) and rules (membership.py, detector.py).
+independent of packet layers (packet.py) and protocol rules (membership.py, detector.py).
 
 Source: memberlist `net.go` (handleCommand).
 """
@@ -25,8 +25,8 @@ from memberlist.wire.codec import (
 from memberlist.wire.messages import Dead, MessageType, Suspect
 from memberlist.wire.packet import PacketCodec
 
-#: Maximum number of direct and indirect pings served per packet. Each one makes us send a packet,
-#: filled with gossip, to an address that the ping specifies.
+#: The maximum number of direct and indirect pings served per packet. Each ping makes this member
+#: send a packet, filled with gossip, to an address that the ping specifies.
 ASKED_MAX: Final = 16
 
 #: Handles a message with its type byte, given the address that the packet came from. Returns True
@@ -60,7 +60,7 @@ class Inbox:
             MessageType.COMPOUND.value: self._on_parts,
             MessageType.COMPRESS.value: self._on_parts,
         }
-        # Pings that come with other messages are counted.
+        # Pings that share a packet with other messages count towards the per-packet limit.
         pings = (MessageType.PING.value, MessageType.INDIRECT_PING.value)
         self._part_handlers = self.handlers | dict.fromkeys(pings, self._on_ping_among_others)
         self._asked = 0

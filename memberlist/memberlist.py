@@ -85,27 +85,29 @@ def _packet_codec(
 
 
 class Memberlist:
-    """One member: pass in received data, carry out its outputs, and call it on each timeout.
+    """One member's state machine. Pass in received data, execute outputs, and handle timeouts.
 
     Every input takes the caller's monotonic time in seconds as its last positional argument and
     queues outputs; `poll` returns them one by one. Options are keyword arguments.
 
     Args:
-        name: Unique in the cluster, 1 to 512 bytes of UTF-8; Serf allows at most 128.
+        name: The member's name, which must be unique in the cluster and 1 to 512 bytes of UTF-8.
+            Serf allows at most 128.
         address: The IP and port at which others reach this member by UDP and TCP. None for a
-            transport that delivers messages to named peers: the only effect is then `SendMessage`,
+            transport that delivers messages to named peers. The only effect is then `SendMessage`,
             the only network input is `receive_message`, and every address is `(name, 0)`.
         config: A preset, or a modified preset.
-        rng: The only source of randomness in the protocol: `Random()` in production, a seeded one
-            in tests. One number from it, together with the name, seeds this member's own generator,
-            so that members with the same seed are not synchronised.
+        rng: The only source of randomness in the protocol: `Random()` in production, a seeded
+            generator in tests. One number from `rng`, together with the name, seeds this member's
+            own generator, so that members with the same seed are not synchronised.
         now: The current time.
         meta: The application's metadata, at most `config.meta_size_max` bytes.
-        incarnation: The highest incarnation of an earlier run, if known. This run starts one above
-            it, unless it is already the maximum, so that no stale record takes precedence.
-        keyring: Keys to encrypt with; you may change them at any time. An empty one encrypts
+        incarnation: The highest incarnation of an earlier run, if known. This run starts with the
+            next higher incarnation, capped at the maximum, so that no stale record takes
+            precedence.
+        keyring: Keys to encrypt with; you may change them at any time. An empty keyring encrypts
             nothing until a key is added.
-        entropy: Returns random bytes for nonces; the operating system's by default.
+        entropy: Returns random bytes for nonces. The default is the operating system's generator.
         user_state: Returns the application's part of a push/pull; True is passed for a join.
         accept: Called for a new or changed member; False rejects the member.
         accept_merge: Called with the other side's nodes during a join; False rejects the join.
@@ -244,7 +246,7 @@ class Memberlist:
         return tuple(self._table)
 
     def member(self, name: str) -> Node | None:
-        """Return a member's record in whatever state, or None. O(1)."""
+        """Return a member's record regardless of its state, or None. O(1)."""
         return self._table.get(check_text(name, "name"))
 
     @property
@@ -254,7 +256,7 @@ class Memberlist:
 
     @property
     def stats(self) -> Stats:
-        """Counters; read only."""
+        """The state machine's counters; read-only."""
         return self._core.stats
 
     @property
@@ -269,7 +271,7 @@ class Memberlist:
 
     @property
     def is_over(self) -> bool:
-        """Whether the leave is complete: inputs are ignored until `rejoin`."""
+        """Whether the leave is complete. If so, inputs are ignored until `rejoin`."""
         return self._over
 
     def dump(self) -> dict[str, Any]:
@@ -308,12 +310,12 @@ class Memberlist:
     # --- outputs and time --------------------------------------------------------------------
 
     def poll(self) -> Output | None:
-        """Return the oldest output not yet fetched, or None. Changes nothing else."""
+        """Return the oldest pending output, or None. The call has no other side effects."""
         outputs = self._core.outputs
         return outputs.popleft() if outputs else None
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` has to be called, or None if never. Pure."""
+        """Return when `handle_timeout` must be called, or None if no timer is set. Pure."""
         return self._core.timers.next()
 
     def handle_timeout(self, now: float) -> None:
@@ -336,7 +338,7 @@ class Memberlist:
         that is malformed.
 
         Raises:
-            TypeError: `data` is not `bytes`, or `source` not an address.
+            TypeError: `data` is not `bytes`, or `source` is not an address.
             ValueError: `now` is not finite, or this member has no address.
         """
         if self._messages is not None:
@@ -431,20 +433,20 @@ class Memberlist:
         Outputs: stream effects, events for the members learned, and finally `JoinFinished`.
 
         Args:
-            seeds: Addresses; a host may be a name that the driver resolves. For a member without
-                an address: the names of members.
+            seeds: The addresses to contact. A host may be a name that the driver resolves. A member
+                without an address takes member names instead.
             now: The current time.
             names: The expected member name at each seed, for example from a snapshot. Each member
                 is first pinged by name. If it does not respond, nothing more is sent, because
                 another cluster may now use its address.
-            remember: Whether seeds, or the members of these names, are retried periodically while
-                they are missing.
+            remember: Whether seeds, or the named members, are retried periodically while they are
+                missing.
 
         Raises:
             ValueError: `seeds` is empty or contains a value that is not an address; or `names` has
                 a different length, or is given for a seed that is not an IP address.
             QueueFull: `config.outbound_streams_max` streams are in progress already.
-            NotRunning: After `leave`.
+            NotRunning: This member is leaving or has left.
         """
         self._require_running()
         seeds = check_seeds(seeds, self._check_peer)
@@ -459,7 +461,7 @@ class Memberlist:
         return self._exchanges.join(seeds, names)
 
     def leave(self, now: float, *, timeout: float = 5.0) -> None:
-        """Announce that this member is leaving; `MemberlistLeft` follows once that is gossiped.
+        """Announce that this member is leaving; `MemberlistLeft` follows after the gossip is sent.
 
         A second call changes nothing.
 
@@ -506,11 +508,12 @@ class Memberlist:
         A `join` seed at the member's address is forgotten too. The call affects only the local
         table, so repeat it on every member that should forget the name.
 
-        Outputs: `MemberForgotten`, if it was in the table.
+        Outputs: `MemberForgotten`, if the member was in the table.
 
         Returns:
-            Whether the member was forgotten. False if it was unknown, and if it is alive or
-            suspect, because its next packet would add it again.
+            Whether the member was forgotten. The result is False for an unknown member. It is also
+            False for an alive or suspect member, because that member's next packet would add it
+            again.
         """
         check_text(name, "name")
         self._advance(now)
@@ -529,7 +532,7 @@ class Memberlist:
 
         Raises:
             ValueError: `address` is not an IP and a port.
-            NotRunning: After `leave`.
+            NotRunning: This member is leaving or has left.
         """
         self._require_running()
         check_name(name)
@@ -544,7 +547,7 @@ class Memberlist:
 
         Raises:
             PayloadTooLarge: `meta` exceeds `config.meta_size_max`, or does not fit in a packet.
-            NotRunning: After `leave`.
+            NotRunning: This member is leaving or has left.
         """
         self._require_running()
         self._check_meta(meta)
@@ -555,10 +558,10 @@ class Memberlist:
         """Announce a new address, under a new incarnation.
 
         The driver must already listen on the new address. Members and suspicions are kept. Other
-        members first ping the old address, and accept the new one if no response arrives within
+        members first ping the old address, and accept the new address if no response arrives within
         twice `config.probe_timeout`. If the old address still responds, they report a
         `NameConflict` until they learn of the move from this member. Go's memberlist accepts a new
-        address only after a member has left: in a pool with Serf or Consul agents, call `leave`,
+        address only after a member has left. In a pool with Serf or Consul agents, call `leave`,
         wait for `MemberlistLeft`, then call this method and `rejoin`.
 
         Raises:
@@ -591,20 +594,20 @@ class Memberlist:
     ) -> int:
         """Gossip a payload to all members and return its number.
 
-        Outputs: `BroadcastFinished` with its outcome, once. Receivers get `MessageReceived`,
+        Outputs: `BroadcastFinished` with its outcome, once. Receivers emit `MessageReceived`,
         possibly more than once. As in memberlist, their application has to detect duplicates, and
         to forward new payloads by calling `broadcast` itself.
 
         Args:
-            payload: Bytes; with its headers it must fit a packet.
+            payload: The data, which must fit in a packet together with its headers.
             now: The current time.
-            key: A later broadcast of the same key and priority supersedes this one.
-            priority: 0 to 9; higher ones go first.
+            key: A later broadcast with the same key and priority supersedes this one.
+            priority: 0 to 9; higher priorities are sent first.
 
         Raises:
             PayloadTooLarge: `payload` doesn't fit a packet.
             QueueFull: `config.user_broadcasts_max` broadcasts are already queued.
-            NotRunning: After `leave` is complete.
+            NotRunning: This member has left.
         """
         if self._over:
             raise NotRunning("this member has left")
@@ -645,8 +648,9 @@ class Memberlist:
         Raises:
             UnknownMember: No alive or suspect member has this name.
             PayloadTooLarge: `payload` is too large for a packet, or for a stream if `reliable`.
-            QueueFull: `reliable`, and `config.outbound_streams_max` streams are in progress.
-            NotRunning: After `leave` is complete.
+            QueueFull: The message is reliable, and `config.outbound_streams_max` streams are in
+                progress.
+            NotRunning: This member has left.
         """
         if self._over:
             raise NotRunning("this member has left")
@@ -679,7 +683,7 @@ class Memberlist:
         Raises:
             UnknownMember: No alive or suspect member has this name.
             QueueFull: `config.pending_pings_max` pings are already pending.
-            NotRunning: After `leave` is complete.
+            NotRunning: This member has left.
         """
         if self._over:
             raise NotRunning("this member has left")
@@ -714,7 +718,8 @@ class Memberlist:
         self._exchanges.stream_ping(probe)
 
     def _announce_to(self, to: Address) -> None:
-        # Datagrams go to IPs only, and a seed's host name can be resolved by the driver alone.
+        # Datagrams are sent only to IP addresses, and only the driver can resolve a seed's host
+        # name.
         if is_resolved(to):
             self._news.send_plain(to, self._membership.own_message())
 

@@ -1,7 +1,7 @@
-"""The table of members and the order in which they are probed and picked at random.
+"""The member table, its probe order, and random selection of members.
 
 This module owns the records, the probe rotation, and the time at which a member stopped being
-alive. It is independent of rules and messages: it stores what it is given. No method on the
+alive. It applies no protocol rules, and stores the records that it is given. No method on the
 packet-handling path scans the table.
 
 Source: SWIM section 4.3 (round robin over a shuffled list); memberlist `state.go`, `util.go`.
@@ -28,9 +28,9 @@ _name: Final = attrgetter("name")
 class MemberTable:
     """Every known member by name, including this member.
 
-    The probe rotation is a Fisher-Yates shuffle that takes one step per probe: each round is a
-    uniformly random permutation, a newcomer is due at a random position in the current round, and
-    no tick pays for shuffling the whole table.
+    The probe rotation is a Fisher-Yates shuffle that takes one step per probe. Each round is a
+    uniformly random permutation, and a new member gets a random position in the current round. No
+    single tick shuffles the whole table.
     """
 
     __slots__ = (
@@ -52,7 +52,7 @@ class MemberTable:
         self.own_name = own.name
         self._directory = directory = roster.directory
         self._records: Records = directory.records()
-        # Whether `settle` has ever chosen the directory; if so, it is sorted by name.
+        # Whether `settle` has chosen the directory. If so, the directory is sorted by name.
         self._settled = False
         #: Look a member up by name; None if unknown. O(1).
         self.get: Callable[[str], Node | None] = self._records.__getitem__
@@ -66,7 +66,7 @@ class MemberTable:
         self._size = len(self._rotation)
         self._gone: set[str] = set()
         self._cursor = 0
-        # When each member that is not alive came to its state.
+        # The time at which each member that is not alive entered its current state.
         self._since: dict[str, float] = {}
         # The number of members for each set of versions, with alive members counted separately.
         self._kinds = defaultdict(int, roster.kinds)  # A `Counter` is slower to update.
@@ -160,7 +160,7 @@ class MemberTable:
         return found
 
     def remove(self, name: str) -> None:
-        """Remove a member; its name stays in the rotation until its turn comes."""
+        """Remove a member; its name stays in the probe rotation until the rotation reaches it."""
         node = self.get(name)
         assert node is not None
         self._uncount(node)
@@ -179,7 +179,7 @@ class MemberTable:
     def next_probe(self) -> Node | None:
         """Return the next other member to probe, alive or suspect; None if there is none.
 
-        Each candidate comes once per round. Amortised O(1) except for dead members, which are
+        Each candidate is returned once per round. Amortised O(1) except for dead members, which are
         skipped.
         """
         skipped, limit = 0, 0
@@ -220,8 +220,8 @@ class MemberTable:
         Args:
             k: The number of members to return; >= 0.
             exclude: A member to exclude.
-            also: Returns whether a member that is not alive may be chosen too; by default it may
-                not.
+            also: Returns whether a member that is not alive may also be chosen. By default, only
+                alive members are chosen.
         """
         rotation = self._rotation
         if self._size <= 3 * k:

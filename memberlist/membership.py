@@ -47,9 +47,9 @@ from memberlist.versions import verify_protocol
 from memberlist.wire.codec import encode_alive, encode_dead, encode_suspect
 from memberlist.wire.messages import Dead, PushPull, Suspect
 
-#: Rounds of gossip in which a suspicion reaches its subject and the refutation comes back.
+#: The number of gossip rounds in which a suspicion reaches its subject and the refutation returns.
 REFUTATION_ROUNDS = 10
-#: Seconds in which a name conflict, once established, is neither challenged nor reported again.
+#: Seconds for which a confirmed name conflict is neither checked nor reported again.
 CONFLICT_QUIET_TIME = 30.0
 
 
@@ -69,7 +69,7 @@ class AddressClaim:
     Attributes:
         asked: The address that is pinged to check whether the member is still there.
         other: The record that is announced.
-        reply_to: Where the announcement came from.
+        reply_to: The source address of the announcement.
     """
 
     asked: Address
@@ -96,7 +96,7 @@ class Membership:
         Args:
             core: Clock, timers and outputs.
             table: The members.
-            news: Where accepted claims are gossiped.
+            news: Gossips the accepted claims.
             accept: The application's filter for one member.
             accept_merge: The application's filter for a whole join.
             ask: Pings an address, twice if necessary, to check whether a named member is there, and
@@ -113,16 +113,17 @@ class Membership:
         self._forgotten = forgotten
         self._running: dict[str, _Running] = {}
         self._refuted_at = -math.inf
-        # Our record from before our address changed, if it ever did.
+        # This member's record from before its last address change, if there was one.
         self._former: Node | None = None
-        # Packets and streams that had reached our address at the last refutation.
+        # The number of packets and streams that had reached the local address at the last
+        # refutation.
         self._reached = 0
         # Names whose address is or was recently being pinged, mapped to the time until which
         # further claims are ignored. Every name is also in the table, which bounds the size.
         self._disputed: dict[str, float] = {}
         # The claims whose address is being pinged now, by name.
         self._asking: dict[str, AddressClaim] = {}
-        # Invariant: one timer for each dead or left member, ourselves excepted.
+        # Invariant: there is one timer for each dead or left member, except for this member.
         self._reaping: dict[str, Timer] = {}
 
     @property
@@ -186,7 +187,7 @@ class Membership:
                 accepted.append(node)
                 members += 1
                 emit(MemberJoined(node))
-        if accepted:  # No timer can run for them, so `_store` would have nothing to cancel.
+        if accepted:  # New members have no timers, so `_store` would have nothing to cancel.
             self._table.add(accepted)
             self._news.announce_newcomers(accepted)
 
@@ -195,9 +196,9 @@ class Membership:
         self._core.emit(NodeRefused(node, reason))
 
     def _correct(self, known: Node, to: Address) -> None:
-        """Send the newer record to a member that announced a stale one, so that it refutes.
+        """Send the newer record to a member that announced a stale record, so that it refutes.
 
-        Deviation: memberlist leaves a restarted member with a stale incarnation to the next
+        Deviation: memberlist does not correct a restarted member's stale incarnation until the next
         push/pull (memberlist #311).
         """
         if known.state is ALIVE:
@@ -212,14 +213,14 @@ class Membership:
 
     @property
     def is_disputed(self) -> bool:
-        """Whether our name is also known at another address, which is being checked."""
+        """Whether this member's name is also known at another address, which is being checked."""
         return self._core.name in self._asking
 
     def _moved(self, known: Node, node: Node, source: Address | None) -> None:
         """Apply the claim that a known name has a new address.
 
-        A member that left may change its address immediately; a dead one after `dead_reclaim_time`.
-        Otherwise the old address is pinged first.
+        A member that left may change its address immediately. A dead member may change its address
+        after `dead_reclaim_time`. Otherwise the old address is pinged first.
 
         Deviation: memberlist has only the global timer (memberlist #307), and accepts a move with a
         lower incarnation. Here the incarnation must always be higher, so that a stale record cannot
@@ -246,7 +247,7 @@ class Membership:
         record is kept, because the claimant would ignore a suspect message for an older
         incarnation.
         """
-        if bool(claim.other.ip) != bool(self._table.own.ip):  # The other kind of transport.
+        if bool(claim.other.ip) != bool(self._table.own.ip):  # Wrong kind of transport.
             self._refuse(claim.other, "bad-address")
             return
         name, now = claim.other.name, self._core.now
@@ -280,8 +281,8 @@ class Membership:
             elif claim.other.incarnation > known.incarnation:
                 self._welcome(claim.other, known)
             else:
-                # The name is free, but the claimant's incarnation is too low. Send the claim
-                # against it, so that it refutes with an incarnation that is accepted.
+                # The name is free, but the claimant's incarnation is too low. Send the claimant a
+                # suspect message, so that it refutes with an acceptable incarnation.
                 accusation = encode_suspect(known.incarnation, known.name, self._core.name)
                 self._news.send_plain(claim.other.address, accusation)
 
@@ -289,7 +290,8 @@ class Membership:
         self._disputed[existing.name] = self._core.now + CONFLICT_QUIET_TIME
         if existing.name != self._core.name:  # That member may not know of the conflict yet.
             self._news.send_plain(existing.address, encode_alive(other))
-            # The other address may belong to another cluster by now, which would accept our record.
+            # The other address may now belong to another cluster, which would accept this member's
+            # record.
             self._ask(existing.name, other.address, partial(self._notify_double, existing, other))
         self._core.stats.reject("name-conflict")
         self._core.emit(NameConflict(existing, other))
@@ -318,8 +320,9 @@ class Membership:
         running = self._running.get(known.name)
         newer = claim.incarnation > known.incarnation
         if known.state is ALIVE or (running is not None and newer):
-            # A newer suspicion proves that the member refuted the older: its timeout restarts.
-            # Deviation: memberlist counts it as a confirmation and ignores its incarnation.
+            # A newer suspicion proves that the member refuted the older suspicion, so the timeout
+            # restarts. Deviation: memberlist counts the newer suspicion as a confirmation and
+            # ignores its incarnation.
             self._begin_suspicion(known, claim, probe)
         elif running is not None:
             self._confirm(known, running, claim)
@@ -402,8 +405,8 @@ class Membership:
 
         Args:
             claim: The claim.
-            source: The packet's source; None for a stream or for ourselves.
-            own: Whether the claim comes from our own suspicion timer.
+            source: The packet's source; None for a stream or for a local claim.
+            own: Whether the claim comes from the local suspicion timer.
         """
         known = self._get(claim.node)
         if known is None or claim.incarnation < known.incarnation:
@@ -417,8 +420,8 @@ class Membership:
             self._core.stats.reject("irrefutable-claim")
             return
         if known.state >= DEAD:
-            # Deviation: memberlist keeps the older incarnation, so that a stale alive between
-            # the two resurrects a dead member (al8n/memberlist #197).
+            # Deviation: memberlist keeps the older incarnation, so a stale alive message with an
+            # incarnation between the two resurrects a dead member (al8n/memberlist #197).
             if claim.incarnation > known.incarnation:
                 self._store(known.replaced(state=known.state, incarnation=claim.incarnation))
             return
@@ -439,13 +442,14 @@ class Membership:
             self._core.emit(MemberFailed(node, claim.sender, evidence))
 
     def _could_refute(self, known: Node, verdict: Dead) -> bool:
-        """Return whether a member that others declared dead had time to refute it.
+        """Return whether a member that others declared dead had time to refute the suspicion.
 
         If there is no local suspicion, or only a recent one, the dead message is treated as a
         suspicion with the minimum timeout.
 
-        Deviation: memberlist accepts the claim. If a member reaches only some of the others, its
-        suspect messages are lost, and its dead message is the first that their subjects receive.
+        Deviation: memberlist accepts the claim. If an accuser can reach only some members, its
+        suspect messages are lost. The suspected members then receive the dead message without any
+        earlier warning.
         """
         running = self._running.get(known.name)
         if running is None or verdict.incarnation > known.incarnation:
@@ -516,8 +520,9 @@ class Membership:
             ):
                 self._explain_move(former, source)
                 return
-            # Another process with our name, or an old record of ours from another address. That
-            # address is pinged to find out which, as two processes could refute each other forever.
+            # The claim comes from another process with this member's name, or is this member's old
+            # record from another address. Ping that address to find out which, because two
+            # processes could refute each other forever.
             self._dispute(AddressClaim(node.address, node, source))
             return
         if node.incarnation < own.incarnation:
@@ -579,7 +584,8 @@ class Membership:
     def stop(self) -> None:
         """Forget dead and left members, and mark suspects as alive, ready for a `rejoin`.
 
-        Their timers end here; after a `rejoin` the failure detector probes them again.
+        This cancels the members' timers. After a `rejoin`, the failure detector probes the former
+        suspects again.
         """
         self._running.clear()
         self._reaping.clear()
@@ -621,7 +627,7 @@ class Membership:
     # --- merging -----------------------------------------------------------------------------
 
     def merge(self, state: PushPull, source: Address) -> str | None:
-        """Apply a peer's full state; return why it was rejected as a whole, or None."""
+        """Apply a peer's full state; return the reason if the whole state is rejected, or None."""
         get = self._get
         news = [node for node in state.nodes if get(node.name) is not node]
         if reason := self._merge_refusal(state, news):

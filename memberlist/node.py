@@ -1,7 +1,8 @@
 """The record of one member: name, address, metadata, incarnation and state.
 
 This module owns the record that the table, the wire and the application share, and the two
-conversions between an IP's text and its bytes. It is independent of rules, queues and time.
+conversions between an IP address's string and packed forms. It is independent of rules, queues and
+time.
 
 Source: SWIM section 4.2 (incarnations), memberlist `state.go`, `net.go`.
 """
@@ -15,8 +16,8 @@ from typing import TypeAlias
 
 from memberlist.errors import DecodeError
 
-#: An endpoint: the IP as text (canonical form) and the port, as `socket` gives them. A member on a
-#: message transport has no endpoint, and its address is `(name, 0)`.
+#: An endpoint: the IP address as a canonical string, and the port, as `socket` returns them. A
+#: member on a message transport has no endpoint, and its address is `(name, 0)`.
 Address: TypeAlias = tuple[str, int]
 
 #: Incarnations and sequence numbers are u32 on the wire.
@@ -44,15 +45,16 @@ ALIVE, SUSPECT, DEAD, LEFT = NodeState
 class Node:
     """The local view of one member. Treat it as immutable: many tables may share it.
 
-    It is not a frozen class, as a record is made for each distinct gossip message; the simulator
-    verifies that it does not change.
+    For speed, the class is not frozen, because a record is created for each distinct gossip
+    message. The simulator verifies that records do not change.
 
     Attributes:
-        name: Unique in the cluster; 1 to `NAME_SIZE_MAX` bytes of UTF-8.
-        address: Where it receives packets and streams.
+        name: The member's name, which is unique in the cluster; 1 to `NAME_SIZE_MAX` bytes of
+            UTF-8.
+        address: The address at which the member receives packets and streams.
         meta: The application's bytes, at most 512 as in memberlist.
         versions: Six bytes: protocol min, max, current; application min, max, current.
-        incarnation: 0 to `INCARNATION_MAX`; only the member itself raises it.
+        incarnation: 0 to `INCARNATION_MAX`; only the member itself increments the incarnation.
         state: A `NodeState`.
         ip: The IP of `address` in 4 or 16 bytes, as on the wire; empty for `(name, 0)`.
     """
@@ -92,7 +94,7 @@ class Node:
         # use. They are pure functions of the fields above, so tables can share them safely.
         self.wire: bytes | None = None
         self.wire_state: bytes | None = None
-        # Whether the fields were checked since the application made the record (`check_known`).
+        # Whether `check_known` has validated the fields since the application created the record.
         self.checked = False
 
     def replaced(self, *, state: NodeState, incarnation: int) -> Node:
@@ -214,7 +216,7 @@ def parse_address(text: str, port: int) -> Address:
     The host may be a DNS name: the driver resolves it when it opens the stream.
 
     Args:
-        text: What a user typed.
+        text: The address as the user entered it.
         port: The port to assume when the text has none; 1 to 65535.
 
     Raises:
@@ -238,7 +240,7 @@ def parse_address(text: str, port: int) -> Address:
         raise ValueError(f"no host in {text!r}")
     if "," in host:
         raise ValueError(f"not one address: {text!r} contains a comma")
-    # The resolver reads 0 as 0.0.0.0, which is intended, but also 7946 as 0.0.31.10.
+    # The resolver parses 0 as 0.0.0.0, which is intended, but it also parses 7946 as 0.0.31.10.
     if host.isdecimal() and 1023 < int(host) < 65536:
         raise ValueError(f"{host} is a port without a host: write HOST:PORT")
     if digits and not (digits.isascii() and digits.isdigit()):

@@ -1,7 +1,7 @@
 """The outputs of a `Memberlist`: effects for the driver, events for the application.
 
 Effects are named in the imperative and may fail; events are named in the past tense and carry their
-evidence. Both share one queue, in the order in which things happened.
+evidence. Both share one queue, in the order in which they occurred.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class SendMessage(SendDatagram):
     duplicated, delayed or reordered, but must not be changed, split or concatenated.
 
     Attributes:
-        data: At most `Config.message_size` bytes; they include the sender's name.
+        data: The message, which includes the sender's name; at most `Config.message_size` bytes.
     """
 
     __slots__ = ()
@@ -88,7 +88,7 @@ class ProbeRecord:
 
     Attributes:
         node: The member that was probed.
-        sent_at: When the direct ping went out, in seconds of the caller's clock.
+        sent_at: When the direct ping was sent, in seconds on the caller's clock.
         ended_at: When the probe failed or was acknowledged.
         helpers: Names of the members that were sent an indirect ping request.
         nacks: The number of helpers that sent a nack.
@@ -112,9 +112,10 @@ class Evidence:
     """Why a member is suspected or was declared dead.
 
     Attributes:
-        suspected_by: The first member to suspect it; the local name if the local probe failed.
-        confirmed_by: The members that confirmed it independently, in order.
-        since: When the suspicion began locally, in seconds of the caller's clock.
+        suspected_by: The first member to raise the suspicion; the local name if the local probe
+            failed.
+        confirmed_by: The members that confirmed the suspicion independently, in order.
+        since: When the suspicion began locally, in seconds on the caller's clock.
         timeout: Seconds that were allowed for a refutation, at the time of this event.
         probe: The failed local probe, if that probe started the suspicion.
         health: The local health score at the time of this event.
@@ -131,8 +132,9 @@ class Evidence:
 class BroadcastOutcome(Enum):
     """How a user broadcast ended.
 
-    `SENT`: it reached the retransmit limit. `SUPERSEDED`: a newer broadcast with its key replaced
-    it. `DROPPED`: it was cancelled, or was still queued when this member left.
+    `SENT` means that the broadcast reached the retransmit limit. `SUPERSEDED` means that a newer
+    broadcast with the same key replaced it. `DROPPED` means that the broadcast was cancelled, or
+    was still queued when this member left.
     """
 
     SENT = "sent"
@@ -146,9 +148,9 @@ class SeedOutcome:
 
     Attributes:
         seed: The address as it was given.
-        joined: Whether a full exchange with it succeeded.
-        reason: Empty if `joined`; else why not (`unreachable`, `timeout`, `refused`, the peer's
-            error message, ...).
+        joined: Whether a full state exchange with the seed succeeded.
+        reason: Empty if `joined`; otherwise the reason for the failure (`unreachable`, `timeout`,
+            `refused`, the peer's error message, ...).
     """
 
     seed: Address
@@ -203,7 +205,7 @@ class MemberRefuted:
 
     Attributes:
         node: The new record.
-        suspected_for: Seconds that the suspicion lasted here.
+        suspected_for: The duration of the local suspicion, in seconds.
     """
 
     node: Node
@@ -245,7 +247,7 @@ class MemberForgotten:
 
 @frozen
 class NodeRefused:
-    """A new member, or the change of a known one, was rejected.
+    """A new member, or a change to a known member, was rejected.
 
     Attributes:
         node: The record that was announced.
@@ -294,8 +296,8 @@ class HealthChanged:
     """The local health score (Lifeguard's local health multiplier) changed.
 
     Attributes:
-        score: New score; 0 is healthy.
-        previous: Score before.
+        score: The new score; 0 is healthy.
+        previous: The previous score.
         cause: `probe-answered`, `probe-failed`, `nack-missed`, `refuted` or `late`.
     """
 
@@ -373,10 +375,10 @@ class MessageReceived:
     """Application data arrived from another member, in a broadcast or a direct message.
 
     Attributes:
-        source: The source address. For a broadcast, this is the member that forwarded it. For a
-            stream, the port is ephemeral.
-        payload: The bytes.
-        reliable: Whether it came on a stream.
+        source: The source address. For a broadcast, this is the member that forwarded the
+            broadcast. For a stream, the port is ephemeral.
+        payload: The application's data.
+        reliable: Whether the data arrived on a stream.
     """
 
     source: Address
@@ -388,8 +390,8 @@ class MessageReceived:
 class MessageDelivered:
     """A reliable message was written to the receiver's stream, and no error was returned.
 
-    The protocol has no acknowledgement: the member closes the stream once it has read the message,
-    and a connection that breaks at that moment looks the same.
+    The protocol has no acknowledgement. The receiver closes the stream after reading the message,
+    and the sender cannot distinguish that from a connection that breaks at the same moment.
     """
 
     message: int
@@ -418,8 +420,8 @@ class BroadcastFinished:
 
     Attributes:
         broadcast: The number that `broadcast` returned.
-        outcome: How it ended.
-        transmits: How often it was sent.
+        outcome: How the broadcast ended.
+        transmits: The number of times that the broadcast was sent.
     """
 
     broadcast: int
@@ -432,7 +434,7 @@ class UserStateReceived:
     """Another member's application state arrived in a push/pull.
 
     Attributes:
-        source: The other side of the stream.
+        source: The peer's address.
         state: The result of the peer's `user_state` function; never empty.
         join: Whether the exchange was part of a join, by either side.
     """
@@ -461,7 +463,7 @@ class PingCompleted:
 
 @frozen
 class PingFailed:
-    """A manual ping was not answered in `Config.probe_timeout`."""
+    """A manual ping was not acknowledged within `Config.probe_timeout`."""
 
     ping: int
     node: str
@@ -475,7 +477,7 @@ class PacketRejected:
     """A packet, or a part of one, was dropped.
 
     Attributes:
-        source: Where it came from.
+        source: The packet's source address.
         reason: A stable identifier, also the key in `Memberlist.stats.rejected`.
         detail: A human-readable explanation.
     """
@@ -493,8 +495,8 @@ class StreamRejected:
     by `MessageFailed` and in the `ProbeRecord`.
 
     Attributes:
-        stream: Its number.
-        source: The other side.
+        stream: The stream's number.
+        source: The peer's address.
         reason: A stable identifier, also the key in `Memberlist.stats.rejected`.
         detail: A human-readable explanation.
     """
@@ -510,7 +512,7 @@ class MergeRefused:
     """A whole push/pull was not merged; `merge-refused` counts it in `Memberlist.stats.rejected`.
 
     Attributes:
-        source: The other side of the stream.
+        source: The peer's address.
         reason: A description of the incompatible version ranges, or `not-accepted` if
             `accept_merge` rejected a join.
     """

@@ -67,11 +67,11 @@ _NEWEST_MAX: Final = 8
 
 
 def common_directory(members: dict[str, Node]) -> tuple[Directory, Records]:
-    """Return a directory in the order of its names, and how a table's members differ from it.
+    """Return a directory sorted by name, and the table's records that differ from it.
 
     If another table has nearly the same members, its directory is reused.
     """
-    # Not a loop over the values, as another thread may add one meanwhile.
+    # Do not iterate over the values, because another thread may add a value concurrently.
     for place in range(_NEWEST_MAX):
         directory = _newest.get(place)
         if directory is None or 16 * abs(len(directory.names) - len(members)) > len(members):
@@ -87,10 +87,10 @@ def common_directory(members: dict[str, Node]) -> tuple[Directory, Records]:
 
 
 class Roster(tuple[Node, ...]):  # noqa: SLOT001 - a tuple can have none beside its items
-    """Members that are alive at the start, checked once, for any number of tables.
+    """The members that are alive at startup, validated once and shared by any number of tables.
 
-    A table keeps only what differs from its roster, so that ten thousand members in one process
-    share the memory of one table. Treat it as immutable.
+    A table keeps only the records that differ from its roster, so that ten thousand members in one
+    process share the memory of one table. Treat a roster as immutable.
 
     Attributes:
         directory: The members by name.
@@ -101,7 +101,7 @@ class Roster(tuple[Node, ...]):  # noqa: SLOT001 - a tuple can have none beside 
     kinds: Counter[tuple[bytes, bool]]
 
     def __new__(cls, known: Iterable[Node] = ()) -> Self:
-        """Keep those members that are alive.
+        """Create a roster from the given members that are alive.
 
         Raises:
             ValueError, TypeError: A member has a field that no peer could have sent.

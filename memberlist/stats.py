@@ -13,10 +13,10 @@ class Stats:
     """Counters since the state machine was created. Sizes are in bytes.
 
     Attributes:
-        packets_received: Datagrams in. `bytes_received` counts their size.
-        packets_sent: Datagrams out. `bytes_sent` counts their size.
+        packets_received: Datagrams received. `bytes_received` counts their size.
+        packets_sent: Datagrams sent. `bytes_sent` counts their size.
         streams_opened: Outbound streams. `streams_accepted` counts inbound streams.
-        probes: Probes begun. `probes_failed`: probes that got no response at all.
+        probes: Probes started. `probes_failed` counts the probes that received no response at all.
         probes_late: Probes that ended while this process was paused, and are inconclusive.
         stream_pings_needed: Probes in which only the stream ping succeeded: UDP is broken on that
             path.
@@ -25,7 +25,7 @@ class Stats:
         suspicions: Suspicions that began in this member's view.
         suspicions_expired: Suspicion timers that expired. `suspicions_degraded` counts the timers
             that expired before all expected confirmations had arrived.
-        refutations: The number of claims about this member that it refuted.
+        refutations: The number of claims about this member that this member refuted.
         push_pulls: Full state exchanges merged.
         broadcasts_sent: User broadcasts that reached the retransmit limit. `broadcasts_superseded`
             counts broadcasts replaced by a newer one with the same key, and `broadcasts_dropped`

@@ -18,11 +18,12 @@ def suspicion_timeout_min(mult: float, n: int, probe_interval: float) -> float:
 
     Args:
         mult: Probe intervals per factor of ten in cluster size (alpha in the paper); > 0.
-        n: Known members, dead ones not yet reaped included; >= 0.
-        probe_interval: Seconds, > 0.
+        n: The number of known members, including dead members that are not reaped yet; >= 0.
+        probe_interval: The probe interval in seconds; > 0.
 
     Returns:
-        Seconds; `mult` x `probe_interval` for up to ten members, growing with log10(n).
+        The timeout in seconds. It is `mult` x `probe_interval` for up to ten members, and then
+        grows with log10(n).
 
     >>> suspicion_timeout_min(1, 50, 1.0)
     1.698
@@ -37,17 +38,17 @@ def suspicion_timeout(
     """Return how long to wait before declaring a suspected member dead.
 
     The timeout falls from `maximum` to `minimum` on a log scale as independent confirmations
-    arrive, so that the first ones matter most.
+    arrive, so that the first confirmations have the largest effect.
 
     Args:
-        confirmations: Independent suspicions so far, without the first; >= 0.
-        expected: Confirmations at which `minimum` is reached (K in the paper); >= 0.
-        minimum: Seconds, > 0.
-        maximum: Seconds, >= `minimum`.
+        confirmations: The number of independent suspicions so far, excluding the first; >= 0.
+        expected: The number of confirmations at which `minimum` is reached (K in the paper); >= 0.
+        minimum: The shortest timeout in seconds; > 0.
+        maximum: The longest timeout in seconds; >= `minimum`.
 
     Returns:
-        Seconds since the suspicion began, within [minimum, maximum], in whole milliseconds between
-        the two as in memberlist.
+        The timeout in seconds from the start of the suspicion, within [minimum, maximum]. As in
+        memberlist, values between the two bounds are whole milliseconds.
 
     Raises:
         ValueError: `minimum` exceeds `maximum`.
@@ -73,7 +74,7 @@ def suspicion_timeout(
 def confirmations_expected(mult: float, n: int) -> int:
     """Return K: how many confirmations a suspicion waits for, given n known members.
 
-    It is `mult` - 2, but 0 where the cluster is too small to produce them.
+    K is `mult` - 2, or 0 if the cluster is too small to produce that many confirmations.
     """
     expected = int(mult) - 2
     return 0 if n - 2 < expected else max(expected, 0)
@@ -83,9 +84,10 @@ class Suspicion:
     """One running suspicion against one member.
 
     Attributes:
-        since: When it began, seconds.
-        suspected_by: The member that suspected it first.
-        confirmed_by: The members that confirmed it, in order; never more than `expected`.
+        since: When the suspicion began, in seconds.
+        suspected_by: The member that raised the suspicion first.
+        confirmed_by: The members that confirmed the suspicion, in order; never more than
+            `expected`.
         expected: The number of confirmations that reduces the timeout to `minimum` (K).
         minimum: The shortest timeout in seconds. `maximum` is the timeout without confirmations.
         probe: The failed local probe, if that probe started the suspicion.
@@ -127,7 +129,7 @@ class Suspicion:
         return self.since + self.timeout
 
     def confirm(self, name: str) -> bool:
-        """Count a confirmation by `name`; return whether it shortens the time.
+        """Count a confirmation by `name`; return whether it shortens the timeout.
 
         Only such a confirmation is gossiped further. Repeats, and confirmations beyond `expected`,
         change nothing.

@@ -10,19 +10,20 @@ import heapq
 from collections.abc import Callable
 from typing import Any, TypeAlias
 
-#: An armed timer: deadline, counter, what to call (None once cancelled), its argument.
+#: An armed timer: the deadline, a counter, the callback (None once cancelled) and its argument.
 Timer: TypeAlias = list[Any]
 
 
 class Timers:
-    """Deadlines with an action each; cancelling costs O(1), arming O(log n)."""
+    """A set of deadlines, each with an action. Cancelling costs O(1), and arming O(log n)."""
 
     __slots__ = ("_cancelled", "_count", "_heap")
 
     def __init__(self) -> None:
         self._heap: list[Timer] = []
         self._count = 0
-        # Invariant: how many cancelled entries the heap still holds; never more than half + 64.
+        # The number of cancelled entries still in the heap. Invariant: at most half the entries
+        # plus 64.
         self._cancelled = 0
 
     def __len__(self) -> int:

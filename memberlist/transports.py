@@ -1,11 +1,12 @@
-"""The two ways in which packets and streams leave a member.
+"""The two transports for a member's packets and streams.
 
 `Sockets` emits the effects for UDP and TCP. `Messages` emits only `SendMessage`, for a transport
 that delivers messages to named peers and may lose, duplicate or reorder them.
 
 Every memberlist stream carries one request and at most one response. `Messages` therefore needs no
-connections: it splits the request into chunks, and repeats it until the response arrives or the
-stream times out. The receiver processes a request once, and answers repeats from a cache.
+connections. It splits the request into chunks, and retransmits the request until the response
+arrives or the stream times out. The receiver processes a request once, and responds to
+retransmissions from a cache.
 """
 
 from __future__ import annotations
@@ -33,10 +34,10 @@ from memberlist.wire.envelope import (
     encode_header,
 )
 
-#: The pauses before a request is repeated, as fractions of `Config.stream_timeout`.
+#: The delays before a request is retransmitted, as fractions of `Config.stream_timeout`.
 RETRY_PAUSES: Final = (1 / 16, 1 / 8, 1 / 4, 1 / 4, 1 / 4)
 
-#: Bytes that a buffered chunk is charged in addition to its data.
+#: The overhead in bytes that is counted for each buffered chunk, in addition to its data.
 CHUNK_COST: Final = 128
 
 #: The source that is reported for a message whose sender cannot be decoded.
@@ -67,7 +68,7 @@ class Sockets:
         self._outputs.append(SendDatagram(to, data))
 
     def open(self, stream: int, to: Address, timeout: float) -> bool:
-        """Open a stream; return False, as the driver reports later that it is connected."""
+        """Open a stream; return False, because the driver reports the connection later."""
         self._outputs.append(OpenStream(stream, to, timeout))
         return False
 
@@ -136,10 +137,10 @@ class Messages:
             )
         self._requests: dict[int, _Request] = {}
         self._awaited: dict[tuple[str, int], _Request] = {}
-        # Both are keyed by the sender and the exchange ID, and ordered by expiry.
+        # Both dicts are keyed by the sender and the exchange ID, and ordered by expiry.
         self._incomplete: OrderedDict[tuple[str, int], _Parts] = OrderedDict()
         self._served: OrderedDict[tuple[str, int], _Served] = OrderedDict()
-        # What is written to the accepted stream that is being served.
+        # The data written to the inbound stream that is being served.
         self._response: list[bytes] = []
         # Bytes of incomplete requests and responses, and bytes of cached responses.
         self._buffered = self._cached = 0
@@ -172,7 +173,7 @@ class Messages:
         self._attempt(request)
 
     def close(self, stream: int) -> None:
-        """Stop repeating a request."""
+        """Stop retransmitting a request."""
         request = self._requests.pop(stream, None)
         if request is not None:
             del self._awaited[request.to, request.exchange]
@@ -198,7 +199,7 @@ class Messages:
     def receive(
         self, message: bytes, on_packet: Callable[[bytes, Address], None], streams: Streams
     ) -> None:
-        """Pass the content of a message on; report a malformed message as `PacketRejected`."""
+        """Dispatch the content of a message; report a malformed message as `PacketRejected`."""
         self._expire()
         source: Address = UNKNOWN_SENDER
         try:
@@ -281,7 +282,7 @@ class Messages:
         return b"".join(parts.chunks[index] for index in range(parts.count))
 
     def _expire(self) -> None:
-        """Forget the requests that their senders have stopped repeating."""
+        """Discard the requests that their senders have stopped retransmitting."""
         now = self._core.now
         while self._incomplete and next(iter(self._incomplete.values())).expires <= now:
             self._buffered -= self._incomplete.popitem(last=False)[1].size

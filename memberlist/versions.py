@@ -1,9 +1,9 @@
-"""Protocol versions: which members can work together, and what a peer understands.
+"""Protocol versions: which members are compatible, and which features a peer supports.
 
 A member announces six bytes: the protocol's minimum, maximum and current version, then the
-application's. Versions of the protocol: 1 base; 2 encryption version 1 and a port in the indirect
-ping; 3 stream pings; 4 nacks; 5 checksums. Features depend on the maximum version, not on the
-current one.
+application's. Protocol version 1 is the base. Version 2 adds encryption version 1 and a port in the
+indirect ping. Version 3 adds stream pings, version 4 adds nacks, and version 5 adds checksums.
+Features depend on the maximum version, not on the current version.
 
 Source: memberlist `memberlist.go` (`verifyProtocol`).
 """
@@ -27,8 +27,8 @@ def verify_protocol(alive: Iterable[bytes], everyone: Iterable[bytes]) -> str | 
     including dead members, must be within the overlap. The rule applies to the protocol version and
     to the application version.
 
-    Deviation: memberlist reads missing versions as zeros. One message without them would then end
-    all exchanges of a whole cluster.
+    Deviation: memberlist reads missing versions as zeros. One message without versions would then
+    stop all state exchanges in the cluster.
 
     Args:
         alive: Distinct versions of alive members of both sides.
@@ -63,7 +63,7 @@ def _verify(
 
 
 def supports_stream_ping(versions: bytes) -> bool:
-    """Return whether a member with these versions answers pings on a stream."""
+    """Return whether a member with these versions responds to pings on a stream."""
     return len(versions) > 1 and versions[1] >= STREAM_PING_VERSION
 
 
@@ -73,5 +73,5 @@ def supports_nack(versions: bytes) -> bool:
 
 
 def supports_crc(versions: bytes) -> bool:
-    """Return whether a member with these versions understands a checksum on packets."""
+    """Return whether a member with these versions supports a checksum on packets."""
     return len(versions) > 1 and versions[1] >= CRC_VERSION

@@ -100,7 +100,7 @@ class QueryBuffer:
         return NEW
 
     def _make_room(self, ltime: int) -> bool:
-        """Evict the oldest eighth of the times before `ltime`; return whether that made room."""
+        """Evict the oldest eighth of the times before `ltime`; return whether there is room now."""
         goal = self._ids_max - self._ids_max // 8 - 1
         older = sorted((at, index) for index, (at, _) in self._slots.items() if at < ltime)
         for time, index in older:

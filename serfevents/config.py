@@ -17,14 +17,14 @@ from attrs import Attribute, evolve, field, frozen
 PROTOCOL_VERSION_MIN: Final = 2
 PROTOCOL_VERSION_MAX: Final = 5
 
-#: Hard limit of a user event in bytes. Source: serf/serf.go UserEventSizeLimit.
+#: The hard size limit of a user event, in bytes. Source: serf/serf.go UserEventSizeLimit.
 USER_EVENT_SIZE_MAX: Final = 9 * 1024
 
 _Check = Callable[[Any, "Attribute[Any]", Any], None]
 
 
 def _number(low: float, high: float, *, kind: type = float) -> _Check:
-    """Return a validator: a finite number (an int where `kind` says so) within [low, high]."""
+    """Return a validator for a finite number of type `kind` within [low, high]."""
 
     def check(_: object, attribute: Attribute[Any], value: object) -> None:
         allowed = (int,) if kind is int else (int, float)
@@ -56,56 +56,58 @@ class Config:
     """The settings of one member's events layer. Durations are in seconds, sizes in bytes.
 
     Attributes:
-        protocol_version: Serf's protocol version, 2 to 5: below 3 only the tag `role` is sent,
-            below 4 there are no queries.
+        protocol_version: Serf's protocol version, 2 to 5. Below version 3, only the tag `role` is
+            sent. Below version 4, there are no queries.
         gossip_interval: The gossip interval of the membership layer; query timeouts are multiples
-            of it.
+            of this interval.
         event_buffer: How many Lamport times of user events are remembered, for duplicate detection
             and replay. A peer with a larger buffer may replay events that this member has
             forgotten.
-        event_buffer_size_max: Maximum total size of the buffered events; the oldest are removed
-            first.
+        event_buffer_size_max: Maximum total size of the buffered events; the oldest events are
+            evicted first.
         query_buffer: How many Lamport times of queries are remembered, for duplicate detection.
         query_ids_max: Maximum number of queries remembered, across all those Lamport times.
-        user_event_size_limit: Maximum size of our own user events; it applies to name plus payload,
-            and to the encoded message.
-        query_size_limit: Maximum encoded size of our own queries.
-        query_response_size_limit: Maximum encoded size of our own responses, and of those that we
-            relay.
+        user_event_size_limit: Maximum size of this member's user events. The limit applies to the
+            name plus the payload, and also to the encoded message.
+        query_size_limit: Maximum encoded size of this member's queries.
+        query_response_size_limit: Maximum encoded size of the responses that this member sends or
+            relays.
         query_timeout_mult: Default timeout of a query: `query_timeout_mult` x `gossip_interval` x
             ceil(log10(n + 1)).
-        open_queries_max: Maximum number of our own queries that await responses.
-        pending_queries_max: Maximum number of received queries that await our response; the oldest
-            are forgotten.
+        open_queries_max: Maximum number of this member's queries that await responses.
+        pending_queries_max: Maximum number of received queries that await this member's response;
+            the oldest queries are evicted first.
         direct_query_max: Maximum number of recipients of a query that isn't broadcast.
-        reap_interval: Period in which failed and left members are checked for removal.
-        reconnect_interval: Interval between attempts to contact a failed member; 0 turns them off.
+        reap_interval: Interval between checks for failed and left members to remove.
+        reconnect_interval: Interval between attempts to contact a failed member; 0 disables the
+            attempts.
         reconnect_timeout: How long a failed member is remembered.
         tombstone_timeout: How long a member that left is remembered.
-        recent_intent_timeout: Lifetime of intents about members not known yet.
-        recent_intents_max: Maximum number of such intents; the oldest are removed first.
-        members_max: Maximum number of known members; the oldest failed or left are removed first.
-        flap_timeout: A member that rejoins within this time after failing counts as flapping.
-        broadcast_timeout: Maximum time to wait for our own leave intent to be sent.
+        recent_intent_timeout: Lifetime of intents about members that are not known yet.
+        recent_intents_max: Maximum number of such intents; the oldest intents are evicted first.
+        members_max: Maximum number of known members; the oldest failed or left members are evicted
+            first.
+        flap_timeout: A member that rejoins within this time after failing is counted as flapping.
+        broadcast_timeout: Maximum time to wait for this member's leave intent to be sent.
         leave_propagate_delay: Pause at the end of a leave, for the leave to propagate.
         queue_depth_max: Maximum number of queued broadcasts of one kind (intents, queries, events).
             At the limit, local messages are rejected and other members' messages are not forwarded.
         queue_depth_min: If not 0, replaces `queue_depth_max`: the limit is then twice the number of
             members, but at least this value.
         coalesce_period: Maximum time for which membership changes are coalesced; 0 reports each
-            immediately.
+            change immediately.
         quiescent_period: Coalesced changes are reported earlier if nothing changed for this long.
         user_coalesce_period: Like `coalesce_period`, for user events that allow coalescing.
         user_quiescent_period: Like `quiescent_period`, for user events that allow coalescing.
-        coalesced_max: Maximum number of members, or of user events, in one coalescing window; at
-            the limit they are reported early.
-        name_conflict_vote: Whether a conflict over our own name is resolved by a vote.
+        coalesced_max: Maximum number of members, or of user events, in one coalescing window. At
+            the limit, the window closes early.
+        name_conflict_vote: Whether a conflict over this member's name is resolved by a vote.
         remember_interval: Interval at which Lamport clocks that have advanced are emitted for the
             snapshot.
         snapshot: Whether `Remember` is emitted at all.
         state_size_max: Maximum size of a push/pull state that is merged.
-        ltime_jump_max: How far a Lamport time may be ahead of our clock. Larger times are rejected,
-            because a few of them would exhaust every member's clock.
+        ltime_jump_max: How far a Lamport time may be ahead of the local clock. Larger times are
+            rejected, because a few such times would exhaust every member's clock.
         recent_payloads_max: Number of recent payloads kept to detect duplicates without decoding.
         counted_names_max: Maximum number of event and query names with their own counter.
     """

@@ -1,7 +1,7 @@
-"""Name conflicts: each is reported, and a vote resolves a conflict over the local name.
+"""Reports name conflicts, and resolves a conflict over the local name with a vote.
 
-This module owns both sides of the vote. Each other member responds with the address that it has for
-the name; this member keeps the name if a majority reports its address.
+This module owns both sides of the vote. Each other member responds with the address that it has
+recorded for the name. This member keeps the name if a majority reports this member's address.
 
 Deviation: if no member responds, this member keeps its name. In Serf the member loses that vote, so
 a partition can shut down the members on both sides.
@@ -32,7 +32,7 @@ CONFLICT: Final = "conflict"
 
 
 class NameConflicts(Collector):
-    """Reports conflicts, starts and answers votes, and calls `lost` if the name is lost."""
+    """Reports conflicts, starts and responds to votes, and calls `lost` if the name is lost."""
 
     expects_self = False
 
@@ -86,7 +86,7 @@ class NameConflicts(Collector):
             self._core.reject(source, error.reason, str(error))
             return
         if response.name != self._core.name:
-            # A member that doesn't know the name has no vote.
+            # A member that has no record of the name does not vote.
             return
         own = self._roster.get(self._core.name)
         assert own is not None

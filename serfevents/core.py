@@ -1,7 +1,7 @@
 """State shared by all parts of a `SerfEvents`: clocks, randomness, timers, outputs, counters.
 
 This module owns the output queue, and counts the broadcasts of each kind that memberlist has not
-sent yet. It is independent of their contents.
+sent yet. It is independent of the broadcasts' contents.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ Source = str | Address | None
 
 _PLURAL = {Kind.INTENT: "intents", Kind.QUERY: "queries", Kind.EVENT: "user events"}
 
-#: Gossip rounds, per power of ten of members, after which a message has reached every member.
-#: Source: serf/config.go QueryTimeoutMult.
+#: The number of gossip rounds after which a message has reached every member, per factor of ten in
+#: cluster size. Source: serf/config.go QueryTimeoutMult.
 SETTLE_ROUNDS = 16
 
 
@@ -36,8 +36,8 @@ class Core:
         config: The member's configuration.
         rng: The only source of randomness.
         now: The latest time passed to any input, in seconds; it never decreases.
-        outputs: Not yet fetched outputs, oldest first.
-        timers: The state machine's deadlines, of all parts.
+        outputs: The outputs that have not been polled yet, oldest first.
+        timers: The deadlines of all parts of the state machine.
         stats: The state machine's counters.
         clock: The Lamport clock of membership intents.
         event_clock: The Lamport clock of user events.
@@ -48,7 +48,7 @@ class Core:
         backlogs: The events and the queries that are in flight.
         own_broadcasts: The waiting events and queries that originate at this member.
         finished_queries: The waiting queries for which this member expects no response: its own
-            finished queries, and those that it forwards.
+            finished queries, and the queries that it forwards.
     """
 
     __slots__ = (
@@ -121,7 +121,7 @@ class Core:
         self.outputs.append(SendReply(to, name, payload))
 
     def next_number(self) -> int:
-        """Return a new number for a query, a broadcast or a change of keys."""
+        """Return a new number for a query, a broadcast or a key change."""
         self._numbers += 1
         return self._numbers
 
@@ -149,7 +149,7 @@ class Core:
             raise QueueFull(_PLURAL[kind], limit)
 
     def require_window(self, kind: Kind) -> None:
-        """Check that a new event or query would displace none that is in flight.
+        """Check that a new event or query would not displace a message that is in flight.
 
         Raises:
             QueueFull: The new message would make an undelivered message too old.
@@ -175,7 +175,7 @@ class Core:
             kind: The kind of the message.
             payload: The encoded message.
             key: For an intent, the key by which a later intent supersedes this one.
-            ltime: For an event or a query, its Lamport time.
+            ltime: The Lamport time of an event or a query.
         """
         if self._depths[kind] >= self.depth_max:
             self.stats.reject("queue-full")
@@ -260,7 +260,8 @@ class Core:
         records: tuple[type[Clock | EventClock | QueryClock], ...] = (Clock, EventClock, QueryClock)
         for record, time, before in zip(records, times, self._remembered, strict=True):
             if time != before:
-                # The newest time seen, not the next one. Source: serf/snapshot.go updateClock.
+                # Persist the newest time seen, not the next time. Source: serf/snapshot.go
+                # updateClock.
                 self.remember(record(time - 1))
         self._remembered = times
 

@@ -22,8 +22,9 @@ from serfevents.records import Leave
 from serfevents.roster import Roster
 from serfevents.timers import Timer
 
-#: Gossip rounds allowed for each queued message in the second step, per power of ten of members.
-#: This is twice the need of a message that fills a packet and has one receiver in each round.
+#: The number of gossip rounds allowed for each queued message in step 2, per factor of ten in
+#: cluster size. This is twice the number needed by a message that fills a packet and reaches one
+#: receiver per round.
 DRAIN_ROUNDS: Final = 8
 
 
@@ -61,7 +62,7 @@ class Departure:
 
     @property
     def accepts_events(self) -> bool:
-        """Whether a new event would still be sent before this member is gone."""
+        """Whether a new event would still be sent before this member has left."""
         return self._step in (_Step.STAYING, _Step.INTENT)
 
     def begin(self) -> None:

@@ -1,7 +1,7 @@
 """The exceptions of the `serfevents` package.
 
 A command that raises has changed nothing. `DecodeError` is raised by the codec's functions only;
-inside the state machine it becomes a `PayloadRejected` event.
+inside the state machine, the error becomes a `PayloadRejected` event.
 """
 
 from __future__ import annotations
@@ -41,10 +41,10 @@ class InvalidExpression(SerfEventsError):
 
 
 class PayloadTooLarge(SerfEventsError):
-    """An event, a query, a response or tags that exceed their limit.
+    """An event, a query, a response or a member's tags exceed the size limit.
 
     Attributes:
-        what: What is too large: `user event`, `query`, `response` or `tags`.
+        what: The kind of payload: `user event`, `query`, `response` or `tags`.
         size: The actual size in bytes; the encoded size if `limit` applies to the encoding.
         limit: The maximum size in bytes.
     """
@@ -60,7 +60,7 @@ class QueueFull(SerfEventsError):
     """A bounded queue is full; retry after some of its entries have been sent or answered.
 
     Attributes:
-        queue: What the queue holds, such as `queries`.
+        queue: The kind of entries in the queue, such as `queries`.
         limit: The capacity of the queue.
     """
 
@@ -88,7 +88,7 @@ class UnsupportedVersion(SerfEventsError):
     """The configured protocol version does not support this message.
 
     Attributes:
-        what: What needs a later version, such as `a query`.
+        what: The message that needs a later version, such as `a query`.
         needed: The lowest protocol version that supports the message.
     """
 

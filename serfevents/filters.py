@@ -1,7 +1,7 @@
-"""Query filters, by member name and by tag expression; a member must match all of them.
+"""Query filters, by member name and by tag expression. A member must match all filters.
 
-This module owns the matching, and a cache of compiled filters (a bounded cache keyed by their bytes
-is a pure function). It is independent of queries.
+This module owns the matching, and a cache of compiled filters. The cache is bounded and keyed by
+the filters' bytes, so it does not affect any result. The module is independent of queries.
 
 Source: serf/query.go shouldProcessQuery.
 """
@@ -18,18 +18,19 @@ from serfevents.expressions.tag_expressions import check_steps, compile_expressi
 from serfevents.wire.codec import decode_filter, encode_filter
 from serfevents.wire.messages import NodeFilter, TagFilter
 
-#: Larger filters are compiled each time.
+#: The maximum size of a cached filter. Larger filters are compiled each time.
 MEMO_SIZE_MAX: Final = 4096
 
-#: Maximum instructions in all expressions of one query; the same limit as for one expression. A
-#: query can hold a hundred filters, and every member has to run all of them.
+#: The maximum total number of instructions in all expressions of one query, which equals the limit
+#: for one expression. A query can hold a hundred filters, and every member has to run all of them.
 INSTRUCTIONS_MAX: Final = SIZE_MAX
 
-#: Returns whether a query is for a member, given its name and tags. Raises `InvalidExpression` if
-#: all expressions together take more steps than a single one may.
+#: A function that returns whether a query selects a member, given the member's name and tags. It
+#: raises `InvalidExpression` if all expressions together exceed the step limit of a single
+#: expression.
 Matcher: TypeAlias = Callable[[str, Mapping[str, str]], bool]
 
-#: The same for one filter; also returns the steps that it took.
+#: Like `Matcher`, but for one filter. The function also returns the number of steps taken.
 _Filter: TypeAlias = Callable[[str, Mapping[str, str]], tuple[bool, int]]
 
 
@@ -37,7 +38,8 @@ def encode_filters(nodes: Iterable[str], tags: Mapping[str, str]) -> tuple[bytes
     """Return the filters in their wire encoding.
 
     Raises:
-        InvalidExpression: An expression for a tag is not valid, or all together are too large.
+        InvalidExpression: An expression for a tag is invalid, or the expressions are too large in
+            total.
     """
     nodes = tuple(nodes)
     filters = [encode_filter(NodeFilter(nodes))] if nodes else []
@@ -50,9 +52,9 @@ def compile_filters(filters: Iterable[bytes]) -> Matcher:
     """Return a predicate that tests whether a query selects a member.
 
     Raises:
-        DecodeError: A filter is malformed or of an unknown type: the query selects no member.
-        InvalidExpression: An expression is not valid, or all together are too large: the query
-            selects no member.
+        DecodeError: A filter is malformed or of an unknown type. The query selects no member.
+        InvalidExpression: An expression is invalid, or the expressions are too large in total. The
+            query selects no member.
     """
     compiled: list[_Filter] = []
 
@@ -112,7 +114,7 @@ def _compile_anew(blob: bytes) -> tuple[_Filter, int]:
     tag, expression = decoded.tag, compile_expression(decoded.expression)
 
     def tagged(_: str, tags: Mapping[str, str]) -> tuple[bool, int]:
-        # A missing tag counts as an empty string, which an expression may match.
+        # A missing tag is treated as an empty string, which an expression may match.
         return expression.outcome(tags.get(tag, ""))
 
     return tagged, expression.size

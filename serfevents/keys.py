@@ -1,7 +1,7 @@
 """Encryption keys: handling key queries for the local keyring, and querying all members.
 
-This module owns Serf's key queries on both sides. The combined state machine owns the keyring: each
-change is emitted as `ChangeKeyring`, and the requesting member gets its response after
+This module owns Serf's key queries on both sides. The combined state machine owns the keyring. Each
+change is emitted as `ChangeKeyring`, and the requesting member receives its response after
 `keyring_changed`.
 
 Source: serf/keymanager.go, serf/internal_query.go.
@@ -35,8 +35,8 @@ LIST_KEYS: Final = "list-keys"
 #: Minimum size of a key in a response. Source: serf/internal_query.go minEncodedKeyLength.
 ENCODED_KEY_SIZE_MIN: Final = 25
 
-#: Maximum distinct keys counted in the responses to one query: only a few are in use, but a
-#: member may make up thousands.
+#: The maximum number of distinct keys counted in the responses to one query. Only a few keys are in
+#: use, but a faulty member may report thousands.
 KEYS_MAX: Final = 1024
 
 NO_KEYRING: Final = "No keyring to modify (encryption not enabled)"
@@ -60,7 +60,7 @@ class Keys:
         self._core = core
         self._answers = answers
         self._supply = supply
-        # The query behind each change that awaits `keyring_changed`, oldest first.
+        # The query that requested each change that awaits `keyring_changed`, oldest first.
         self._changes: OrderedDict[int, int] = OrderedDict()
         answers.internal[LIST_KEYS] = self._list
         for change in KeyChange:
@@ -68,7 +68,7 @@ class Keys:
 
     @property
     def is_encrypted(self) -> bool:
-        """Whether there is a keyring with a key in it."""
+        """Whether the keyring exists and contains a key."""
         return bool(self._keyring())
 
     def _keyring(self) -> Sequence[bytes]:

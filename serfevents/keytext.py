@@ -1,6 +1,7 @@
 """Keys as text: standard base64, as Serf writes them in responses and files.
 
-Implemented here because the packages import only pure modules, and `base64` also has file I/O.
+Base64 is implemented here because the packages import only pure modules, and `base64` also has file
+I/O.
 """
 
 from __future__ import annotations

@@ -35,7 +35,7 @@ __all__ = [
     "unpack_ip",
 ]
 
-#: Longest name that is accepted from peers; Serf's own are at most 128.
+#: The maximum size of a name that is accepted from peers. Serf's own names have at most 128 bytes.
 NAME_SIZE_MAX: Final = 512
 #: Longest name that `is_valid_name` allows. Source: serf/serf.go ValidateNodeName.
 VALID_NAME_SIZE_MAX: Final = 128
@@ -50,11 +50,12 @@ class Member:
     """The local view of one member.
 
     Attributes:
-        name: Unique in the cluster.
-        address: Where it is reached.
+        name: The member's name, which is unique in the cluster.
+        address: The address at which the member is reachable.
         tags: The member's tags; read only.
         status: See `Status`.
-        versions: Six bytes: protocol minimum, maximum, current, then Serf's own three.
+        versions: Six bytes: memberlist's minimum, maximum and current protocol version, then the
+            same three for Serf.
     """
 
     name: str
@@ -71,7 +72,8 @@ class Member:
 def is_valid_name(name: str) -> bool:
     """Return whether a name has only letters, digits, dashes and dots, at most 128 of them.
 
-    Serf requires this if ValidateNodeNames is on. A caller can enforce it in memberlist's `accept`.
+    Serf requires this if ValidateNodeNames is on. A caller can enforce the rule in memberlist's
+    `accept`.
 
     >>> is_valid_name("web-1.example"), is_valid_name("web_1")
     (True, False)
@@ -81,7 +83,7 @@ def is_valid_name(name: str) -> bool:
 
 @lru_cache(maxsize=4096)
 def pack_ip(host: str) -> bytes:
-    """Return an IP as 4 or 16 bytes; IPv4 always as 4, as Serf compares them bytewise.
+    """Pack an IP address into 4 or 16 bytes. IPv4 always uses 4, because Serf compares bytes.
 
     Raises:
         ValueError: `host` is not an IP.
@@ -95,7 +97,7 @@ def unpack_ip(packed: bytes) -> str:
     """Format a packed IPv4 or IPv6 address as a string.
 
     Raises:
-        DecodeError: `bad-address`: `packed` has another length.
+        DecodeError: `packed` has neither 4 nor 16 bytes (reason `bad-address`).
     """
     if packed.startswith(_MAPPED_PREFIX) and len(packed) == 16:
         packed = packed[12:]

@@ -1,11 +1,11 @@
 """Member statuses, derived from memberlist's events and the members' own intents.
 
-This module owns every change of a member's status. An intent counts if its Lamport time is newer
-than that of every known intent about the same member; intents about unknown members are kept for a
-while. It is independent of user events and queries.
+This module owns every change of a member's status. An intent takes effect if it has a later Lamport
+time than every known intent about the same member. Intents about unknown members are stored for a
+limited time. The module is independent of user events and queries.
 
 Deviations from Serf:
-- a leave that memberlist reports is a leave, whether or not its intent arrived;
+- a member is marked as left when memberlist reports a leave, even without a leave intent;
 - if a join intent and a leave intent have the same Lamport time, the join wins regardless of
   arrival order, so that all members converge (`roster.Entry.evidence`);
 - pruning a member that is leaving arms a timer; Serf sleeps with its lock held;
@@ -43,9 +43,9 @@ class _EarlyIntent:
     """An intent about a member that is not known yet.
 
     Attributes:
-        ltime: Its Lamport time.
-        evidence: Its kind, as in `Entry.evidence`.
-        at: When it came, in seconds of the caller's clock.
+        ltime: The intent's Lamport time.
+        evidence: The intent's kind, as in `Entry.evidence`.
+        at: The arrival time, in seconds on the caller's clock.
     """
 
     ltime: int
@@ -70,7 +70,7 @@ class Membership:
         self._forget_after = forget_after
         # Called with the name of each member that failed or left, so that no query waits for it.
         self._gone = gone
-        # In the order in which they came, so that the oldest are first.
+        # In order of arrival, oldest first.
         self._early: OrderedDict[str, _EarlyIntent] = OrderedDict()
         self._coalesced = config.coalesce_period > 0
         self._changes = MemberChanges()
@@ -90,7 +90,7 @@ class Membership:
 
     @property
     def early_count(self) -> int:
-        """How many intents about unknown members are kept."""
+        """The number of stored intents about unknown members."""
         return len(self._early)
 
     # --- memberlist's reports ----------------------------------------------------------------
@@ -111,7 +111,8 @@ class Membership:
                     roster.set_status(entry, LEAVING)
         else:
             if is_active(entry) and not roster.update(entry, address, meta, versions):
-                # Known and unchanged: memberlist may report a member twice, e.g. ourselves.
+                # The member is known and unchanged. memberlist may report a member twice, for
+                # example the local member.
                 return
             self._returned(entry)
             roster.update(entry, address, meta, versions)
@@ -238,7 +239,8 @@ class Membership:
         if entry is None:
             return self._store_early(intent.node, intent.ltime, LEAVE)
         if self._is_self(entry) and not self._core.leaving:
-            # Also refute a leave with the join's time: members without the join may accept it.
+            # Also refute a leave that has the same time as the join, because members that missed
+            # the join may accept the leave.
             if intent.ltime >= entry.status_ltime:
                 self._core.stats.refutations += 1
                 self.announce()
@@ -259,7 +261,7 @@ class Membership:
         return True
 
     def _store_early(self, name: str, ltime: int, evidence: int) -> bool:
-        """Keep an intent about a member that is not known yet; return whether it was new."""
+        """Store an intent about a member that is not known yet; return whether it was new."""
         known = self._early.get(name)
         if known is not None:
             if ltime == known.ltime:
@@ -273,7 +275,7 @@ class Membership:
         return True
 
     def _prune(self, entry: Entry) -> None:
-        """Forget a member that left; if it is still leaving, after the leave has propagated."""
+        """Remove a member that left; if it is still leaving, wait for the leave to propagate."""
         if entry.status is LEFT:
             self._forget(entry)
         elif entry.prune_timer is None:
@@ -288,7 +290,7 @@ class Membership:
     def _forget(self, entry: Entry) -> None:
         """Erase a member, but keep the time of its newest intent.
 
-        Otherwise an older intent that is still in flight would count as a new intent about an
+        Otherwise an older intent that is still in flight would be treated as a new intent about an
         unknown member, and would replace the prune in the queues of members that forward it.
         """
         self._erase([entry])
@@ -307,7 +309,7 @@ class Membership:
         core.broadcast(_INTENT, payload, _key(core.name))
 
     def declare_leave(self, name: str, *, prune: bool) -> int:
-        """Announce to all that a member leaves, or has left; return the broadcast's number."""
+        """Broadcast that a member is leaving or has left; return the broadcast's number."""
         core = self._core
         intent = LeaveIntent(core.clock.time, name, prune)
         core.clock.increment()
@@ -344,11 +346,11 @@ class Membership:
     def merge(self, state: PushPull, source: Source) -> None:
         """Merge another member's view of all members, without forwarding any of it. O(n).
 
-        A Lamport time that is too far ahead aborts the merge: the rest of that state is not trusted
-        either.
+        A Lamport time that is too far ahead aborts the merge, because the rest of that state cannot
+        be trusted either.
         """
         core = self._core
-        # Its clock is one ahead of the newest message.
+        # The peer's clock is one ahead of its newest message.
         if state.ltime and not core.witness(core.clock, state.ltime - 1, source):
             return
         ltimes = state.status_ltimes
@@ -375,7 +377,8 @@ class Membership:
         if not self._is_plausible(name, ltime, source):
             return False
         if name == core.name and ltime > self._own().status_ltime and not core.leaving:
-            # The peer has an intent about this member that is foreign or from an earlier run.
+            # The peer has an intent about this member that came from another member or from an
+            # earlier run.
             core.stats.refutations += 1
             self.announce()
         else:
@@ -404,7 +407,7 @@ class Membership:
     # --- periodic work -----------------------------------------------------------------------
 
     def _reap(self, _: object) -> None:
-        """Forget members that have been gone for long, and old intents about unknown ones."""
+        """Remove long-departed members, and expired intents about unknown members."""
         core, roster = self._core, self._roster
         config = core.config
         core.timers.arm(core.now + config.reap_interval, self._reap)
@@ -440,7 +443,7 @@ class Membership:
         core.emit(Reconnect(entry.member.name, entry.member.address))
 
     def _make_room(self) -> bool:
-        """Forget a member that failed or left, to make room; return whether there was one."""
+        """Evict a member that failed or left; return whether there was such a member."""
         for name in chain(self._roster.failed, self._roster.left):
             entry = self._roster.get(name)
             assert entry is not None
@@ -492,5 +495,5 @@ class Membership:
 
 
 def _key(name: str) -> str:
-    """Return the key by which a newer intent about a member supersedes an older one."""
+    """Return the key by which a newer intent about a member supersedes an older intent."""
     return "intent:" + name

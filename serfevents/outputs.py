@@ -34,9 +34,10 @@ class Broadcast:
 
     Attributes:
         number: The argument for `broadcast_finished`; unique within this state machine.
-        payload: The bytes.
-        kind: What it is about.
-        key: A later broadcast of the same key supersedes this one; None if nothing does.
+        payload: The encoded message.
+        kind: The kind of message.
+        key: A later broadcast with the same key supersedes this broadcast. None means that the
+            broadcast is never superseded.
     """
 
     number: int
@@ -46,7 +47,7 @@ class Broadcast:
 
     @property
     def priority(self) -> int:
-        """0 for events, 1 for queries, 2 for intents: higher ones go first."""
+        """0 for events, 1 for queries, 2 for intents. Higher priorities are sent first."""
         return _PRIORITIES[self.kind]
 
 
@@ -59,8 +60,8 @@ class SendReply:
 
     Attributes:
         to: The member's address.
-        name: Its name if it is known; else empty.
-        payload: The bytes.
+        name: The member's name; empty if unknown.
+        payload: The encoded message.
     """
 
     to: Address
@@ -91,8 +92,8 @@ class ChangeKeyring:
 
     Attributes:
         number: The argument for `keyring_changed`.
-        change: What to do.
-        key: The key, raw.
+        change: The operation to perform.
+        key: The key, as raw bytes.
     """
 
     number: int
@@ -114,8 +115,8 @@ class Rejoin:
 
     Attributes:
         addresses: The addresses of the members that are alive in the snapshot, shuffled.
-        names: Their names, in the same order. Ping these members by name first, because another
-            cluster may use an address by now.
+        names: The members' names, in the same order. Ping these members by name first, because
+            another cluster may use an address by now.
     """
 
     addresses: tuple[Address, ...]
@@ -129,7 +130,7 @@ class LeaveMembership:
 
 @frozen
 class Remember:
-    """Append a record to the snapshot, if one is kept."""
+    """Append a record to the snapshot file, if there is one."""
 
     record: Record
 
@@ -153,7 +154,8 @@ class MembersChanged:
 
     Attributes:
         change: The change.
-        members: The members as they are now; just one unless changes are coalesced. Not empty.
+        members: The members' current records. There is exactly one unless changes are coalesced,
+            and there is always at least one.
     """
 
     change: Change
@@ -162,7 +164,7 @@ class MembersChanged:
 
 @frozen
 class NameConflictSeen:
-    """Another member of this name appeared at another address.
+    """Another member with the same name appeared at a different address.
 
     Attributes:
         name: The disputed name.
@@ -183,9 +185,9 @@ class NameConflictDecided:
 
     Attributes:
         kept: Whether this member keeps its name; True if no member responded. If False, the state
-            machine has stopped: stop memberlist too, without leaving, because the name belongs to
-            another member.
-        votes: Members that responded with an address.
+            machine has stopped. In that case, stop memberlist too, without leaving, because the
+            name belongs to another member.
+        votes: The number of members that responded with an address.
         ours: The number of those responses that contain this member's address.
     """
 
@@ -220,7 +222,7 @@ class QueryReceived:
 
     Attributes:
         query: The query's local number; pass it to `respond(query, payload)`, at most once.
-        ltime: Its Lamport time.
+        ltime: The query's Lamport time.
         id: The ID that the query's originator chose.
         name: The query's name.
         payload: The application's bytes.
@@ -298,8 +300,8 @@ class KeysAnswered:
         responses: The number of members that responded.
         errors: The number of responses that report an error.
         messages: Pairs of a member's name and its message, in the order of arrival.
-        keys: Pairs of a key (base64) and how many members have it.
-        primary_keys: Pairs of a key (base64) and how many members encrypt with it.
+        keys: Pairs of a key (base64) and the number of members that have the key.
+        primary_keys: Pairs of a key (base64) and the number of members that encrypt with the key.
     """
 
     operation: int
@@ -335,12 +337,13 @@ class Stage(Enum):
 
 @frozen
 class Rotation:
-    """The progress of a key rotation: store it to resume the rotation, here or on another member.
+    """The progress of a key rotation. Store it to resume the rotation on any member.
 
     Attributes:
-        key: The new key, raw.
+        key: The new key, as raw bytes.
         stage: The next stage.
-        old_keys: Keys that are to be removed, raw; known from `VERIFY_INSTALLED` on.
+        old_keys: The keys to remove, as raw bytes. They are known from the stage `VERIFY_INSTALLED`
+            onwards.
     """
 
     key: bytes
@@ -357,11 +360,11 @@ class RotationAdvanced:
 
 @frozen
 class RotationStopped:
-    """A stage failed: nothing more happens until `rotate_keys(rotation)` resumes it.
+    """A rotation stage failed. The rotation is paused until `rotate_keys(rotation)` resumes it.
 
     Attributes:
-        rotation: Its progress, to resume from.
-        reason: Why it stopped.
+        rotation: The progress from which to resume.
+        reason: The reason why the rotation stopped.
         result: The cluster's responses; None if no query was sent.
     """
 

@@ -30,16 +30,18 @@ from serfevents.wire.messages import FLAG_ACK, FLAG_NO_BROADCAST, Query, QueryRe
 
 #: The first protocol version that has queries.
 QUERY_VERSION: Final = 4
-#: Names of queries that Serf answers itself.
+#: The name prefix of the internal queries that Serf handles itself.
 INTERNAL_PREFIX: Final = "_serf_"
-#: The only internal query that an application may send. It gets acks but no responses.
+#: The only internal query that an application may send. Members acknowledge this query but do not
+#: respond.
 PING: Final = INTERNAL_PREFIX + "ping"
 #: IDs are non-negative 31-bit numbers, as Go's rand.Int31 generates them.
 ID_BITS: Final = 31
 
 #: The maximum number of responses from unexpected members, which joined during the query.
 _UNEXPECTED_MAX: Final = 64
-#: How many finished queries are remembered, to distinguish a late answer from a wrong one.
+#: The number of finished queries that are remembered, to distinguish a late response from an
+#: invalid response.
 _OVER_MAX: Final = 1024
 
 _QUERY: Final = Kind.QUERY
@@ -51,7 +53,7 @@ class _NoFilter(tuple[str, ...]):
     __slots__ = ()
 
 
-#: The default of `nodes`, which selects every member like None.
+#: The default of `nodes`. Like None, it selects every member.
 NO_FILTER: Final = _NoFilter()
 
 
@@ -117,7 +119,7 @@ class _Open:
         self.expected: dict[str, None] = {}
         self.acks: dict[str, None] = {}
         self.responses: dict[str, None] = {}
-        # How many acks and responses of expected members are still to come.
+        # The number of outstanding acks and responses from expected members.
         self.missing = 0
         # How many more unexpected members may respond.
         self.room = _UNEXPECTED_MAX
@@ -130,7 +132,7 @@ class _Open:
 
     @property
     def wants_response(self) -> bool:
-        """Whether members respond, and not only acknowledge."""
+        """Whether members should send a response, and not only an acknowledgement."""
         return self.query.name != PING
 
     def expect(self, names: list[str]) -> None:
@@ -146,7 +148,7 @@ class _Open:
 
 
 class Queries:
-    """Sends our own queries, and gathers the responses."""
+    """Sends this member's queries, and collects the responses."""
 
     __slots__ = ("_address", "_core", "_open", "_over", "_process", "_roster")
 
@@ -192,7 +194,7 @@ class Queries:
         """Query all members that match the filters; return the query's number.
 
         Raises:
-            PayloadTooLarge: The encoding exceeds the limit.
+            PayloadTooLarge: The encoded query exceeds the size limit.
             QueueFull: Too many queries are open, or wait to be sent.
             ValueError: `broadcast` is false and too many members match.
         """
@@ -254,7 +256,8 @@ class Queries:
             try:
                 return matches(member.name, member.tags)
             except InvalidExpression:
-                # The search is too costly for this member's tags, so it will reject the query too.
+                # The search is too costly for that member's tags, so that member will also reject
+                # the query.
                 return False
 
         return {
@@ -338,7 +341,7 @@ class Queries:
                 self._finish_if_complete(opened)
 
     def _finish_if_complete(self, opened: _Open) -> None:
-        # If no member is expected, one that we don't know yet may still respond.
+        # If no member is expected, a member that is not known yet may still respond.
         if not opened.missing and opened.expected:
             self._finish(opened)
 
@@ -365,7 +368,7 @@ class Queries:
         )
 
     def stop(self) -> None:
-        """End all queries; later responses are not reported."""
+        """Stop all queries; later responses are not reported."""
         for opened in list(self._open.values()):
             self._finish(opened)
 

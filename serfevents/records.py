@@ -1,8 +1,8 @@
 """The state that is persisted across restarts, as individual records.
 
-This module owns the records and their combined result (`Recovered`). It is independent of files:
-the state machine emits `Remember(record)`, snapshots/ turns records into lines of Serf's snapshot
-file and back, and a new machine gets what was recovered.
+This module owns the records and their combined result (`Recovered`). The module is independent of
+files. The state machine emits `Remember(record)`, and snapshots/ converts records to and from lines
+of Serf's snapshot file. After a restart, the new state machine receives the recovered state.
 
 Source: serf/snapshot.go.
 """
@@ -13,13 +13,13 @@ from typing import TypeAlias
 
 from attrs import frozen
 
-#: An endpoint: the IP as text and the port.
+#: An endpoint: the IP address as a string, and the port.
 Address: TypeAlias = tuple[str, int]
 
 
 @frozen
 class Alive:
-    """A member is alive at an address: a candidate to rejoin through (`alive: NAME ADDR:PORT`)."""
+    """A live member and its address, usable for rejoining (`alive: NAME ADDR:PORT`)."""
 
     name: str
     address: Address
@@ -55,7 +55,7 @@ class QueryClock:
 
 @frozen
 class Leave:
-    """A graceful leave; it voids earlier records unless `rejoin_after_leave` is set (`leave`)."""
+    """A graceful leave (`leave`); it voids earlier records unless `rejoin_after_leave` is set."""
 
 
 @frozen

@@ -1,7 +1,7 @@
 """The member table: names, addresses, statuses, and when members failed or left.
 
-This module owns the records and the ways to find one: by name, by address, at random. It is
-independent of intents, messages and events.
+This module owns the records and the lookups: by name, by address, and at random. It is independent
+of intents, messages and events.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from serfevents.records import Address
 from serfevents.tags import decode_tags
 from serfevents.timers import Timer
 
-#: Random samples for each requested member, before falling back to a scan of all members.
+#: The number of random samples per requested member, before falling back to a scan of all members.
 _TRIES: Final = 3
 
 
@@ -34,7 +34,7 @@ JOIN_AND_LEAVE: Final = JOIN | LEAVE
 def make_member(
     name: str, address: Address, meta: bytes, status: Status, versions: bytes
 ) -> Member:
-    """Return a record; equal arguments give one object, which simulated members then share."""
+    """Return a record; equal arguments return the same object, which simulated members share."""
     return Member(name, address, decode_tags(meta), status, versions)
 
 
@@ -43,11 +43,11 @@ class Entry:
 
     Attributes:
         member: The record for the application; its status is changed by `Roster.set_status` only.
-        meta: Its encoded tags.
-        status_ltime: Lamport time of the newest intent about it.
-        evidence: Which intents of this time are known: `HEARSAY`, `LEAVE`, `JOIN` or both.
-        gone_at: When it failed or left, in seconds of the caller's clock.
-        index: Its index in the list used for random sampling.
+        meta: The member's encoded tags.
+        status_ltime: Lamport time of the newest intent about the member.
+        evidence: The known intents with that Lamport time: `HEARSAY`, `LEAVE`, `JOIN` or both.
+        gone_at: When the member failed or left, in seconds on the caller's clock.
+        index: The entry's index in the list used for random sampling.
         prune_timer: Armed while the member's pruning is pending.
     """
 
@@ -64,7 +64,7 @@ class Entry:
 
     @property
     def status(self) -> Status:
-        """Its status."""
+        """The member's status."""
         return self.member.status
 
 
@@ -72,8 +72,8 @@ class Roster:
     """All members, including this member.
 
     Attributes:
-        failed: Names of members that failed, in the order in which they did.
-        left: Names of members that left, in the order in which they did.
+        failed: The names of failed members, in order of failure.
+        left: The names of members that left, in order of departure.
     """
 
     __slots__ = ("_by_address", "_entries", "_order", "failed", "left")

@@ -2,8 +2,8 @@
 
 The stages are: install, verify, use, verify, remove, verify. The new key is used only once every
 member has it, and an old key is removed only once no member encrypts with it. A failed member may
-come back, so the rotation stops while any member is listed as failed. A stopped rotation reports
-its progress, and any member can run it again.
+recover, so the rotation stops while any member is listed as failed. A stopped rotation reports its
+progress, and any member can run it again.
 
 Source: the procedure of Serf's and Consul's manuals (install, use, remove), with the checks that
 they leave to the operator.
@@ -29,7 +29,7 @@ from serfevents.outputs import (
 )
 from serfevents.roster import Roster
 
-#: Sizes of keys: AES-128, AES-192, AES-256.
+#: The key sizes in bytes, for AES-128, AES-192 and AES-256.
 KEY_SIZES: Final = (16, 24, 32)
 
 #: Maximum number of failed members that are named in `RotationStopped.reason`.
@@ -53,7 +53,7 @@ class KeyRotation:
         return self._rotation
 
     def begin(self, rotation: Rotation) -> None:
-        """Run a rotation from its first stage: members may have joined since it was stopped.
+        """Run a rotation from its first stage, because members may have joined since it stopped.
 
         Raises:
             RotationRunning: Another rotation is in progress.
@@ -69,7 +69,7 @@ class KeyRotation:
             raise
 
     def _ask(self, rotation: Rotation) -> None:
-        """Ask all members to do the next stage."""
+        """Request that all members perform the next stage."""
         match rotation.stage:
             case Stage.INSTALL:
                 self._manager.ask(KeyChange.INSTALL.value, rotation.key, then=self._answered)
@@ -103,7 +103,7 @@ class KeyRotation:
             self._stop(rotation, str(error), None)
 
     def _absentees(self, rotation: Rotation, result: KeysAnswered) -> str:
-        """Return why the next stage could lock out a member that did not respond, if it could."""
+        """Return a reason if the next stage could lock out a member that did not respond."""
         if rotation.stage not in (Stage.VERIFY_INSTALLED, Stage.VERIFY_USED):
             return ""
         if failed := sorted(self._roster.failed):
@@ -157,7 +157,7 @@ def _is_key(text: str) -> bool:
 
 
 def _advanced(rotation: Rotation, result: KeysAnswered) -> Rotation:
-    """Return the rotation with the stage that follows a complete one."""
+    """Return the rotation, advanced past the stage that has completed."""
     match rotation.stage:
         case Stage.VERIFY_INSTALLED:
             seen = [decode_key(text) for text, _ in result.keys]

@@ -73,8 +73,8 @@ MEMBERLIST_VERSIONS: Final = bytes((1, 5, 2))
 #: Maximum timeout of a query, in seconds.
 QUERY_TIMEOUT_MAX: Final = 86400.0
 
-#: Events that a member without peers keeps queued for the first peer. The older events reach that
-#: peer only through a state exchange, so that they do not delay new events.
+#: The number of events that a member without peers keeps queued for its first peer. Older events
+#: reach that peer only through a state exchange, so that they do not delay new events.
 EVENTS_KEPT_ALONE: Final = 32
 
 _GOSSIPED: Final = (
@@ -86,25 +86,26 @@ _GOSSIPED: Final = (
 
 
 class SerfEvents:
-    """One member: pass in received data, carry out its outputs, and call it on each timeout.
+    """One member's state machine. Pass in received data, execute outputs, and handle timeouts.
 
     Every input takes the caller's monotonic time in seconds as its last positional argument and
     queues outputs; `poll` returns them one by one. Options are keyword arguments.
 
     Args:
-        name: Unique in the cluster; at most 128 bytes.
+        name: The member's name, which must be unique in the cluster and at most 128 bytes.
         address: The IP and port at which peers reach this member, and to which they send responses.
             None if members are addressed by name; every address is then `(name, 0)`.
-        config: Its configuration.
-        rng: The only source of randomness: `Random()` in production, a seeded one in tests. One
-            number from it, together with the name, seeds the member's own generator, so members may
-            have equal seeds.
+        config: The member's configuration.
+        rng: The only source of randomness: `Random()` in production, a seeded generator in tests.
+            One number from `rng`, together with the name, seeds the member's own generator, so
+            members may have equal seeds.
         now: The current time.
         tags: This member's tags; memberlist has to announce them as `meta`.
-        versions: Six bytes: memberlist's protocol minimum, maximum, current, then Serf's own.
+        versions: Six bytes: memberlist's minimum, maximum and current protocol version, then the
+            same three for Serf.
         keys: Returns the keyring, primary key first; None if there is no encryption. The function
             must be pure.
-        recovered: What was recovered from the snapshot of an earlier run.
+        recovered: The state recovered from the snapshot of an earlier run.
         forget_after: Overrides how long a failed or left member is kept. This pure function takes
             the member and the configured timeout, and returns seconds.
 
@@ -222,11 +223,11 @@ class SerfEvents:
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """All members in order of arrival, including this one and failed or left ones. O(n)."""
+        """All members in order of arrival, including this one and failed or left members. O(n)."""
         return tuple(entry.member for entry in self._roster)
 
     def member(self, name: str) -> Member | None:
-        """Return a member's record in whatever status, or None. O(1)."""
+        """Return a member's record regardless of its status, or None. O(1)."""
         entry = self._roster.get(check_text(name, "name"))
         return None if entry is None else entry.member
 
@@ -259,7 +260,7 @@ class SerfEvents:
 
     @property
     def stats(self) -> Stats:
-        """Counters; read only."""
+        """The state machine's counters; read-only."""
         return self._core.stats
 
     @property
@@ -301,18 +302,18 @@ class SerfEvents:
 
     @property
     def is_over(self) -> bool:
-        """Whether this member has left or was shut down: inputs are ignored."""
+        """Whether this member has left or was shut down. If so, inputs are ignored."""
         return self._over
 
     # --- outputs and time --------------------------------------------------------------------
 
     def poll(self) -> Output | None:
-        """Return the oldest output not yet fetched, or None. Changes nothing else."""
+        """Return the oldest pending output, or None. The call has no other side effects."""
         outputs = self._core.outputs
         return outputs.popleft() if outputs else None
 
     def next_timeout(self) -> float | None:
-        """Return when `handle_timeout` has to be called, or None if never. Pure."""
+        """Return when `handle_timeout` must be called, or None if no timer is set. Pure."""
         return self._core.timers.next()
 
     def handle_timeout(self, now: float) -> None:
@@ -321,7 +322,7 @@ class SerfEvents:
         if self._over:
             return
         core = self._core
-        # Timers that these arm again are due later, unless their period is 0.
+        # A timer that a callback re-arms is due later, unless its period is 0.
         while (due := core.timers.pop_due(core.now)) is not None:
             due[0](due[1])
 
@@ -376,7 +377,7 @@ class SerfEvents:
 
     def _merge_events(self, state: PushPull, source: str | Address | None, *, join: bool) -> None:
         core = self._core
-        # A clock is one ahead of the newest message.
+        # The peer's clock is one ahead of its newest message.
         if state.event_ltime:
             core.witness(core.event_clock, state.event_ltime - 1, source)
         if state.query_ltime:
@@ -421,9 +422,10 @@ class SerfEvents:
     # --- reports of the driver ---------------------------------------------------------------
 
     def broadcast_finished(self, number: int, now: float) -> None:
-        """Report that a `Broadcast` was sent often enough, was superseded or dropped."""
+        """Report that a `Broadcast` was sent often enough, superseded or dropped."""
         is_running = self._enter(now)
-        # Counted even after the machine has stopped, as the queue's depth matters after `rejoin`.
+        # Count this even after the state machine has stopped, because the queue depth matters after
+        # `rejoin`.
         if self._core.broadcast_finished(number) and is_running:
             self._departure.broadcast_finished(number)
 
@@ -432,14 +434,15 @@ class SerfEvents:
 
         Args:
             now: The current time.
-            ignore_old: Whether events in states that are merged until `join_ended` are ignored.
+            ignore_old: Whether to ignore the user events in the push/pull states that are merged
+                before `join_ended`.
         """
         if self._enter(now):
             self._ignore_old = ignore_old
             self._joins += 1
 
     def join_ended(self, contacted: int, now: float) -> None:
-        """Report how many seeds were reached; if any was, broadcast a join intent."""
+        """Report the number of seeds reached; if at least one, broadcast a join intent."""
         if not self._enter(now):
             return
         self._ignore_old = False
@@ -498,13 +501,15 @@ class SerfEvents:
         Outputs: `QueryAcknowledged` and `QueryAnswered` for each member, then `QueryFinished`.
 
         Args:
-            name: The query's name; not `_serf_*`, except for `_serf_ping` without a payload, which
-                members acknowledge but don't report to their application.
+            name: The query's name. Names that match `_serf_*` are reserved, except for `_serf_ping`
+                without a payload. Members acknowledge that query but do not report it to their
+                application.
             payload: The application's bytes.
             now: The current time.
             nodes: Names of the members to query; None for all members. An empty collection also
                 selects all members, as in Serf, and causes a `FutureWarning`.
-            tags: Expressions by tag name (RE2, unanchored). A member must match all of them.
+            tags: Expressions by tag name (RE2, unanchored). A member must match all the
+                expressions.
             ack: Whether members should acknowledge the query.
             relay_factor: The number of additional members, 0 to 255, that relay each response.
             timeout: Seconds for which members can respond; by default
@@ -548,7 +553,8 @@ class SerfEvents:
             now: The current time.
 
         Raises:
-            UnknownQuery: The query has expired, has been answered, or is another member's.
+            UnknownQuery: The query has expired, already has a response, or was received by another
+                member.
             PayloadTooLarge: The response exceeds `config.query_response_size_limit`.
         """
         self._require_running()
@@ -588,7 +594,7 @@ class SerfEvents:
             self._over = False
             self._membership.start()
         for entry in self._roster:
-            # After our leave the snapshot has no members, so they are written again.
+            # After a leave the snapshot lists no members, so write the members again.
             if is_active(entry) and entry.member.name != core.name:
                 core.remember(Alive(entry.member.name, entry.member.address))
         self._membership.come_back()
@@ -689,7 +695,7 @@ class SerfEvents:
 
     def _advance(self, now: float) -> None:
         """Advance the clock to the caller's time; an earlier time is ignored."""
-        if type(now) is not float or not now <= self._core.now:  # true for nan as well
+        if type(now) is not float or not now <= self._core.now:  # also true for nan
             self._core.now = max(check_time(now), self._core.now)
 
     def _enter(self, now: float) -> bool:
@@ -737,7 +743,7 @@ class SerfEvents:
 
 
 def _after(ltime: int) -> int:
-    """Return the first Lamport time that was not seen before a restart; 0 if none was."""
+    """Return the first Lamport time not seen before a restart; 0 if no time was seen."""
     return ltime + 1 if ltime else 0
 
 

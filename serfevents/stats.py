@@ -13,19 +13,21 @@ class Stats:
     """Counters since the state machine was created. Sizes are in bytes.
 
     Attributes:
-        messages_received: Payloads in. `bytes_received` counts their size.
-        messages_sent: Payloads out, broadcasts and replies. `bytes_sent` counts their size.
+        messages_received: Payloads received. `bytes_received` counts their size.
+        messages_sent: Payloads sent, both broadcasts and replies. `bytes_sent` counts their size.
         duplicates: Payloads that contained nothing new; gossip delivers each payload many times.
         events: User events delivered. `event_names` counts them by name.
         queries: Queries received for the first time. `query_names` counts them by name.
-        query_acks: Acknowledgements of our queries; `query_duplicate_acks` counts duplicates.
-        query_responses: Responses to our queries; `query_duplicate_responses` counts duplicates.
-        query_late: Responses that arrived after our query had finished.
-        relayed: Other members' responses that we relayed.
+        query_acks: Acknowledgements of this member's queries; `query_duplicate_acks` counts
+            duplicates.
+        query_responses: Responses to this member's queries; `query_duplicate_responses` counts
+            duplicates.
+        query_late: Responses that arrived after this member's query had finished.
+        relayed: Other members' responses that this member relayed.
         member_join: Members that joined. `member_update`, `member_left`, `member_failed` and
-            `member_reap` likewise.
-        member_flap: Members that were back within `Config.flap_timeout` after failing.
-        refutations: Leave intents about this member that it refuted.
+            `member_reap` count the other kinds of change.
+        member_flap: Members that rejoined within `Config.flap_timeout` after failing.
+        refutations: Leave intents about this member that this member refuted.
         rejected: Payloads, and parts of them, that were rejected, by reason.
     """
 
@@ -79,7 +81,7 @@ class Stats:
 
 
 def count_name(names: dict[str, int], name: str, limit: int) -> None:
-    """Increment a name's counter; once there are `limit` names, new ones are not counted."""
+    """Increment a name's counter; once there are `limit` names, new names are not counted."""
     count = names.get(name)
     if count is not None:
         names[name] = count + 1

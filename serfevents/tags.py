@@ -1,7 +1,7 @@
 """Encoding and decoding of a member's tags in memberlist's metadata.
 
-This module owns both encodings: a map since protocol version 3, and before that the bare text of
-one tag, `role`. It is independent of members.
+This module owns both encodings: a map since protocol version 3, and only the value of the `role`
+tag in earlier versions. The module is independent of members.
 
 Source: serf/serf.go encodeTags, decodeTags.
 """
@@ -21,7 +21,8 @@ from serfevents.wire.dialect import encode_map, encode_text
 #: Maximum size of the encoded tags in bytes: memberlist's MetaMaxSize.
 TAGS_SIZE_MAX: Final = 512
 
-#: The first byte of the map's encoding; a role can't begin with it, as it isn't UTF-8.
+#: The first byte of the map encoding. A role cannot begin with this byte, which is invalid in
+#: UTF-8.
 MAGIC: Final = b"\xff"
 
 #: The lowest protocol version that has tags.
@@ -29,14 +30,14 @@ TAGS_VERSION: Final = 3
 
 
 def encode_tags(tags: Mapping[str, str], protocol_version: int) -> bytes:
-    r"""Return tags as metadata, in the order of their names.
+    r"""Encode tags as metadata, sorted by name.
 
     Args:
         tags: A mapping of strings to strings; before version 3 only `role` is encoded, as in Serf.
         protocol_version: The Serf protocol version.
 
     Raises:
-        PayloadTooLarge: More than `TAGS_SIZE_MAX` bytes.
+        PayloadTooLarge: The encoded tags exceed `TAGS_SIZE_MAX` bytes.
         TypeError: A name or value is not a string.
 
     >>> encode_tags({"role": "web"}, 5), encode_tags({"role": "web"}, 2)

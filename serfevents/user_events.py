@@ -1,7 +1,7 @@
 """User events: delivered once to every member, mostly in the order of their Lamport times.
 
-This module owns the buffer that detects duplicates and is sent to new members, and the rules of
-which events are too old. It is independent of members.
+This module owns the buffer that detects duplicates and is sent to new members, and the rules that
+decide which events are too old. It is independent of members.
 
 Source: serf/serf.go UserEvent, handleUserEvent.
 """
@@ -50,7 +50,8 @@ class EventBuffer:
     """The events of the newest Lamport times.
 
     Attributes:
-        ltime_min: Events before this Lamport time are rejected as too old; it never decreases.
+        ltime_min: Events before this Lamport time are rejected as too old. The value never
+            decreases.
         size: The estimated size of the buffered events in bytes.
     """
 
@@ -72,7 +73,7 @@ class EventBuffer:
 
         Args:
             event: The event.
-            time: The time of our event clock, which has witnessed it.
+            time: The time of the local event clock, which has witnessed the event.
         """
         ltime = event.ltime
         if ltime < self.ltime_min or ltime < time - self._times:
@@ -81,7 +82,8 @@ class EventBuffer:
         slot = self._slots.get(index)
         key = event.name, event.payload
         if slot is None or slot.ltime != ltime:
-            # All times that aren't too old have their own slots, so this slot's time is too old.
+            # Every Lamport time in the window has its own slot, so the time that occupies this slot
+            # is too old.
             if slot is not None:
                 self._drop(index)
             slot = None
@@ -108,7 +110,7 @@ class EventBuffer:
         return found
 
     def _make_room(self, cost: int, ltime: int) -> bool:
-        """Evict the oldest eighth of the times before `ltime`; return whether that made room."""
+        """Evict the oldest eighth of the times before `ltime`; return whether there is room now."""
         goal = self.size_max - max(cost, self.size_max // 8)
         oldest = sorted((slot.ltime, index) for index, slot in self._slots.items())
         for time, index in oldest:
@@ -206,7 +208,8 @@ class UserEvents:
     def replay(self, events: Iterable[UserEvent], source: Source) -> None:
         """Merge the event buffer of another member, in the order of Lamport times.
 
-        Events that are too old are only counted, not reported: a buffer may hold many.
+        Events that are too old are only counted, not reported, because a buffer may hold many such
+        events.
         """
         core = self._core
         for event in in_ltime_order(events):

@@ -154,7 +154,7 @@ class Client:
         self._rule.replace(coordinate)
 
     def _check_own(self, own: Coordinate, check_fields: Callable[[Coordinate], None]) -> None:
-        """Raise and count `InvalidCoordinate` unless `own` may become the node's coordinate."""
+        """Raise `InvalidCoordinate` and count the rejection, unless `own` is valid locally."""
         try:
             self._check_space(own)
             check_fields(own)

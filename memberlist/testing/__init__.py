@@ -4,9 +4,9 @@
 the contract can be run, including combined ones (`make=`, `view=`). The same seed produces the same
 run, and no state machine can distinguish the simulator from a driver.
 
-    start(5) / add("n6") / join("n6", "n1")     members, which know each other or none yet
-    call(name, "leave") ...                     any input of a machine by its name
-    crash(name) / restart(name, address=)       with or without its last incarnation
+    start(5) / add("n6") / join("n6", "n1")     start and join members
+    call(name, "leave") ...                     call any input method by name
+    crash(name) / restart(name, address=)       crash and restart a member
     cut / partition / heal / slow / pause / resume / conditions(loss=, duplication=, ...)
     run(seconds) / run_until(condition, within)
     machine(name) / events(kind) / converged() / informed(name) / detections / digest()

@@ -2,7 +2,7 @@
 
 Any state machine that obeys the contract can be run, including combined ones: `SendDatagram`,
 `OpenStream`, `SendStream`, `CloseStream` and `SendMessage` are carried out; all other outputs are
-events. Link faults are in network.py, and the invariants in invariants.py.
+events. Link faults are in network.py, and the invariants are in invariants.py.
 """
 
 from __future__ import annotations
@@ -41,12 +41,12 @@ class Birth:
 
     Attributes:
         name: The member's name in the protocol.
-        address: Where it receives; `(name, 0)` in a cluster whose members are addressed by name.
+        address: The member's address; `(name, 0)` in a cluster whose members are addressed by name.
         config: The cluster's configuration.
-        rng: Its own random generator.
+        rng: The member's own random generator.
         now: The current time.
-        incarnation: The incarnation of its last run, if remembered; else 0.
-        known: Members that it considers alive from the start; it may be one of them.
+        incarnation: The incarnation of the member's last run, if remembered; otherwise 0.
+        known: The members to consider alive at startup, which may include this member.
     """
 
     name: str
@@ -63,11 +63,11 @@ class Detection:
     """How one member's crash was detected; times are seconds after the crash.
 
     Attributes:
-        since: When it crashed, seconds of the cluster's clock.
-        suspected: When the first member suspected it, or None.
-        failed: When the first member reported it dead, or None.
-        everybody: When all running members had reported that, or None.
-        informed: When each member reported that, in order.
+        since: When the member crashed, in seconds on the cluster's clock.
+        suspected: When the crashed member was first suspected, or None.
+        failed: When the crashed member was first reported dead, or None.
+        everybody: When all running members had reported the failure, or None.
+        informed: When each member reported the failure, in order.
     """
 
     since: float
@@ -78,7 +78,7 @@ class Detection:
 
 
 def make_memberlist(birth: Birth) -> Memberlist:
-    """Return a plain member: the default factory of `Cluster`."""
+    """Create a `Memberlist`; this is the default factory of `Cluster`."""
     return Memberlist(
         birth.name,
         birth.address,
@@ -96,9 +96,9 @@ class Cluster(Network):
     Attributes:
         config: The configuration of every member.
         trace: Each event as (time, name, output), if `trace` is on.
-        messages: Datagrams that were sent, lost ones included.
-        bytes: The size of their payloads.
-        connections: The streams; `opened` and `bytes` count them.
+        messages: The number of datagrams sent, including lost datagrams.
+        bytes: The total size of those datagrams' payloads.
+        connections: The simulated TCP connections, with the counters `opened` and `bytes`.
         false_positives: `MemberFailed` events, at any member, about members that ran and were
             never disturbed.
         false_positives_at_healthy: The false positives at members that were also never disturbed.
@@ -127,19 +127,20 @@ class Cluster(Network):
         """Prepare an empty cluster.
 
         Args:
-            make: Makes one member's state machine.
+            make: Creates one member's state machine.
             seed: The seed for all random choices.
-            config: For every member; the LAN profile if None.
+            config: The configuration of every member. None selects the LAN profile.
             latency: Minimum and maximum time in seconds that a packet takes.
-            buffer: Maximum number of packets buffered for a paused member; more are lost.
+            buffer: Maximum number of packets buffered for a paused member; further packets are
+                lost.
             chunk: Maximum number of bytes of a stream that are delivered together.
             trace: Whether to keep events, and a digest of everything that is sent.
             check: Whether to check invariants at every step.
             check_every: Interval in steps at which a state machine checks its own invariants; 0 for
                 never.
             view: Returns the `Memberlist` in a combined state machine.
-            on_event: Called with a name and an event, after it was recorded. It may call the
-                cluster, but must not crash that member.
+            on_event: Called with a name and an event, after the event was recorded. The callback
+                may call the cluster, but must not crash that member.
             by_name: Whether members have no addresses, and exchange only `SendMessage`. Messages
                 are lost, duplicated and delayed like packets.
         """
@@ -165,7 +166,7 @@ class Cluster(Network):
         self._births: dict[str, Birth] = {}
         self._names: dict[Address, str] = {}
         self._addresses: dict[str, Address] = {}
-        self._labels: dict[str, str] = {}  # The protocol's name -> the simulation's.
+        self._labels: dict[str, str] = {}  # Protocol name -> simulation name.
 
     # --- queries
 
@@ -184,12 +185,12 @@ class Cluster(Network):
         return self.machines[name]
 
     def address(self, name: str) -> Address:
-        """Return where a member receives, or did when it last ran."""
+        """Return a member's address, or its last address if it is not running."""
         self.expect(name)
         return self._addresses[name]
 
     def informed(self, name: str) -> bool:
-        """Return whether all running members reported that `name`, which crashed, is dead."""
+        """Return whether all running members have reported the crashed member `name` as dead."""
         self.expect(name)
         if name not in self.detections:
             raise ValueError(f"{name} never crashed: call `crash` first")
@@ -214,7 +215,8 @@ class Cluster(Network):
         Complexity: O(n^2).
 
         Args:
-            among: The members that should know exactly each other; None means all running members.
+            among: The members that should list each other and no other member; None means all
+                running members.
         """
         if not self._births:
             raise ValueError("there are no members yet: call `start(5)`")
@@ -231,16 +233,16 @@ class Cluster(Network):
         return ""
 
     def converged(self, among: Iterable[str] | None = None) -> bool:
-        """Return whether all members have the right records of each other."""
+        """Return whether all members have correct records of each other."""
         return not self.disagreement(among)
 
     def check_convergence(self, among: Iterable[str] | None = None) -> None:
-        """Raise `InvariantBroken` unless all members have the right records of each other."""
+        """Raise `InvariantBroken` unless all members have correct records of each other."""
         if difference := self.disagreement(among):
             raise InvariantBroken("convergence", f"at {self.now:.3f}: {difference}")
 
     def digest(self) -> str:
-        """Return a fingerprint of all that happened: events, bytes sent, counters."""
+        """Return a hash of the whole run: the events, the bytes sent and the counters."""
         digest = hashlib.sha256()
         for time, name, event in self.trace:
             digest.update(f"{time!r} {name} {describe(event)}\n".encode())
@@ -292,12 +294,13 @@ class Cluster(Network):
         """Start one member and return its name.
 
         Args:
-            name: Its name in the simulation; also its name in the protocol, unless `called` is
-                given.
-            called: Its name in the protocol: two members with the same name cause a name conflict.
-            address: Where it receives; a fresh one if None.
-            incarnation: The incarnation of its last run, if remembered.
-            known: Members that it considers alive.
+            name: The member's name in the simulation. It is also the name in the protocol, unless
+                `called` is given.
+            called: The member's name in the protocol. Two members with the same name cause a name
+                conflict.
+            address: The member's address. None assigns a new address.
+            incarnation: The incarnation of the member's last run, if remembered.
+            known: The members to consider alive at startup.
         """
         address = self._place(name, (called or name, 0) if self._by_name else address)
         birth = Birth(
@@ -322,10 +325,10 @@ class Cluster(Network):
         return self.call(name, "join", [self._addresses[seed] for seed in seeds])
 
     def call(self, name: str, method: str, *args: Any, **options: Any) -> Any:
-        """Call an input of a member now; return its result, None if the member is paused.
+        """Call an input method of a member; return its result, or None if the member is paused.
 
         Raises:
-            ValueError: No member of that name runs.
+            ValueError: No member with that name is running.
             AttributeError: The state machine has no such input.
         """
         self.expect(name, running=True)
@@ -352,8 +355,8 @@ class Cluster(Network):
 
         Args:
             name: The member.
-            remembered: Whether it continues from its last incarnation.
-            address: A new one; the same as before if None.
+            remembered: Whether the member continues from its last incarnation.
+            address: A new address. None keeps the previous address.
         """
         self.expect(name)
         if name in self.machines:
@@ -367,7 +370,7 @@ class Cluster(Network):
         )
 
     def move(self, name: str, address: Address) -> None:
-        """Change the address of a running member's host, without notice to the member."""
+        """Change the address of a running member's host, without notifying the member."""
         self.disturb(name)
         self._place(name, address)
 
@@ -378,7 +381,7 @@ class Cluster(Network):
     # --- outputs
 
     def route(self, name: str, output: Any) -> None:  # noqa: C901 - one case for each effect
-        """Carry out an effect; record and count an event, and pass it to `on_event`."""
+        """Execute an effect, or record and count an event and pass it to `on_event`."""
         if type(output) is SendDatagram:
             data = output.data
             self.messages += 1

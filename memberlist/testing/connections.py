@@ -4,9 +4,9 @@ This module owns the pairs of ends, the order of the bytes, half-closed directio
 on a connection when a process ends, pauses or is cut off. It is independent of the bytes' meaning.
 Only the simulator uses this module.
 
-A connection keeps order and loses nothing: loss only delays it. If a cut link drops a segment, the
-connection stalls permanently, and only the state machines' own deadlines end it. A paused process
-still accepts connections, because its kernel does.
+A connection delivers all bytes in order, and packet loss only delays the delivery. If a cut link
+drops a segment, the connection stalls permanently, and only the state machines' own deadlines end
+it. A paused process still accepts connections, because its kernel does.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ class End:
     """One side of a connection.
 
     Attributes:
-        name: The name of its machine.
-        machine: The state machine itself: a restarted one with the same name is not notified of
-            this connection.
-        number: The state machine's own number for it; None until it has accepted.
-        peer: The other side; None until that has responded.
+        name: The name of the state machine.
+        machine: The state machine itself. A restarted state machine with the same name is not
+            notified of this connection.
+        number: The state machine's stream number; None until the connection is accepted.
+        peer: The other side; None until that side has responded.
         sending: Whether this side may still write.
         receiving: Whether this side may still be notified of data or of the end of the stream.
         clock: The earliest time at which bytes that are written now can arrive.
@@ -53,7 +53,7 @@ class Connections:
 
     Attributes:
         opened: The total number of connections opened.
-        bytes: The number of bytes that were written to them.
+        bytes: The number of bytes that were written to the connections.
     """
 
     def __init__(self, network: Any, *, chunk: int) -> None:
@@ -107,7 +107,7 @@ class Connections:
             self._close(end)
 
     def close_all(self, name: str) -> None:
-        """Close every end of a process that ends."""
+        """Close every connection end of a process that exits."""
         for end in [end for end in self._ends.values() if end.name == name]:
             self._close(end)
 
@@ -137,7 +137,7 @@ class Connections:
     def _answer(self, name: str, opener: End, source: Address) -> None:
         network = self._network
         back = network.now + network.lag(name, opener.name)
-        if name not in network.machines:  # No process listens there: refused.
+        if name not in network.machines:  # No process listens there, so refuse the connection.
             network.at(back, self._ended, opener.name, opener, None)
             return
         opener.peer = end = End(name, network.machines[name], peer=opener)
@@ -160,7 +160,7 @@ class Connections:
             self._network.give(name, "stream_received", (end.number, data))
 
     def _ended(self, name: str, end: End, _: None) -> None:
-        """Report that the other side sends no more, or did not answer."""
+        """Report that the peer has stopped sending, or did not respond."""
         if not self._can_notify(name, end, self._ended, None):
             return
         end.receiving = False

@@ -49,7 +49,7 @@ def _words(value: Any) -> str:
 
 
 def _value(value: Any) -> str:  # noqa: PLR0911 - one line a type
-    """Return one value as a short text that is the same in every run."""
+    """Format one value as a short string that is the same in every run."""
     match value:
         case Node():
             host, port = value.address

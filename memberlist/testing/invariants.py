@@ -28,10 +28,11 @@ from memberlist.testing.describe import describe
 
 #: Maximum outputs for one input, in addition to one for each known member.
 OUTPUTS_MAX: Final = 200
-#: Outputs and records that are watched for changes at a time.
+#: The maximum number of outputs and records that are monitored for mutation at a time.
 WATCHED_MAX: Final = 512
 
-#: Events that carry a member's record, and whether it must be newer than the one before.
+#: The events that carry a member's record, and whether that record must be newer than the previous
+#: record.
 _MUST_BE_NEWER: Final[dict[type, bool]] = {
     MemberJoined: False,  # Unless the member was gone before; see `_check_record`.
     MemberUpdated: False,
@@ -59,18 +60,18 @@ class InvariantBroken(AssertionError):
 class Invariants:
     """The checks of one run. Call `saw` with every output, and `stepped` after every input.
 
-    | rule | what it means |
+    | rule | meaning |
     |---|---|
-    | `incarnation` | a member's incarnation never goes back, in its own record and in others' |
-    | `resurrection` | a dead, left or suspect member is alive again only by a newer incarnation |
+    | `incarnation` | a member's incarnation never decreases, in its own record or at any peer |
+    | `resurrection` | a dead, left or suspect member becomes alive only with a newer incarnation |
     | `datagram-size` | no packet exceeds the configured size |
     | `mutation` | no output and no shared record is changed after it was polled |
-    | `bounded` | no input causes a flood of outputs, no table holds more than ever existed |
-    | `busy` | after an input no deadline lies in the past |
+    | `bounded` | no input causes a flood of outputs; no table has more members than ever existed |
+    | `busy` | after an input, no deadline is in the past |
     """
 
     def __init__(self, datagram_size: int, *, view: Callable[[Any], Any], every: int) -> None:
-        """Begin without members.
+        """Initialise with no members.
 
         Args:
             datagram_size: Maximum number of bytes of a packet.
@@ -83,7 +84,7 @@ class Invariants:
         self._every = every
         self._steps = 0
         self._outputs = 0
-        self._names: set[str] = set()  # All members there ever were; never iterated.
+        self._names: set[str] = set()  # All past and present members; never iterated.
         # For each member, the incarnation and state that its events last reported for each peer.
         self._records: dict[str, dict[str, tuple[int, NodeState]]] = {}
         self._own: dict[str, int] = {}
@@ -143,7 +144,7 @@ class Invariants:
                 raise InvariantBroken("bounded", f"{name} knows more members than ever existed")
 
     def finish(self) -> None:
-        """Check once more everything that is still watched.
+        """Run a final mutation check on all monitored outputs and records.
 
         Raises:
             InvariantBroken: An output or a record was changed.

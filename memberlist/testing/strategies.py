@@ -80,7 +80,7 @@ def calls(method: str, *args: SearchStrategy[Any], members: int = MEMBERS) -> Se
 
     Args:
         method: The input's name.
-        args: A strategy for each argument before the time, which is added.
+        args: A strategy for each argument except the time, which is appended automatically.
         members: The number of members.
     """
     return st.builds(Call, _names(members), st.just(method), st.tuples(*args))
@@ -128,7 +128,7 @@ def play(
     Args:
         scenario: The steps.
         cluster: A new cluster, which this function starts, or a cluster that already has members.
-        members: How many to start.
+        members: The number of members to start.
         heals: Whether all faults end after the last step, and the cluster must converge.
 
     Raises:
@@ -151,7 +151,7 @@ def _begun(cluster: Cluster, members: int) -> Run:
 
 
 def _recover(cluster: Cluster) -> None:
-    """End all faults, and check that all members that have not left come to know each other."""
+    """End all faults, and check that all members that have not left converge."""
     cluster.heal()
     cluster.conditions(loss=0.0, duplication=0.0, reordering=0.0)
     for name in cluster.names:
@@ -182,7 +182,7 @@ class ClusterMachine(RuleBasedStateMachine):
     Attributes:
         cluster: The cluster under test.
         asked: The clients' calls with their responses.
-        members: How many are started; a subclass may set another number.
+        members: The number of members to start. A subclass may override it.
     """
 
     members = MEMBERS

@@ -23,7 +23,7 @@ EFFECTS = ("SendDatagram", "OpenStream", "SendStream", "CloseStream")
 
 
 def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
-    """Write records of a cluster from now on; `memberlist.testing.tracer` has the format.
+    """Start tracing a cluster; `memberlist.testing.tracer` describes the record format.
 
     The state of a member is its `incarnation` and its `health` score. A packet has the `type` of
     its first message, and the text of all messages in `parts`.
@@ -43,7 +43,7 @@ def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
 
 
 def packet(data: bytes) -> Record:
-    """Return the messages in a packet; for an encrypted one only the type `Packet`."""
+    """Return the messages in a packet, or only the type `Packet` if the packet is encrypted."""
     text = describe(SendDatagram(("", 0), data)).partition("[")[2][:-1]
     kind = text.partition(" ")[0]
     return {"type": kind if kind.isalpha() else "Packet", "parts": text.split(" + ")}

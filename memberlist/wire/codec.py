@@ -8,10 +8,10 @@ of messages.
 The same gossip arrives many times, so a bounded cache maps each message's bytes to its decoded
 object. Members in one process, as in a simulator, therefore share identical immutable records.
 
-Decoding is stricter than in Go. An address must be 4 or 16 bytes, and an indirect ping must have
-one. A member's name must be 1 to `NAME_SIZE_MAX` bytes, and its state must be one of the four. Its
-versions must be empty or six bytes: longer values are truncated, and shorter values are never
-forwarded because they crash memberlist 0.2.2.
+Decoding is stricter than in Go. An address must be 4 or 16 bytes, and an indirect ping must have an
+address. A member's name must be 1 to `NAME_SIZE_MAX` bytes, and its state must be one of the four
+states. Its versions must be empty or six bytes: longer values are truncated, and shorter values are
+never forwarded because they crash memberlist 0.2.2.
 
 Encoding differs from Go's in a few points. Empty payloads and metadata are nil, IPv4 is 4 bytes,
 and lengths are unsigned. Missing versions are nil too, because zeros would make peers ignore the
@@ -70,14 +70,14 @@ from memberlist.wire.messages import (
 
 #: The number of ping fields that identify the sender, and their encoding.
 SourceFields: TypeAlias = tuple[int, bytes]
-#: The fields of a `Ping`, in their order there.
+#: The fields of a `Ping`, in the order in which the class defines them.
 PingFields: TypeAlias = tuple[int, str, Address | None, str]
 
 #: Maximum size of a cached ping, because unknown peers may send long names.
 _PING_KEY_SIZE_MAX: Final = 512
 VERSIONS_SIZE: Final = 6
 
-#: How every entry of a push/pull begins when its fields are in order.
+#: The first bytes of every push/pull entry whose fields are in canonical order.
 NODE_STATE_PREFIX: Final = b"\x87\xa4Addr"
 _COMPRESSED_PREFIX: Final = b"\x82\xa4Algo\x00\xa3Buf"
 _ACK_PREFIX: Final = b"\x02\x82\xa7Payload"
@@ -92,7 +92,7 @@ _STATES: Final = tuple(NodeState)
 _gossip: Final[Memo[Node | Suspect | Dead]] = Memo(MEMO_SIZE)
 _ping_heads: Final[Memo[str]] = Memo(MEMO_SIZE)
 _ping_tails: Final[Memo[tuple[Address, str]]] = Memo(MEMO_SIZE)
-#: Entries of push/pulls without `NODE_STATE_PREFIX`, and the records that they stand for.
+#: Maps push/pull entries, without `NODE_STATE_PREFIX`, to their decoded records.
 known_node_states: Final[Memo[Node]] = Memo(MEMO_SIZE)
 
 
@@ -138,10 +138,10 @@ def intern(node: Node) -> Node:
 
 
 def encode_alive(node: Node) -> bytes:
-    """Return `node` as an alive message, whatever its state; kept in `node.wire`.
+    """Encode `node` as an alive message, regardless of its state; cached in `node.wire`.
 
     Raises:
-        ValueError: Its incarnation, port or versions don't fit the wire.
+        ValueError: The incarnation, port or versions do not fit the wire format.
     """
     wire = node.wire
     if wire is None:
@@ -151,7 +151,7 @@ def encode_alive(node: Node) -> bytes:
 
 
 def encode_suspect(incarnation: int, node: str, sender: str) -> bytes:
-    """Return a suspect message of `sender` about `node`."""
+    """Encode a suspect message from `sender` about `node`."""
     return _accusation(b"\x03\x83\xa4From", incarnation, node, sender)
 
 
@@ -167,12 +167,13 @@ _STATE_FIELDS: Final = itemgetter(b"Addr", b"Incarnation", b"Meta", b"Name", b"P
 def node_from_fields(fields: Fields, name_key: bytes, state: NodeState) -> Node:
     """Return the member that an alive message or a push/pull entry describes.
 
-    Complete fields with an IPv4 address, as peers write them, are checked on a fast path, as a
-    push/pull has thousands of them. `_any_member` checks all others, by the same rules.
+    Complete fields with an IPv4 address, which peers normally write, are validated on a fast path,
+    because a push/pull has thousands of entries. `_any_member` validates all other entries, by the
+    same rules.
 
     Args:
         fields: The decoded fields of the alive message or the push/pull entry.
-        name_key: The key of the member's name there: `Node` or `Name`.
+        name_key: The key of the member's name in `fields`: `Node` or `Name`.
         state: The member's state.
 
     Raises:
@@ -206,7 +207,7 @@ def node_from_fields(fields: Fields, name_key: bytes, state: NodeState) -> Node:
 
 @lru_cache(maxsize=256)
 def _shared(versions: bytes) -> bytes:
-    """Return one object for equal versions: a cluster has few distinct ones, and many members."""
+    """Intern a versions value, because a cluster has many members but few distinct versions."""
     return versions
 
 
@@ -252,7 +253,7 @@ def _accusation_of(fields: Fields) -> tuple[int, str, str]:
     node, sender = take_raw(fields, b"Node"), take_raw(fields, b"From")
     if not 0 < len(node) <= NAME_SIZE_MAX:
         raise DecodeError("bad-name", f"a name of {len(node)} bytes")
-    if len(sender) > NAME_SIZE_MAX:  # It is kept as long as a suspicion runs.
+    if len(sender) > NAME_SIZE_MAX:  # The name is stored while a suspicion runs.
         raise DecodeError("bad-name", f"a sender's name of {len(sender)} bytes")
     return (
         take_uint(fields, b"Incarnation", U32_MAX),
@@ -313,10 +314,10 @@ def _accusation(prefix: bytes, incarnation: int, node: str, sender: str) -> byte
 
 
 def encode_node_state(node: Node) -> bytes:
-    """Return `node` as an entry of a push/pull; kept in `node.wire_state`.
+    """Encode `node` as a push/pull entry; cached in `node.wire_state`.
 
     Raises:
-        ValueError: Its incarnation, port or versions don't fit the wire.
+        ValueError: The incarnation, port or versions do not fit the wire format.
     """
     entry = node.wire_state
     if entry is None:
@@ -347,7 +348,7 @@ def decode_node_state(entry: bytes) -> Node:
     """Return the member that one whole entry of a push/pull describes.
 
     Raises:
-        DecodeError: `malformed` if it isn't exactly one map; `bad-state`; or a reason of
+        DecodeError: `malformed` if the entry is not exactly one map; `bad-state`; or a reason of
             `node_from_fields`.
     """
     if entry.startswith(NODE_STATE_PREFIX):
@@ -413,14 +414,14 @@ def _usual_state(rest: bytes) -> Node | None:
 _INCARNATIONS: Final = {b"\xabIncarnation%c\xa4Meta" % value: value for value in range(128)}
 #: Sizes of metadata, by the first byte of nil or a fixraw; an empty one is nil.
 _SHORT_SIZES: Final = {0xC0: 0} | {0xA0 + size: size for size in range(1, 32)}
-#: What follows the name: the port, the state and the versions, each with its key.
+#: The fields after the name: the port, the state and the versions, each with its key.
 _STATE_TAIL: Final = Struct(">6sH6sB5s6s")
 _STATE_TAIL_SIZE: Final = _STATE_TAIL.size
 
 
 @lru_cache(maxsize=MEMO_SIZE)
 def _read_state_tail(tail: bytes) -> tuple[int, NodeState, bytes] | None:
-    """Return the port, the state and the versions at the end of an entry written as ours are."""
+    """Return the port, the state and the versions at the end of a canonically encoded entry."""
     if len(tail) != _STATE_TAIL_SIZE:
         return None
     port_key, port, state_key, state, versions_key, versions = _STATE_TAIL.unpack(tail)
@@ -435,7 +436,7 @@ def _state_of(fields: Fields) -> Node:
     if number is None:
         number = 0
     if type(number) is not int or not 0 <= number < len(_STATES):
-        # Do not use `repr`: a decodable value may be nested too deeply for it.
+        # Do not use `repr`, because a decodable value may be nested too deeply for `repr`.
         state = number if type(number) is int else f"of type {type(number).__name__}"
         raise DecodeError("bad-state", f"there is no state {state}")
     return node_from_fields(fields, b"Name", _STATES[number])
@@ -445,12 +446,12 @@ def _state_of(fields: Fields) -> Node:
 
 
 def encode_ping(sequence: int, node: str, source: Address | None, source_name: str) -> bytes:
-    """Return a ping; without `source` or `source_name` their fields are left out."""
+    """Encode a ping, omitting the fields of a missing `source` or `source_name`."""
     return encode_ping_from(source_fields(source, source_name), sequence, node)
 
 
 def encode_ping_from(source: SourceFields, sequence: int, node: str) -> bytes:
-    """Return a ping, given what `source_fields` returned for the prober."""
+    """Encode a ping, given the result of `source_fields` for the prober."""
     number = _PACK_U32(0xCE, sequence) if sequence > U16_MAX else encode_uint(sequence)
     return _ping_head(node, source[0]) + number + source[1]
 
@@ -476,7 +477,7 @@ def source_fields(source: Address | None, source_name: str) -> SourceFields:
 
 
 def decode_ping(data: bytes) -> Ping:
-    """Return a ping.
+    """Decode a ping.
 
     Raises:
         DecodeError: As `read_ping`.
@@ -518,7 +519,8 @@ def _read_ping(data: bytes) -> PingFields:
     fields = decode_fields(data[1:])
     sequence, node = take_uint(fields, b"SeqNo", U32_MAX), take_text(fields, b"Node")
     source, source_name = _source(fields), take_text(fields, b"SourceNode")
-    # Cache only complete pings, so that any head fits any tail, and only small pings.
+    # Cache only small, complete pings. Completeness ensures that any cached head fits any cached
+    # tail.
     usual = source_name and len(node) < 32 and len(data) <= _PING_KEY_SIZE_MAX
     if source is not None and usual:
         sources, tail = source_fields(source, source_name)
@@ -530,7 +532,7 @@ def _read_ping(data: bytes) -> PingFields:
 
 
 def _source(fields: Fields) -> Address | None:
-    """Return where to answer, or None if address or port are missing."""
+    """Return the address for the response, or None if the address or port is missing."""
     packed = take_raw(fields, b"SourceAddr")
     port = take_uint(fields, b"SourcePort", U16_MAX)
     source = (unpack_ip(packed), port) if packed else None
@@ -538,7 +540,7 @@ def _source(fields: Fields) -> Address | None:
 
 
 def encode_indirect_ping(message: IndirectPing) -> bytes:
-    """Return an indirect ping; without a source its fields are left out."""
+    """Encode an indirect ping, omitting the source fields if there is no source."""
     count, source = source_fields(message.source, message.source_name)
     return b"".join(
         (
@@ -559,7 +561,7 @@ def encode_indirect_ping(message: IndirectPing) -> bytes:
 
 
 def decode_indirect_ping(data: bytes) -> IndirectPing:
-    """Return an indirect ping.
+    """Decode an indirect ping.
 
     Raises:
         DecodeError: `malformed`, `too-large`, `bad-field` or `bad-address`.
@@ -577,14 +579,14 @@ def decode_indirect_ping(data: bytes) -> IndirectPing:
 
 
 def encode_ack(sequence: int, payload: bytes) -> bytes:
-    """Return an ack; an empty payload is nil, as upstream's relayed acks have it."""
+    """Encode an ack; an empty payload is nil, as in memberlist's relayed acks."""
     if not payload:
         return _EMPTY_ACK_PREFIX + encode_uint(sequence)
     return _ACK_PREFIX + encode_raw(payload) + b"\xa5SeqNo" + encode_uint(sequence)
 
 
 def decode_ack(data: bytes) -> Ack:
-    """Return an ack.
+    """Decode an ack.
 
     Raises:
         DecodeError: As `read_ack`.
@@ -610,12 +612,12 @@ def read_ack(data: bytes) -> tuple[int, bytes]:
 
 
 def encode_nack(sequence: int) -> bytes:
-    """Return a nack."""
+    """Encode a nack."""
     return _NACK_PREFIX + encode_uint(sequence)
 
 
 def decode_nack(data: bytes) -> Nack:
-    """Return a nack.
+    """Decode a nack.
 
     Raises:
         DecodeError: `malformed`, `too-large` or `bad-field`.
@@ -627,17 +629,17 @@ def decode_nack(data: bytes) -> Nack:
 
 
 def encode_user(payload: bytes) -> bytes:
-    """Return the application's bytes as a message of a packet."""
+    """Encode the application's bytes as a message for a packet."""
     return b"\x08" + payload
 
 
 def encode_error(text: str) -> bytes:
-    """Return an error reply."""
+    """Encode an error reply."""
     return b"\x0d\x81\xa5Error" + encode_text(text)
 
 
 def decode_error(data: bytes) -> ErrorReply:
-    """Return an error reply.
+    """Decode an error reply.
 
     Raises:
         DecodeError: `malformed`, `too-large` or `bad-field`.
@@ -646,7 +648,7 @@ def decode_error(data: bytes) -> ErrorReply:
 
 
 def encode_compressed(message: bytes) -> bytes:
-    """Return `message` (type byte included) compressed in its envelope, even if that is longer."""
+    """Compress `message`, including its type byte, even if the result is longer."""
     return b"\x09" + _COMPRESSED_PREFIX + encode_raw(compress(message))
 
 

@@ -1,8 +1,9 @@
 """The wire's msgpack dialect: encoding fields, decoding them, and finding the end of a value.
 
-Encoders write the old "raw" family only (no str8, no bin), integers in their shortest form, empty
-bytes as nil. Decoders accept more: raw, str8 and bin alike, any order, unknown keys, nil for the
-zero value, an array of small integers for bytes. This module is independent of messages (codec.py).
+Encoders write the old "raw" family only (no str8, no bin), integers in their shortest form, and
+empty bytes as nil. Decoders are more liberal. They accept raw, str8 and bin values, any field
+order, unknown keys, nil for the zero value, and an array of small integers for bytes. This module
+is independent of messages (codec.py).
 
 Unlike go-msgpack, decoders reject forms that no peer writes: an array for a struct, a map for
 bytes, an integer for a bool, and unknown fields that msgpack's timestamp extension can't represent.
@@ -23,17 +24,18 @@ from memberlist.wire.claims import check_claims
 
 Fields: TypeAlias = Mapping[bytes, object]
 
-#: Largest map that is decoded in one piece, in bytes. Objects take up to a hundred times their
-#: encoding (an empty map is one byte on the wire), so this bounds the memory that hostile input can
-#: allocate.
+#: Largest map that is decoded in one piece, in bytes. Decoded objects take up to a hundred times
+#: their encoded size (an empty map is one byte on the wire), so this bounds the memory that hostile
+#: input can allocate.
 MESSAGE_SIZE_MAX = 131072
-#: Values up to this size are not checked by `check_claims`: msgpack reserves room for at most as
-#: many elements as a value has bytes, at each level. That is 100 kB here, and cheaper than a check.
+#: Values up to this size are not checked by `check_claims`. At each nesting level, msgpack
+#: allocates room for at most as many elements as the value has bytes. For this size, that is 100
+#: kB, which is cheaper than a check.
 _UNCHECKED_SIZE_MAX = 192
 
 U16_MAX = 2**16 - 1
 U32_MAX = 2**32 - 1
-#: Signed on the wire: lengths and counts are Go's `int`.
+#: Lengths and counts are Go's `int`, so they are signed on the wire.
 INT_MAX = 2**63 - 1
 
 NIL = b"\xc0"
@@ -47,7 +49,7 @@ _U64 = struct.Struct(">BQ").pack
 
 
 def encode_raw(value: bytes) -> bytes:
-    """Return `value` with its length in front: fixraw, raw16 or raw32; empty is an empty raw.
+    """Encode `value` as a fixraw, raw16 or raw32; empty bytes become an empty raw, not nil.
 
     >>> encode_raw(b"go1").hex(" "), encode_raw(bytes(40))[:3].hex(" ")
     ('a3 67 6f 31', 'da 00 28')
@@ -61,7 +63,7 @@ def encode_raw(value: bytes) -> bytes:
 
 
 def encode_uint(value: int) -> bytes:
-    """Return an integer, 0 to 2**64 - 1, in its shortest form.
+    """Encode an integer, 0 to 2**64 - 1, in its shortest form.
 
     Raises:
         ValueError: The value is negative or too large.
@@ -78,7 +80,7 @@ def encode_uint(value: int) -> bytes:
 
 
 def encode_text(value: str) -> bytes:
-    """Return a string as raw UTF-8; surrogate escapes become the bytes that they stand for."""
+    """Encode a string as raw UTF-8; surrogate escapes become the original bytes."""
     return encode_raw(value.encode("utf-8", "surrogateescape"))
 
 
@@ -87,7 +89,7 @@ def decode_fields(data: bytes, *, exact: bool = False) -> Fields:
 
     Args:
         data: At most `MESSAGE_SIZE_MAX` bytes.
-        exact: Reject bytes after the map; else they are ignored, as upstream does.
+        exact: Whether to reject bytes after the map. Otherwise they are ignored, as in memberlist.
 
     Raises:
         DecodeError: `too-large`, or `malformed`.
@@ -115,7 +117,7 @@ def take_uint(fields: Fields, key: bytes, maximum: int) -> int:
     """Return an integer field from 0 to `maximum`; 0 if it is missing or nil.
 
     Raises:
-        DecodeError: `bad-field`: another type, or out of range.
+        DecodeError: The value has the wrong type or is out of range (reason `bad-field`).
     """
     value = fields.get(key)
     if type(value) is int and 0 <= value <= maximum:
@@ -129,7 +131,7 @@ def take_raw(fields: Fields, key: bytes) -> bytes:
     """Return a bytes field; empty if it is missing or nil.
 
     Raises:
-        DecodeError: `bad-field`: another type.
+        DecodeError: The value has the wrong type (reason `bad-field`).
     """
     value = fields.get(key)
     if type(value) is bytes:
@@ -145,7 +147,7 @@ def take_text(fields: Fields, key: bytes) -> str:
     """Return a text field, with surrogate escapes for bytes that are not UTF-8.
 
     Raises:
-        DecodeError: `bad-field`: another type.
+        DecodeError: The value has the wrong type (reason `bad-field`).
     """
     return take_raw(fields, key).decode("utf-8", "surrogateescape")
 
@@ -154,7 +156,7 @@ def take_bool(fields: Fields, key: bytes) -> bool:
     """Return a bool field; False if it is missing or nil.
 
     Raises:
-        DecodeError: `bad-field`: another type.
+        DecodeError: The value has the wrong type (reason `bad-field`).
     """
     value = fields.get(key)
     if value is None or type(value) is bool:
@@ -162,9 +164,10 @@ def take_bool(fields: Fields, key: bytes) -> bool:
     raise DecodeError("bad-field", f"{key.decode()} is not a bool")
 
 
-# For each first byte of a value: the size of the length that follows (or -1 if the byte is not
-# msgpack), the bytes of content, and the number of values inside. If a length follows, it counts
-# further bytes (values = 0), or elements of that many values each.
+# For each first byte of a value: the size of the length field that follows (-1 if the byte is not
+# valid msgpack), the content size in bytes, and the number of nested values. If the number of
+# values is 0, the length field counts further bytes. Otherwise it counts elements, each of which
+# has that many values.
 _Head: TypeAlias = tuple[int, int, int]
 
 
@@ -202,7 +205,7 @@ class Extent:
     time.
 
     Attributes:
-        seen: Bytes that were read so far; 0 before the first and after `reset`.
+        seen: The number of bytes read so far; 0 initially and after `reset`.
     """
 
     __slots__ = ("_limit", "_missing", "seen")

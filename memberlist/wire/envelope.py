@@ -4,7 +4,8 @@ A message contains a kind byte, the size of the sender's name (two bytes), that 
 body. The body of a `PACKET` is a memberlist packet. The body of a `REQUEST` or a `RESPONSE` is a
 `Chunk` of the bytes that one side of a memberlist stream would carry. Integers are big-endian.
 
-HashiCorp's memberlist has no such format, and members that use UDP and TCP never send it.
+HashiCorp's memberlist has no such format, and members that use UDP and TCP never send these
+messages.
 """
 
 from __future__ import annotations

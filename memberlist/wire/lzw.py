@@ -24,17 +24,17 @@ _LITERALS = [bytes([value]) for value in range(256)] + [b"", b""]
 def compress(data: bytes) -> bytes:
     """Return `data` compressed; random bytes grow by up to 3/8.
 
-    Complexity: O(len(data)), some 80 ns a byte.
+    Complexity: O(len(data)), about 80 ns per byte.
 
     >>> compress(b"A").hex()
     '00830404'
     """
-    # A key is the code of a known string with one more byte behind it.
+    # A key is the code of a known string, followed by one more byte.
     table: dict[int, int] = {}
     find = table.get
     out = bytearray()
-    bits, count = CLEAR, 9  # bits not yet written, and how many
-    width, high = 9, END  # of the next code; the newest entry of the table
+    bits, count = CLEAR, 9  # the unwritten bits and their number
+    width, high = 9, END  # the next code's width; the table's newest entry
     code = -1
     for byte in data:
         key = code << 8 | byte
@@ -84,7 +84,7 @@ def _ending(bits: int, count: int, width: int, high: int, code: int) -> bytes:
 
 
 def decompress(data: bytes, limit: int) -> bytes:  # noqa: C901 - a call per code doubles it
-    """Return what `data` expands to, at most `limit` bytes.
+    """Return the decompressed `data`, which may have at most `limit` bytes.
 
     Raises:
         DecodeError: `truncated` (no end code), `bad-compression` (a code that is not defined),
@@ -135,7 +135,7 @@ def decompress(data: bytes, limit: int) -> bytes:  # noqa: C901 - a call per cod
         if high < _CODE_MAX:
             high += 1
             last = text
-            if high == widen:  # never 4096: `high` stops before
+            if high == widen:  # never 4096: `high` stops before that
                 width += 1
                 widen <<= 1
                 mask = widen - 1

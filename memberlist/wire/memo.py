@@ -6,7 +6,7 @@ from typing import Final, Generic, TypeVar
 
 Value = TypeVar("Value")
 
-#: Entries in each of a memo's two generations, and the largest key in bytes.
+#: The number of entries in each of the cache's two generations, and the maximum key size in bytes.
 MEMO_SIZE: Final = 16384
 MEMO_KEY_SIZE_MAX: Final = 1152  # a member with the largest name and metadata takes 1100
 
@@ -14,8 +14,9 @@ MEMO_KEY_SIZE_MAX: Final = 1152  # a member with the largest name and metadata t
 class Memo(Generic[Value]):
     """A bounded cache for a pure function of bytes; recently used entries are retained.
 
-    It has two generations of dicts: when the recent one is full it becomes the older one, and an
-    entry that is found in the older one is copied back. Looking up `recent` alone is the fast path.
+    The cache has two generations, each a dict. When the recent generation is full, it becomes the
+    older generation. An entry that is found in the older generation is copied to the recent
+    generation. Looking up `recent` alone is the fast path.
 
     Attributes:
         recent: The newest entries; read only, replaced when full.
@@ -29,7 +30,7 @@ class Memo(Generic[Value]):
         self._older: dict[bytes, Value] = {}
 
     def get(self, key: bytes) -> Value | None:
-        """Return the value that is remembered for `key`, or None."""
+        """Return the cached value for `key`, or None."""
         value = self.recent.get(key)
         if value is None:
             value = self._older.get(key)

@@ -68,7 +68,7 @@ class Ping(Message):
     """A direct probe; the receiver responds with an `Ack`.
 
     Attributes:
-        sequence: u32, chosen by the prober; the response carries it.
+        sequence: The sequence number (u32), which the prober chooses and the response repeats.
         node: Name of the member that is probed; empty matches any receiver.
         source: The address for the response; None means the packet's source.
         source_name: Name of the prober, empty if not given.
@@ -93,9 +93,9 @@ class IndirectPing(Message):
     """A request to ping a member on the sender's behalf.
 
     Attributes:
-        sequence: u32, the prober's; ack and nack to the prober carry it.
+        sequence: The prober's sequence number (u32), which the ack or nack to the prober repeats.
         node: Name of the member to ping.
-        target: Its address; port 0 means the helper's own port.
+        target: The address of the member to ping; port 0 means the helper's own port.
         nack: Whether the prober wants a nack if the target does not respond.
         source: The address for the response; None means the packet's source.
         source_name: Name of the prober, empty if not given.
@@ -124,8 +124,8 @@ class Ack(Message):
     """The response to a ping, sent by the probed member or relayed by a helper.
 
     Attributes:
-        sequence: u32 of the ping.
-        payload: The application's bytes (coordinates, say); empty when relayed.
+        sequence: The ping's sequence number (u32).
+        payload: The application's bytes, such as a coordinate; empty when relayed.
     """
 
     __slots__ = __match_args__ = ("sequence", "payload")
@@ -139,7 +139,7 @@ class Nack(Message):
     """A helper's response to an indirect ping whose target did not respond.
 
     Attributes:
-        sequence: u32 of the indirect ping.
+        sequence: The indirect ping's sequence number (u32).
     """
 
     __slots__ = __match_args__ = ("sequence",)
@@ -189,12 +189,12 @@ class UserMessage(Message):
 
 
 class PushPull(Message):
-    """A full state: what one side of an anti-entropy exchange knows.
+    """The full state of one side of an anti-entropy exchange.
 
     Attributes:
         join: Whether the exchange is part of a join.
-        nodes: Every member known, the sender included.
-        user_state: The application's bytes, empty if it has none.
+        nodes: All known members, including the sender.
+        user_state: The application's bytes; empty if there are none.
     """
 
     __slots__ = __match_args__ = ("join", "nodes", "user_state")
@@ -205,5 +205,5 @@ class PushPull(Message):
         self.user_state = user_state
 
 
-#: What a stream may carry, one per direction.
+#: The messages that a stream may carry. A stream carries one message per direction.
 StreamMessage = Ping | Ack | PushPull | UserMessage | ErrorReply

@@ -4,9 +4,9 @@ The layers are, outermost first: label, encryption, CRC, then compression and co
 nesting. This module is independent of the messages inside (codec.py).
 
 Decoding is liberal where peers differ: a CRC is always optional, and the complete parts of a
-truncated compound are still read. It is stricter than in Go in other points: nesting, parts and
-expansion are limited, and a packet with an unreadable inner layer or an empty message is rejected
-as a whole.
+truncated compound are still read. In other respects, decoding is stricter than in Go. Nesting,
+parts and expansion are limited. A packet with an unreadable inner layer or an empty message is
+rejected as a whole.
 
 Source: memberlist `net.go`, `label.go`, `util.go`.
 """
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 LABEL_SIZE_MAX: Final = 255
 CRC_SIZE: Final = 5
-#: Bytes of a compound's header, and of each part besides the part itself.
+#: The size of a compound message's header, and the overhead of each part, in bytes.
 COMPOUND_OVERHEAD: Final = 2
 COMPOUND_PART_OVERHEAD: Final = 2
 #: memberlist 0.2.2 computes offsets in 8 bits, and misreads a compound of 128 or more parts.
@@ -63,7 +63,7 @@ class PacketCodec:
 
     Attributes:
         overhead: The maximum number of bytes that `seal` adds: label, CRC, and encryption if there
-            is a keyring, because an empty one may get keys at any time.
+            is a keyring, because keys may be added to an empty keyring at any time.
         unsealed_below: `seal` returns a shorter message unchanged unless a CRC is requested, so the
             caller can skip the call. It is 0 if there is a label or a keyring.
     """
@@ -99,17 +99,19 @@ class PacketCodec:
         entropy: Callable[[int], bytes],
         limits: PacketLimits,
     ) -> None:
-        """Make a codec.
+        """Initialise the codec.
 
         Args:
-            label: The cluster's label, at most `LABEL_SIZE_MAX` bytes; empty without one.
-            label_check_skipped: A proxy removes labels: a packet that has one is rejected.
-            keyring: Its keys may change at any time; None or empty means that encryption is off.
-            verify_incoming: Reject plaintext while there are keys.
-            verify_outgoing: Encrypt while there are keys.
-            encryption_version: 0 or 1, for packets that are sent.
-            compression: Whether to compress messages that get smaller by it.
-            compression_size_min: Smaller messages, in bytes, are not compressed.
+            label: The cluster's label, at most `LABEL_SIZE_MAX` bytes; empty if there is no label.
+            label_check_skipped: Whether a proxy removes labels. If so, a packet with a label is
+                rejected.
+            keyring: The encryption keys, which may change at any time. None or empty means that
+                encryption is off.
+            verify_incoming: Whether to reject plaintext while there are keys.
+            verify_outgoing: Whether to encrypt while there are keys.
+            encryption_version: The encryption version for outgoing packets: 0 or 1.
+            compression: Whether to compress a message if that makes it smaller.
+            compression_size_min: The minimum size of a message to compress, in bytes.
             entropy: Returns random bytes for nonces.
             limits: Limits on a packet's decoded contents.
 
@@ -122,7 +124,7 @@ class PacketCodec:
         self._header = label_header(label)
         self._label_check_skipped = label_check_skipped
         self._keyring = keyring if keyring is not None else Keyring()
-        # Keep the list itself: each packet tests it, and `Keyring.__bool__` is slower.
+        # Store the list itself, because every packet tests it and `Keyring.__bool__` is slower.
         self._ring: list[tuple[bytes, AESGCM]] = self._keyring.ring
         self._verify_incoming = verify_incoming
         self._verify_outgoing = verify_outgoing
@@ -141,8 +143,7 @@ class PacketCodec:
         """Return the message inside a datagram, without label, encryption and CRC.
 
         Raises:
-            DecodeError: `empty`, `label`, `decrypt`, `plaintext` (it isn't encrypted but must be)
-                or `crc`.
+            DecodeError: `empty`, `label`, `decrypt`, `plaintext` (encryption is required) or `crc`.
         """
         if data and data[0] < _HAS_CRC and not self._header and not self._ring:
             return data
@@ -158,7 +159,7 @@ class PacketCodec:
         return message
 
     def split(self, message: bytes) -> tuple[list[bytes], int]:
-        """Return the single messages inside a compound or compressed one, and how many were lost.
+        """Return the messages in a compound or compressed message, and the number of lost parts.
 
         A part counts as lost if it is empty, or was cut off at the end.
 
@@ -177,8 +178,8 @@ class PacketCodec:
         """Return the datagram that carries `message`, at most `overhead` bytes longer.
 
         Args:
-            message: With its type byte.
-            crc: Whether the receiver is known to understand a checksum.
+            message: The message, including its type byte.
+            crc: Whether the receiver is known to support a checksum.
         """
         if self._compression and len(message) >= self._compression_size_min:
             compressed = encode_compressed(message)
@@ -224,7 +225,7 @@ class _Unfolding:
         self._budget = limits.decompressed_size
 
     def unfold(self, message: bytes, depth: int) -> None:
-        """Split a compound or compressed message; `depth` layers are allowed from here."""
+        """Split a compound or compressed message, with at most `depth` further layers."""
         if depth <= 0:
             raise DecodeError("too-deep", "compound or compressed messages are nested too deeply")
         inner: Sequence[bytes]
@@ -248,7 +249,7 @@ class _Unfolding:
 
 
 def label_header(label: bytes) -> bytes:
-    """Return the header that announces a label; nothing for an empty one.
+    """Return the header for a label; empty if the label is empty.
 
     Raises:
         ValueError: The label is longer than `LABEL_SIZE_MAX` bytes.
@@ -262,10 +263,10 @@ def label_header(label: bytes) -> bytes:
 
 
 def split_label(data: bytes) -> tuple[bytes, bytes]:
-    """Return the label in front of a packet, empty if it has none, and the rest.
+    """Split a packet into its label (empty if there is none) and the remaining bytes.
 
     Raises:
-        DecodeError: `label`: the header is cut off, or announces an empty label.
+        DecodeError: The header is truncated, or contains an empty label (reason `label`).
     """
     if not data or data[0] != _HAS_LABEL:
         return b"", data
@@ -278,10 +279,10 @@ def split_label(data: bytes) -> tuple[bytes, bytes]:
 
 
 def encode_compound(parts: Sequence[bytes]) -> bytes:
-    """Return several messages as one.
+    """Encode several messages as one compound message.
 
     Raises:
-        ValueError: More than `COMPOUND_PARTS_MAX` parts, or one of more than 65535 bytes.
+        ValueError: There are more than `COMPOUND_PARTS_MAX` parts, or a part exceeds 65535 bytes.
     """
     count = len(parts)
     if count > COMPOUND_PARTS_MAX:
@@ -294,13 +295,13 @@ def encode_compound(parts: Sequence[bytes]) -> bytes:
 
 
 def decode_compound(body: bytes) -> tuple[list[bytes], int]:
-    """Return the parts of a compound, and how many at its end were cut off.
+    """Return the parts of a compound message, and the number of truncated parts at its end.
 
     Args:
-        body: Without the type byte.
+        body: The compound message without its type byte.
 
     Raises:
-        DecodeError: `truncated`: the table of lengths is cut off.
+        DecodeError: The table of lengths is incomplete (reason `truncated`).
 
     >>> decode_compound(bytes.fromhex("02 0001 0005 61 62"))
     ([b'a'], 1)

@@ -29,13 +29,14 @@ ENCRYPTION_OVERHEAD = {0: 1 + NONCE_SIZE + _BLOCK_SIZE + TAG_SIZE, 1: 1 + NONCE_
 
 
 class Keyring:
-    """The keys that a member accepts; the first, the primary, is used to encrypt.
+    """The keys that a member accepts. The first key is the primary key, which encrypts.
 
     The state machine and the application share one object, and a change applies from the next
     packet on. An empty ring means that encryption is off.
 
     Attributes:
-        ring: Pairs of key and cipher, primary first; read only, always the same list.
+        ring: Pairs of key and cipher, primary first; read-only. The list object never changes
+            identity.
     """
 
     __slots__ = ("ring",)
@@ -74,9 +75,10 @@ class Keyring:
         return self.ring[0][0] if self.ring else None
 
     def add(self, key: bytes) -> None:
-        """Install a key, last in the order; nothing happens if it is installed already.
+        """Append a key to the keyring; nothing happens if the key is already installed.
 
-        The first key of an empty ring is its primary: from then on packets are encrypted.
+        The first key added to an empty keyring becomes the primary key, and packets are encrypted
+        from then on.
 
         Raises:
             ValueError: `key` is not 16, 24 or 32 bytes.
@@ -138,8 +140,8 @@ class Keyring:
         """Return the plaintext of `data`, which may be encrypted with any key of the keyring.
 
         Raises:
-            DecodeError: `decrypt`: no key decrypts it, or `data` is too short or of another
-                version.
+            DecodeError: No key decrypts `data`, or `data` is too short or has another version
+                (reason `decrypt`).
         """
         version = data[0] if data else -1
         minimum = ENCRYPTION_OVERHEAD.get(version)
@@ -164,7 +166,8 @@ class Keyring:
         return None
 
 
-# `cryptography` is imported with the first key: the import takes longer than a short command.
+# `cryptography` is imported when the first key is added, because the import takes longer than a
+# short command.
 
 
 def _cipher(key: bytes) -> AESGCM:
@@ -180,7 +183,7 @@ def _invalid_tag() -> type[Exception]:
 
 
 def sealed_size(size: int, version: int) -> int:
-    """Return how many bytes `size` bytes of plaintext become."""
+    """Return the encrypted size of `size` bytes of plaintext."""
     padding = 0 if version else _BLOCK_SIZE - size % _BLOCK_SIZE
     return ENCRYPTION_OVERHEAD[1] + size + padding
 

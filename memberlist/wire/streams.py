@@ -1,15 +1,17 @@
 """Streams: the layers of one connection, and the messages that only streams carry.
 
 This module owns a push parser for the one message that each direction of a stream carries, and the
-bytes of such messages. Layers, outermost first: label (the opening side only), encryption in one
-frame, compression, message. It is independent of sockets, deadlines and what a message means.
+encoding of such messages. The layers are, outermost first: label (the opening side only),
+encryption in one frame, compression, message. It is independent of sockets, deadlines and what a
+message means.
 
 Bytes after the message are ignored, as in Go. A push/pull entry with an invalid name, address,
 versions or state is skipped and counted. Go members would forward such a record, so rejecting the
 whole exchange would stop the cluster's anti-entropy. A push/pull with more than `REFUSED_MAX`
 invalid entries is rejected.
 
-Stricter than upstream: headers and entries have a size limit, and a negative count is rejected.
+Decoding is stricter than in memberlist: headers and entries have a size limit, and a negative count
+is rejected.
 
 Source: memberlist `net.go`.
 """
@@ -76,11 +78,11 @@ class StreamLimits(NamedTuple):
     """Limits on the data in one direction of a stream.
 
     Attributes:
-        frame_size: Bytes of an encrypted frame, or of a compressed message.
+        frame_size: Maximum size of an encrypted frame, or of a compressed message.
         decompressed_size: Maximum size of a message after any decompression.
-        nodes: Entries of a push/pull.
-        user_state_size: Bytes of the application's state in a push/pull.
-        user_message_size: Bytes of a user message.
+        nodes: Maximum number of entries in a push/pull.
+        user_state_size: Maximum size of the application's state in a push/pull.
+        user_message_size: Maximum size of a user message.
     """
 
     frame_size: int
@@ -94,7 +96,7 @@ class StreamDecoder:
     """Decodes the single message in one direction of a stream, from arbitrary chunks.
 
     Attributes:
-        refused: Invalid entries of a push/pull that were left out.
+        refused: The number of invalid push/pull entries that were skipped.
         refusal: Why the last such entry was invalid, as a reason of `DecodeError`.
     """
 
@@ -133,13 +135,15 @@ class StreamDecoder:
         reply: bool,
         limits: StreamLimits,
     ) -> None:
-        """Make a decoder for one direction.
+        """Initialise a decoder for one direction.
 
         Args:
-            label: The cluster's label; empty without one.
-            label_check_skipped: A proxy removes labels: a stream that has one is rejected.
-            keyring: Its keys may change at any time; None or empty means that encryption is off.
-            verify_incoming: Reject plaintext while there are keys.
+            label: The cluster's label; empty if there is no label.
+            label_check_skipped: Whether a proxy removes labels. If so, a stream with a label is
+                rejected.
+            keyring: The encryption keys, which may change at any time. None or empty means that
+                encryption is off.
+            verify_incoming: Whether to reject plaintext while there are keys.
             reply: Whether this member opened the stream. The response then has no label header, but
                 its associated data still ends with the label.
             limits: The size limits for this direction.
@@ -155,7 +159,7 @@ class StreamDecoder:
         self._step: Callable[[], bool] = self._read_layer if reply else self._read_label
         self._over = False
         self._inflated = False
-        self._whole = False  # whether no more bytes can come, because a layer was unpacked
+        self._whole = False  # True once a layer is unpacked: no more bytes can follow
         self._kind = 0
         self._size = 0
         self._budget = limits.decompressed_size
@@ -172,17 +176,16 @@ class StreamDecoder:
         return len(self._buffer)
 
     def feed(self, data: bytes) -> StreamMessage | None:
-        """Decode what arrived; return the message when it is complete, once.
+        """Decode received bytes; return the message once, when it is complete.
 
         Bytes after the message, or after an error, are ignored.
 
         Raises:
-            DecodeError: `label`, `plaintext` (it isn't encrypted but must be), `encrypted` (we
-                have no key), `decrypt`, `unknown-type`, `malformed`, `bad-field`,
-                `bad-compression`, `truncated` (a frame ends before its message), `too-large` or
-                `too-many-refused`.
+            DecodeError: `label`, `plaintext` (encryption is required), `encrypted` (this member has
+                no key), `decrypt`, `unknown-type`, `malformed`, `bad-field`, `bad-compression`,
+                `truncated` (a frame ends before its message), `too-large` or `too-many-refused`.
 
-        Complexity: O(len(data)) on average, whatever the size of the pieces.
+        Complexity: O(len(data)) on average, regardless of the chunk size.
         """
         if self._over:
             return None
@@ -224,7 +227,7 @@ class StreamDecoder:
         return True
 
     def _read_layer(self) -> bool:
-        """Look at the first byte: an encrypted frame, or a plain message."""
+        """Read the first byte, which distinguishes an encrypted frame from a plain message."""
         buffer = self._buffer
         if not buffer:
             return False
@@ -253,7 +256,7 @@ class StreamDecoder:
         return True
 
     def _read_kind(self) -> bool:
-        """Look at the type byte: a compressed message, or one of those that streams carry."""
+        """Read the type byte, which marks a compressed message or one of the stream messages."""
         buffer = self._buffer
         if not buffer:
             return False
@@ -309,8 +312,8 @@ class StreamDecoder:
         return True
 
     def _read_nodes(self) -> bool:
-        # Linear time for any pieces: splitting entries together leaves less than one entry, which
-        # is not looked at again before the extent has found its end.
+        # This takes linear time for any chunk size. A bulk split leaves less than one entry, which
+        # is not examined again until the extent has found its end.
         buffer = self._buffer
         while self._nodes_missing:
             if self._bulk and not self._extent.seen and len(buffer) >= _BULK_SIZE_MIN:
@@ -349,7 +352,7 @@ class StreamDecoder:
         self._spend(size)
 
     def _read_pieces(self, pieces: list[bytes], known: list[Node | None]) -> int:
-        """Decode the entries that the memo does not know; return how many were read."""
+        """Decode the entries that are not cached; return the number of entries read."""
         append = self._nodes.append
         for place, node in enumerate(known):
             if node is not None:
@@ -392,7 +395,7 @@ class StreamDecoder:
             raise DecodeError("too-many-refused", f"the last as {error}")
 
     def _take_value(self) -> bytes:
-        """Return the msgpack value in front, or nothing while it isn't complete."""
+        """Return the next msgpack value, or nothing while it is incomplete."""
         size = self._extent.find(self._buffer)
         value = bytes(self._buffer[:size])
         del self._buffer[:size]
@@ -425,7 +428,7 @@ def _check(what: str, size: int, limit: int) -> None:
 
 
 def encode_push_pull(join: bool, nodes: Iterable[Node], user_state: bytes) -> bytes:
-    """Return a full state as one message.
+    """Encode a full state as one message.
 
     Complexity: O(nodes), 50 ns for a record that was encoded before.
     """
@@ -443,7 +446,7 @@ def encode_push_pull(join: bool, nodes: Iterable[Node], user_state: bytes) -> by
 
 
 def encode_user_message(payload: bytes) -> bytes:
-    """Return a user message in its form for streams."""
+    """Encode a user message for a stream."""
     return b"\x08\x81\xaaUserMsgLen" + encode_uint(len(payload)) + payload
 
 
@@ -461,15 +464,15 @@ def seal_stream(
     """Return all the bytes of one direction of a stream.
 
     Args:
-        message: With its type byte.
-        label: The cluster's label; empty without one.
+        message: The message, including its type byte.
+        label: The cluster's label; empty if there is no label.
         keyring: None or empty means that encryption is off.
-        verify_outgoing: Encrypt while there are keys.
+        verify_outgoing: Whether to encrypt while there are keys.
         encryption_version: 0 or 1.
         compression: Whether to compress. As in Go, a stream is compressed even if that makes it
             longer.
         entropy: Returns random bytes for nonces.
-        reply: The other side opened the stream: no label is sent.
+        reply: Whether the peer opened the stream. If so, no label is sent.
     """
     if compression:
         message = encode_compressed(message)

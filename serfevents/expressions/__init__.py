@@ -1,1 +1,1 @@
-"""Tag expressions: Go's regular expressions, at a bounded cost."""
+"""Tag expressions: Go's regular expressions, evaluated at a bounded cost."""

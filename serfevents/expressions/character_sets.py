@@ -24,7 +24,7 @@ from serfevents.expressions.unicode_tables import (
     script,
 )
 
-# First and last code point, both included.
+# The first and the last code point of a range, inclusive.
 Range: TypeAlias = tuple[int, int]
 
 EVERYTHING: Final = ((0, CODE_POINTS - 1),)
@@ -60,9 +60,9 @@ class NamedClass:
     """A named character class, defined by ranges, by category or by script.
 
     Attributes:
-        ranges: Its code points.
-        category: The prefix of its Unicode general categories, such as `L` or `Lu`.
-        script: Its script.
+        ranges: The code points of the class.
+        category: The prefix of the class's Unicode general categories, such as `L` or `Lu`.
+        script: The Unicode script of the class.
         negated: Whether the class matches the complement instead.
     """
 
@@ -118,7 +118,7 @@ class CharacterSet:
         fold: bool = False,
         negated: bool = False,
     ) -> None:
-        # An expression may list one class hundreds of times; it is kept once.
+        # An expression may list one class hundreds of times, so remove duplicates.
         self._classes = tuple(dict.fromkeys(classes))
         self._bounds = _bounds(ranges)
         self._fold = fold

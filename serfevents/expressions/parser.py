@@ -6,7 +6,7 @@ deep nesting cannot exhaust Python's stack.
 
 Sources: RE2's syntax page; Go's regexp/syntax (parse.go), flags `Perl`, as `regexp.MatchString`
 uses it. Where the two differ, this parser follows Go, because Serf is written in Go. They differ in
-`\C`, in names of groups that are not ASCII, and in counts with a leading zero.
+`\C`, in non-ASCII group names, and in counts with a leading zero.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ _NEWLINE: Final = (10, 10)
 
 
 class _Flags(IntFlag):
-    """What `(?imsU)` turns on. Ungreedy has no effect on whether an expression matches."""
+    """The flags that `(?imsU)` enables. The ungreedy flag does not affect whether text matches."""
 
     FOLD = 1
     MULTILINE = 2
@@ -105,9 +105,10 @@ class _Parser:
         self._flags = _Flags(0)
         self._groups = [_Group(self._flags, captures=False)]
         self._names: set[str] = set()
-        # Where the last repeat ended: another repeat there is refused, as in `a**`.
+        # The position at which the last repeat ended. Another repeat at that position is rejected,
+        # as in `a**`.
         self._repeat_end = -1
-        # Invariant: at least the number of instructions in all pieces.
+        # Invariant: the size is at least the number of instructions in all pieces.
         self._size = 0
         # Cached position of the next `:]`, so that many `[:` still take linear time.
         self._posix_end = -1
@@ -206,7 +207,7 @@ class _Parser:
 
     def _bar(self) -> None:
         self._at += 1
-        # A choice costs a split and a jump.
+        # An alternative needs a split instruction and a jump instruction.
         self._size += 2
         self._groups[-1].end_choice()
 
@@ -223,7 +224,7 @@ class _Parser:
     # --- repeats
 
     def _repeat(self) -> None:
-        """Read a repeat of the piece before it; a `{` without a count is a literal."""
+        """Read a repeat of the preceding piece; a `{` without a count is a literal."""
         start = self._at
         if self._text[start] == "{":
             count = _COUNT.match(self._text, start)
@@ -294,7 +295,7 @@ class _Parser:
         raise self._refusal("invalid-class", start)
 
     def _escaped_character(self) -> int:
-        """Read an escape that stands for one character."""
+        """Read an escape sequence that represents one character."""
         start = self._at
         after = start + 1
         if after == len(self._text):
@@ -357,7 +358,7 @@ class _Parser:
         return self._escaped_class() if self._text.startswith("\\", self._at) else None
 
     def _range(self, bracket: int) -> Range:
-        """Read one character of a class, or a range of them."""
+        """Read one character or one character range of a class."""
         start = self._at
         low = high = self._bracket_character(bracket)
         # A hyphen before the closing bracket is a literal.
@@ -383,7 +384,7 @@ def parse_expression(expression: str) -> Fragment:
     """Return the program of an expression in Go's syntax.
 
     Args:
-        expression: Its text; bytes that were not UTF-8 are surrogates in it.
+        expression: The expression's text, in which surrogates represent invalid UTF-8 bytes.
 
     Raises:
         InvalidExpression: The expression is invalid in Go, or its program exceeds `SIZE_MAX`.

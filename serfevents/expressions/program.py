@@ -20,13 +20,15 @@ from attrs import frozen
 from serfevents.errors import InvalidExpression
 from serfevents.expressions.character_sets import CharacterSet
 
-# RE2's and Go's own limits: copies of a piece by nested counted repeats, and nesting.
+# The limits of RE2 and Go: the number of copies of a piece that nested counted repeats may produce,
+# and the nesting depth.
 COPIES_MAX: Final = 1000
 HEIGHT_MAX: Final = 1000
 
-# Maximum instructions in one program; each costs one search step. Any counted repeat of one
-# character that RE2 allows fits. Deviation: RE2 allows a third of a million and Go about three
-# million, which a hostile expression of a hundred bytes can reach.
+# The maximum number of instructions in one program. Each instruction costs one search step. Any
+# counted repeat of one character that RE2 allows fits in this limit. Deviation: RE2 allows a third
+# of a million instructions and Go about three million, which a hostile expression of a hundred
+# bytes can reach.
 SIZE_MAX: Final = 4096
 
 
@@ -43,19 +45,19 @@ class Assertion(IntFlag):
 
 @frozen
 class Split:
-    """Continue both with the next instruction and with the one at `offset` from here."""
+    """Continue with both the next instruction and the instruction at the relative `offset`."""
 
     offset: int
 
 
 @frozen
 class Jump:
-    """Continue with the instruction at `offset` from here."""
+    """Continue with the instruction at the relative `offset`."""
 
     offset: int
 
 
-# Only a character set consumes a character. Passing the last instruction is a match.
+# Only a character set consumes a character. A search matches when it passes the last instruction.
 Instruction: TypeAlias = CharacterSet | Assertion | Split | Jump
 
 
@@ -64,7 +66,7 @@ class Fragment:
     """A piece of a program, entered at its first instruction and exited after its last.
 
     Attributes:
-        instructions: The piece itself.
+        instructions: The fragment's instructions.
         copies: How many copies of its innermost piece the counted repeats require; >= 1.
         height: The nesting depth of operators; >= 1.
     """
@@ -109,7 +111,8 @@ def repeated(fragment: Fragment, least: int, most: int | None, *, counted: bool)
         fragment: The piece to repeat.
         least: Minimum number of repeats, >= 0.
         most: Maximum number of repeats, >= `least`; None if there is no upper limit.
-        counted: Whether it was written with a count: `COPIES_MAX` limits only those.
+        counted: Whether the repeat was written with a count. `COPIES_MAX` limits only counted
+            repeats.
 
     Raises:
         InvalidExpression: The result needs more copies, instructions or nesting than allowed.
@@ -131,8 +134,8 @@ def repeated(fragment: Fragment, least: int, most: int | None, *, counted: bool)
         instructions = [*list(body) * least, Split(-len(body))]
     else:
         instructions = list(body) * least
-        # Each further copy is optional: the split before it jumps past all the copies, not only
-        # past this one, so that not all of them are active at once.
+        # Each further copy is optional. The split before a copy jumps past all remaining copies, so
+        # that the copies are not all active at the same time.
         for rest in range(most - least, 0, -1):
             instructions += [Split(rest * (len(body) + 1)), *body]
     return _over([fragment], instructions, copies)
@@ -141,7 +144,7 @@ def repeated(fragment: Fragment, least: int, most: int | None, *, counted: bool)
 def _over(
     fragments: Sequence[Fragment], instructions: Sequence[Instruction], copies: int | None = None
 ) -> Fragment:
-    """Return the fragment of an operator over its operands, within the limits."""
+    """Return the fragment that applies an operator to its operands, and enforce the limits."""
     _check_size(len(instructions))
     height = 1 + max((each.height for each in fragments), default=0)
     if height > HEIGHT_MAX:

@@ -1,9 +1,9 @@
-"""Tag expressions: whether a tag's value matches the expression of a query's filter.
+"""Tests whether a tag's value matches the regular expression in a query's filter.
 
 Serf filters use Go's regular expressions, which are RE2's. This module implements the search, and
-parser.py the syntax. A search follows all possible matches simultaneously and never backtracks. It
-iterates over instructions instead of characters. For each instruction, the bits of one integer hold
-all text positions at which a match has reached that instruction.
+parser.py implements the syntax. A search follows all possible matches simultaneously and never
+backtracks. It iterates over instructions instead of characters. For each instruction, the bits of
+one integer hold all text positions at which a match has reached that instruction.
 
 Cost: each instruction is one step for all positions together, so most searches take at most as many
 steps as the program has instructions. Only a repeat without an upper limit runs instructions again,
@@ -35,8 +35,8 @@ from serfevents.expressions.character_sets import CharacterSet
 from serfevents.expressions.parser import parse_expression
 from serfevents.expressions.program import Assertion, Instruction, Jump, Split
 
-# Maximum steps of one search, about 10 ms. A typical expression takes at most a few thousand steps
-# on the longest tag.
+# The maximum number of steps in one search, which takes about 10 ms. A typical expression takes at
+# most a few thousand steps on the longest tag.
 STEPS_MAX: Final = 16_384
 
 # Number of results that an expression caches; a cluster has few distinct tag values.
@@ -49,7 +49,7 @@ _WORD: Final = re.compile("[0-9A-Za-z_]")
 class _Text:
     """A string, represented as the positions at which a match may pass each instruction.
 
-    A position is before a character or at the end. Bit `n` of an integer stands for position `n`.
+    A position is before a character or at the end. Bit `n` of an integer represents position `n`.
 
     Attributes:
         everywhere: The set of all positions.
@@ -97,7 +97,7 @@ class _Text:
                 return newlines << 1 | 1
             case Assertion.LINE_ENDS:
                 return newlines | self._end
-        # Only ASCII characters make words, as everywhere in RE2.
+        # As in RE2, only ASCII characters are word characters.
         words = sum(at for character, at in self._characters.items() if _WORD.match(character))
         boundaries = words ^ words << 1
         if assertion is Assertion.WORD_BOUNDARY:
@@ -106,13 +106,13 @@ class _Text:
 
 
 class TagExpression:
-    """A compiled expression. Made by `compile_expression`.
+    """A compiled expression, as returned by `compile_expression`.
 
     Attributes:
-        expression: The text that it was made from.
-        size: Instructions of its program.
-        outcome: Given a string, returns whether any part of it matches, and the steps of the
-            search. More than `STEPS_MAX` steps mean that the search was given up.
+        expression: The source text.
+        size: The number of instructions in the program.
+        outcome: Given a string, returns whether any part of the string matches, and the number of
+            search steps. More than `STEPS_MAX` steps mean that the search was aborted.
     """
 
     __slots__ = ("_program", "expression", "outcome", "size")
@@ -130,10 +130,11 @@ class TagExpression:
         """Return whether any part of the text matches.
 
         Args:
-            text: A tag's value; surrogates in it stand for bytes that were not UTF-8.
+            text: A tag's value, in which surrogates represent invalid UTF-8 bytes.
 
         Raises:
-            InvalidExpression: `too-costly`: it would take more than `STEPS_MAX` steps.
+            InvalidExpression: The search would take more than `STEPS_MAX` steps (reason
+                `too-costly`).
 
         Complexity: O(`size`) steps; with repeats that have no upper limit O(`size` * length).
 
@@ -150,7 +151,8 @@ class TagExpression:
         if not text.isascii():
             text = _SURROGATES.sub("\ufffd", text)
         places, program, size = _Text(text), self._program, self.size
-        # For each instruction: the places at which a match reached it, and those not yet followed.
+        # For each instruction: the positions at which a match reached it, and the positions that
+        # have not been followed yet.
         reached, new = [0] * (size + 1), [0] * (size + 1)
         new[0] = places.everywhere
         # Run the lowest instruction first, so that later ones run for many positions together.
@@ -185,7 +187,7 @@ def check_steps(steps: int) -> None:
     """Reject a search that took, or would take, too many steps.
 
     Raises:
-        InvalidExpression: `too-costly`.
+        InvalidExpression: The search exceeds the limit (reason `too-costly`).
     """
     if steps > STEPS_MAX:
         raise InvalidExpression("too-costly", f"more than {STEPS_MAX} steps to match one tag value")
@@ -195,7 +197,7 @@ def compile_expression(expression: str) -> TagExpression:
     """Compile an expression of a filter.
 
     Args:
-        expression: In the syntax of RE2 and Go; not anchored.
+        expression: A regular expression in the syntax of RE2 and Go. Matching is not anchored.
 
     Raises:
         InvalidExpression: The expression is invalid in RE2, or its program is too large; see

@@ -6,7 +6,8 @@ adjacent code points of one class, and the groups that case folding treats as eq
 unpacked on first use.
 
 Sources: the Unicode Character Database 15.0 (General_Category, Script, simple case folding), as
-RE2 and Go's `unicode` package offer it; tests/serfevents/make_unicode_tables.py wrote the data.
+provided by RE2 and Go's `unicode` package. tests/serfevents/make_unicode_tables.py generated the
+data.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ def script(code: int) -> str:
 
 
 def orbit(code: int) -> tuple[int, ...]:
-    """Return the code points that are the same when case is ignored, itself included.
+    """Return all code points that equal the given one when case is ignored, including itself.
 
     >>> [hex(each) for each in orbit(ord("k"))]
     ['0x4b', '0x6b', '0x212a']
@@ -97,7 +98,7 @@ def _runs(packed: str, names: tuple[str, ...]) -> tuple[list[int], list[str]]:
 
 @cache
 def _orbits() -> dict[int, tuple[int, ...]]:
-    """Return the orbits of more than one code point, by each of their code points."""
+    """Return the case-folding groups with several code points, keyed by each code point."""
     numbers = _numbers(_ORBITS)
     found: dict[int, tuple[int, ...]] = {}
     first = 0
@@ -112,7 +113,7 @@ def _orbits() -> dict[int, tuple[int, ...]]:
 
 
 def _numbers(packed: str) -> Iterator[int]:
-    """Yield numbers packed at seven bits to a byte, the lowest first."""
+    """Yield numbers that are packed at seven bits per byte, least significant bits first."""
     number = shift = 0
     for byte in zlib.decompress(bytes.fromhex(packed)):
         number |= (byte & 127) << shift

@@ -5,8 +5,8 @@ they are written.
 
 Each line is a record: `alive: NAME ADDRESS`, `not-alive: NAME`, `clock: N`, `event-clock: N`,
 `query-clock: N`, `leave`, `coordinate: JSON` of old versions, or a comment after `#`. A name may
-hold spaces: the address begins after the last one. Names that are not UTF-8 are kept unchanged, by
-`surrogateescape`.
+contain spaces, and the address begins after the last space. Names that are not UTF-8 are kept
+unchanged with `surrogateescape`.
 
 Source: serf/snapshot.go replay and the functions that call tryAppend.
 """
@@ -42,9 +42,9 @@ def encode_record(record: Record) -> bytes:
     r"""Return a record as a line, including the line break.
 
     Raises:
-        ValueError: `record` can't be encoded as a line: its name or text exceeds `NAME_MAX`, or
-            contains a line break, which would be read back as another record; its Lamport time
-            exceeds 64 bits; or its address is not an IP and a port.
+        ValueError: `record` cannot be encoded as a line. Its name or text must not exceed
+            `NAME_MAX` or contain a line break, which would be read back as another record. Its
+            Lamport time must fit in 64 bits, and its address must be an IP address and a port.
 
     >>> encode_record(Alive("n1", ("2001:db8::1", 7946)))
     b'alive: n1 [2001:db8::1]:7946\n'
@@ -77,8 +77,8 @@ def decode_line(line: bytes) -> Record | None:
     Raises:
         DecodeError: The line is malformed: `too-long`, `address`, `number` or `unknown`.
 
-    Deviation: an address that is not an IP and a port is rejected here. Serf keeps it until it
-    tries to join there.
+    Deviation: an address that is not an IP and a port is rejected here. Serf accepts such an
+    address until it tries to join through the address.
     """
     if len(line) > LINE_MAX:
         raise DecodeError("too-long", f"{len(line)} bytes")
@@ -118,8 +118,8 @@ def _decode_coordinate(value: bytes) -> Record:
 
 def _decode_clock(make: Callable[[int], Record]) -> Callable[[bytes], Record]:
     def decode(value: bytes) -> Record:
-        # Serf allows leading zeros. They are removed first, so that the number of digits can be
-        # checked before they are read.
+        # Serf allows leading zeros. Strip them first, so that the number of digits can be checked
+        # before parsing.
         digits = value.lstrip(b"0")
         ltime = int(digits or b"0") if value.isdigit() and len(digits) <= 20 else -1
         if not 0 <= ltime <= LTIME_MAX:
@@ -169,7 +169,7 @@ def _format_address(address: Address) -> str:
 
 
 def _parse_address(text: bytes) -> Address | None:
-    """Return the IP and port of an endpoint, None if the text is not one."""
+    """Return the IP address and port of an endpoint; None if the string is not an endpoint."""
     host, _, digits = _decode_text(text).rpartition(":")
     if not (digits.isascii() and digits.isdigit() and len(digits) <= 5):
         return None

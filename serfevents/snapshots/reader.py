@@ -6,7 +6,7 @@ passes in bytes as it reads them. No content raises an exception, or uses more m
 
 A file that was torn by a crash is valid up to its last line break, and the rest is ignored.
 Truncate the file at `Restored.end` before appending. A damaged line in the middle is skipped, as in
-Serf. All damaged lines are counted, and the first ones are reported.
+Serf. All damaged lines are counted, and the first few are reported individually.
 
 Source: serf/snapshot.go replay.
 """
@@ -32,7 +32,8 @@ from serfevents.records import (
 )
 from serfevents.snapshots.lines import LINE_MAX, decode_line
 
-# Maximum members read from one file, about 30 MB. Further members are skipped and reported.
+# The maximum number of members read from one file, which is about 30 MB. Further members are
+# skipped and reported.
 MEMBERS_MAX: Final = 100_000
 
 # Maximum number of damaged lines reported individually, and the bytes shown of each.
@@ -45,11 +46,11 @@ class Damage:
     """A line that was skipped.
 
     Attributes:
-        line: Its number, from 1.
-        offset: The byte that it begins at, from 0.
+        line: The line number, starting at 1.
+        offset: The byte offset of the line, starting at 0.
         reason: `torn` (the last line has no line break), `too-long`, `address`, `number`,
             `unknown`, or `too-many-members`.
-        excerpt: Its beginning, at most `EXCERPT_MAX` bytes.
+        excerpt: The beginning of the line, at most `EXCERPT_MAX` bytes.
     """
 
     line: int
@@ -65,11 +66,11 @@ class Restored:
     Attributes:
         recovered: The state that a state machine starts from.
         left: Whether this member left gracefully and no alive record follows the leave.
-        lines: Complete lines.
+        lines: The number of complete lines.
         end: The offset after the last complete line; truncate the file there.
-        size: Bytes that were read.
+        size: The number of bytes read.
         damages: The first `DAMAGES_MAX` skipped lines, in their order.
-        damage_count: All skipped lines.
+        damage_count: The total number of skipped lines.
     """
 
     recovered: Recovered = field(factory=Recovered)
@@ -105,12 +106,12 @@ class SnapshotReader:
         self._lines = self._end = 0
         self._damages: list[Damage] = []
         self._damage_count = 0
-        # The line that has not ended yet. Invariant: at most LINE_MAX + 1 of its bytes are held.
+        # The incomplete current line. Invariant: at most LINE_MAX + 1 of its bytes are buffered.
         self._held = bytearray()
         self._held_size = 0
 
     def restored(self) -> Restored:
-        """Return what was read so far, as if the file ended here. Pure. O(members)."""
+        """Return the content read so far, as if the file ended here. Pure. O(members)."""
         damages, count = tuple(self._damages), self._damage_count
         if self._held_size:
             damages = (*damages, self._damage("torn", bytes(self._held)))[:DAMAGES_MAX]
@@ -136,7 +137,7 @@ class SnapshotReader:
         self._hold(data, start, len(data))
 
     def _hold(self, data: bytes, start: int, end: int) -> None:
-        """Keep a part of a line, unless the line is too long already."""
+        """Buffer part of a line, unless the line is already too long."""
         room = LINE_MAX + 1 - len(self._held)
         self._held += data[start : min(end, start + room)]
         self._held_size += end - start

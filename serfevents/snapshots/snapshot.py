@@ -11,15 +11,15 @@ The driver works as Serf does, except in how it replaces the file:
 2. For each `Remember(record)` that the state machine emits, append `Snapshot.append(record)` to the
    file. Buffer lines for `FLUSH_INTERVAL` seconds before they are written. After a `Leave`, and at
    shutdown, write immediately and sync the file.
-3. When `Snapshot.is_large`, write the buffered lines, then do `replacing_steps` with
-   `Snapshot.compacted()`, in their order and with no line appended in between. When all are done,
-   call `Snapshot.replaced()` and append to the new file from then on.
+3. When `Snapshot.is_large` is true, write the buffered lines. Then perform the `replacing_steps`
+   for `Snapshot.compacted()` in order, without appending a line in between. When all steps are
+   done, call `Snapshot.replaced()` and append to the new file from then on.
 4. If a step fails, continue appending to the file that is currently at the snapshot's path, and try
    again after `RETRY_INTERVAL` seconds; `is_large` stays true until then.
 5. If an append fails, call `Snapshot.append_failed()`. The file lacks lines from then on and may
-   end in half a line, so append nothing while it `is_incomplete`: steps 3 and 4 rewrite the whole
-   file.
-6. When the state machine is to `rejoin` after a `leave`, call `Snapshot.resume()` first.
+   end in a partial line, so append nothing while `is_incomplete` is true. Steps 3 and 4 rewrite the
+   whole file.
+6. Call `Snapshot.resume()` before you call the state machine's `rejoin` after a `leave`.
 
 Source: serf/snapshot.go.
 """
@@ -56,8 +56,8 @@ class Snapshot:
     r"""The state of one member's snapshot file, including all appended lines.
 
     Args:
-        restored: The file's content; the file has been cut at `restored.end`.
-        size_min: Bytes below which the file is never replaced, >= 0.
+        restored: The file's content; the file has been truncated at `restored.end`.
+        size_min: The size in bytes below which the file is never compacted; >= 0.
         rejoin_after_leave: Whether members stay listed after a graceful leave.
 
     >>> snapshot = Snapshot()
@@ -87,24 +87,26 @@ class Snapshot:
             EventClock: recovered.event_clock,
             QueryClock: recovered.query_clock,
         }
-        # The file's size when it was replaced last; 0 if it never was.
+        # The file's size after the last compaction; 0 if there has been none.
         self._compacted_size = 0
-        # False even if the file ends with a leave: members count again after a start.
+        # False even if the file ends with a leave, because members are recorded again after a
+        # restart.
         self._is_leaving = False
         self._is_incomplete = False
         self._unwritable = 0
 
     @property
     def size(self) -> int:
-        """Bytes of the file, with all that was appended."""
+        """The file size in bytes, including all appended lines."""
         return self._size
 
     @property
     def size_max(self) -> int:
         """The file size in bytes above which the file should be compacted.
 
-        Source: serf/snapshot.go snapshotMaxSize. Deviation: never less than twice the compacted
-        size; otherwise names of hundreds of bytes would cause a compaction at every line.
+        Source: serf/snapshot.go snapshotMaxSize. Deviation: the limit is at least twice the
+        compacted size. Otherwise, names of hundreds of bytes would cause a compaction at every
+        line.
         """
         estimate = len(self._alive) * BYTES_PER_MEMBER
         return max(self._size_min, GROWTH * estimate, GROWTH * self._compacted_size)
@@ -116,7 +118,7 @@ class Snapshot:
 
     @property
     def is_incomplete(self) -> bool:
-        """Whether the file lacks lines, so that none may be appended until it is replaced."""
+        """Whether the file lacks lines. If so, append nothing until the file is replaced."""
         return self._is_incomplete
 
     @property
@@ -128,8 +130,8 @@ class Snapshot:
         """Return the bytes to append to the file for a record; empty if it changes nothing.
 
         After a `Leave`, members and the clocks of events and queries are no longer recorded, as in
-        Serf, so that a restart does not join again. A member that can't be encoded as a line is
-        left out and counted, not rejected, as it came from a peer.
+        Serf, so that a restart does not join again. A member that cannot be encoded as a line is
+        omitted and counted. No exception is raised, because the data came from a peer.
 
         Raises:
             ValueError: A Lamport time exceeds 64 bits.
@@ -177,7 +179,7 @@ class Snapshot:
         self._size = self._compacted_size = len(self.compacted())
 
     def _is_news(self, record: Record) -> bool:
-        """Return whether a record is to be written, and is not in the file yet."""
+        """Return whether a record should be written and is not in the file yet."""
         if self._is_leaving and not isinstance(record, Clock):
             return False
         match record:

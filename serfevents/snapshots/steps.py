@@ -8,9 +8,10 @@ The replacement is written next to the file and synced. It is then renamed atomi
 name, and the directory is synced. At every moment, the path refers to the old file or to the
 complete new file.
 
-Deviation: Serf deletes the file before it renames the replacement, for the sake of Windows, where
-`os.replace` is also a single step. A crash in between leaves only the replacement, and Serf's next
-start creates an empty file next to it. `starting_steps` finds the replacement in both cases.
+Deviation: Serf deletes the file before it renames the replacement, to support Windows. Shoal does
+not need to, because `os.replace` is a single step on Windows too. A crash between Serf's two steps
+leaves only the replacement, and Serf's next start creates an empty file next to it.
+`starting_steps` finds the replacement in both cases.
 
 Source: serf/snapshot.go compact.
 """
@@ -23,7 +24,7 @@ from attrs import frozen
 
 from serfevents.snapshots.reader import Restored
 
-# What Serf appends to the file's name for its replacement.
+# The suffix that Serf appends to the file's name for the replacement file.
 REPLACEMENT_SUFFIX: Final = ".compact"
 
 
@@ -69,7 +70,7 @@ class RemoveFile:
 class SyncFolder:
     """Make the entries of a file's directory durable (`os.fsync` of the directory).
 
-    Skip this step if folders can't be synced, as on Windows.
+    Skip this step if directories cannot be synced, as on Windows.
     """
 
     path: str
@@ -79,7 +80,7 @@ Step: TypeAlias = WriteFile | TruncateFile | SyncFile | RenameFile | RemoveFile 
 
 
 def replacing_steps(path: str, content: bytes) -> tuple[Step, ...]:
-    """Return the steps that replace the file with a compacted one.
+    """Return the steps that replace the file with a compacted file.
 
     Args:
         path: The path of the snapshot file.
@@ -97,7 +98,7 @@ def replacing_steps(path: str, content: bytes) -> tuple[Step, ...]:
 def starting_steps(
     path: str, current: Restored | None, replacement: Restored | None
 ) -> tuple[Restored, tuple[Step, ...]]:
-    """Return the content to start from, and the steps that make the file contain only that.
+    """Return the initial content, and the steps that leave only that content in the file.
 
     The replacement is chosen only if the file is missing or has no complete line. Serf can leave
     the file in that state; these steps never do.

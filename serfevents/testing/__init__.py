@@ -2,15 +2,15 @@
 
 `Cluster` replaces the membership layer: it simulates gossip, direct messages and push/pulls, and
 the test chooses the membership events. The same seed produces the same run. To test with the real
-membership layer, run a state machine that combines both in `memberlist.testing`.
+membership layer, run a state machine that combines both layers in `memberlist.testing`.
 
-    start(3) / add("n4") / join("n4", "n1", replay=True)      members, with or without each other
-    fire("n1", "deploy", b"v1") / ask("n2", "load", b"")      events and queries, checked to the end
-    call(name, "leave") ...                                   any input of a machine by its name
-    notify(Report.FAILED, "n3", ["n1", "n2"])                 a report of membership to some members
-    exchange("n1", "n2")                                      a push/pull by hand
-    drop("n3", MessageType.JOIN, MessageType.PUSH_PULL)       messages that a member never gets
-    crash(name, torn=10) / restart(name)                      with what its snapshot recovers
+    start(3) / add("n4") / join("n4", "n1", replay=True)      start and join members
+    fire("n1", "deploy", b"v1") / ask("n2", "load", b"")      checked events and queries
+    call(name, "leave") ...                                   call any input method by name
+    notify(Report.FAILED, "n3", ["n1", "n2"])                 inject a membership report
+    exchange("n1", "n2")                                      run one push/pull
+    drop("n3", MessageType.JOIN, MessageType.PUSH_PULL)       drop a member's incoming messages
+    crash(name, torn=10) / restart(name)                      restart from the snapshot
     cut / partition / heal / slow / pause / resume / conditions(loss=, duplication=, ...)
     run(seconds) / run_until(condition, within)
     machine(name) / beliefs(name) / events(kind) / converged() / check_delivery() / digest()

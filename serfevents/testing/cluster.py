@@ -2,7 +2,7 @@
 
 This module simulates everything between the members: names and addresses, payload delivery,
 membership reports, and the files that survive a crash. Only the simulator uses it. Link faults are
-in network.py, and the invariants in invariants.py.
+in network.py, and the invariants are in invariants.py.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from serfevents.testing.host import Birth, Host, make_serfevents
 from serfevents.testing.invariants import InvariantBroken, Invariants
 from serfevents.testing.network import Network, check_kind
 
-#: Bytes of payloads in one packet: memberlist's, without its headers.
+#: The payload capacity of one packet in bytes: memberlist's packet size minus its headers.
 PACKET_SIZE: Final = 1350
 
 
@@ -60,12 +60,13 @@ class Cluster(Network):
     Attributes:
         config: The configuration of every member.
         trace: Each event as (time, name, output).
-        messages: Packets that were sent, lost ones included.
+        messages: The number of packets sent, including lost packets.
         fired: Each event as (time, name, (Lamport time, name, payload)).
         files: The snapshot of each member, which survives a crash.
         keyrings: The keys of each member, the primary first; they survive a crash too.
-        invariants: The checks; None if there are none.
-        on_event: Called with a name and an event after it was recorded; it may call the cluster.
+        invariants: The invariant checker; None if checks are disabled.
+        on_event: Called with a name and an event after the event was recorded. The callback may
+            call the cluster.
     """
 
     def __init__(
@@ -87,16 +88,19 @@ class Cluster(Network):
         """Prepare an empty cluster.
 
         Args:
-            make: Makes one member's state machine.
+            make: Creates one member's state machine.
             seed: The seed for all random choices.
-            config: For every member; the defaults, with a snapshot, if None.
+            config: The configuration of every member. None selects the defaults, with snapshots
+                enabled.
             latency: Minimum and maximum time in seconds that a packet takes.
             news: Minimum and maximum delay in seconds of a membership report to each member.
-            gossip_nodes: Members that get gossip in one round.
-            retransmit_mult: How often each payload is sent: see above.
-            push_pull_interval: Seconds between two push/pulls of a member; 0 is never.
+            gossip_nodes: The number of members that receive gossip in one round.
+            retransmit_mult: The multiplier for the number of times that each payload is sent; see
+                `Cluster`.
+            push_pull_interval: Seconds between two push/pulls of a member; 0 disables push/pulls.
             keys: The keys of all members, the primary first; empty turns encryption off.
-            buffer: Maximum number of packets buffered for a paused member; more are lost.
+            buffer: Maximum number of packets buffered for a paused member; further packets are
+                lost.
             check: Whether to check invariants at every step.
             check_every: Interval in steps at which a state machine checks its own invariants; 0 for
                 never.
@@ -129,9 +133,10 @@ class Cluster(Network):
         self._addresses: dict[str, Address] = {}
         self._names: dict[Address, str] = {}
         self._deaf: dict[str, frozenset[int]] = {}
-        # Since when, and from which Lamport time on, each member must get every event.
+        # For each member, the time and the Lamport time from which it must receive every event.
         self._owed: dict[str, tuple[float, int]] = {}
-        # The newest report that each observer got about each member; older reports are ignored.
+        # The newest report that each observer received about each member. Older reports are
+        # ignored.
         self._newest: dict[tuple[str, str], int] = {}
         self._reports = 0
 
@@ -143,12 +148,12 @@ class Cluster(Network):
         return self._host(name).machine
 
     def address(self, name: str) -> Address:
-        """Return where a member receives, or did when it last ran."""
+        """Return a member's address, or its last address if it is not running."""
         self.expect(name)
         return self._addresses[name]
 
     def events(self, kind: type, *, at: str | None = None) -> list[Any]:
-        """Return the events of one kind in the trace, of one member or of all."""
+        """Return the events of one kind in the trace, for one member or for all members."""
         check_kind(kind)
         self.expect(*() if at is None else (at,))
         return [
@@ -166,7 +171,7 @@ class Cluster(Network):
         members that know a departed member must agree on whether it left or failed.
 
         Args:
-            among: The members that should agree; all that run if None.
+            among: The members that should agree; None means all running members.
         """
         group = self._running() if among is None else list(among)
         expected: dict[str, str] = dict.fromkeys(group, "alive")
@@ -181,21 +186,21 @@ class Cluster(Network):
         return ""
 
     def converged(self, among: Iterable[str] | None = None) -> bool:
-        """Return whether all members see the right status of all members."""
+        """Return whether all members have the correct status for all members."""
         return not self.disagreement(among)
 
     def check_convergence(self, among: Iterable[str] | None = None) -> None:
-        """Raise `InvariantBroken` unless all members see the right status of all members."""
+        """Raise `InvariantBroken` unless all members have the correct status for all members."""
         if difference := self.disagreement(among):
             raise InvariantBroken("convergence", f"at {self.now:.3f}: {difference}")
 
     def missing(self) -> str:
-        """Return the first event that a live member did not get; empty if there is none.
+        """Return the first event that a live member did not receive; empty if there is none.
 
         A member is live for an event if it has run, and been a member of the cluster, ever since
-        the event was fired. An event that no live member got may have been lost in a crash, and
-        does not count. Neither do events that are older, by Lamport time, than the member's
-        snapshot, or than its join if that was without replay.
+        the event was fired. An event that no live member received may have been lost in a crash,
+        and is ignored. An event is also ignored if its Lamport time precedes the member's snapshot,
+        or precedes a join without replay.
         """
         assert self.invariants is not None, "deliveries are recorded with check=True only"
         for time, origin, event in self.fired:
@@ -207,16 +212,16 @@ class Cluster(Network):
         return ""
 
     def delivered(self) -> bool:
-        """Return whether every live member got every event; see `missing`."""
+        """Return whether every live member received every event; see `missing`."""
         return not self.missing()
 
     def check_delivery(self) -> None:
-        """Raise `InvariantBroken` unless every live member got every event."""
+        """Raise `InvariantBroken` unless every live member received every event."""
         if missing := self.missing():
             raise InvariantBroken("delivery", f"at {self.now:.3f}: {missing}")
 
     def digest(self) -> str:
-        """Return a fingerprint of all that happened."""
+        """Return a hash of the whole run."""
         digest = hashlib.sha256()
         for time, name, event in self.trace:
             digest.update(f"{time!r} {name} {event!r}\n".encode())
@@ -228,7 +233,7 @@ class Cluster(Network):
     # --- members
 
     def start(self, count: int, *, warm: bool = True) -> list[str]:
-        """Start `count` members and return their names; `warm` ones already know each other."""
+        """Start `count` members and return their names; with `warm`, they start as one cluster."""
         first = len(self._addresses) + 1
         names = [self.add(f"n{number}") for number in range(first, first + count)]
         if warm:
@@ -250,10 +255,11 @@ class Cluster(Network):
         """Start one member that knows no peers, and return its name.
 
         Args:
-            name: Its name.
-            address: Where it receives; as before, or a fresh one, if None.
-            tags: Its tags; as before if None.
-            recovered: What was recovered from its snapshot.
+            name: The member's name.
+            address: The member's address. None reuses the previous address, or assigns a new
+                address.
+            tags: The member's tags. None reuses the previous tags.
+            recovered: The state recovered from the member's snapshot.
         """
         if address is None:
             number = len(self._addresses) + 1
@@ -298,11 +304,11 @@ class Cluster(Network):
 
         Args:
             name: The member that joins; nothing happens if it is paused.
-            seeds: The members that it contacts.
-            replay: Whether it gets events from before the join.
+            seeds: The members to contact.
+            replay: Whether the member receives events from before the join.
 
         Returns:
-            How many of the seeds it reached.
+            The number of seeds reached.
         """
         self.call(name, "join_begun", ignore_old=not replay)
         before = [self._event_time(seed) for seed in seeds if seed in self.machines]
@@ -316,9 +322,9 @@ class Cluster(Network):
         """Inject a membership report about a member; each observer receives it after a delay.
 
         Args:
-            report: What to report.
+            report: The kind of report.
             subject: The member that the report is about.
-            observers: The members that get it; all others that run if None.
+            observers: The members that receive the report; None means all other running members.
         """
         observers = None if observers is None else tuple(observers)
         self.expect(subject, *(observers or ()))
@@ -338,7 +344,7 @@ class Cluster(Network):
         self._reports += 1
         for observer in running:
             seen = self._host(observer).alive
-            for subject in {*running, *seen}:  # Older reports that are on their way are ignored.
+            for subject in {*running, *seen}:  # Ignore older reports that are in flight.
                 self._newest[observer, subject] = self._reports
             for subject in running:
                 if subject != observer and subject not in seen:
@@ -365,7 +371,7 @@ class Cluster(Network):
         self._host(name).deaf = self._deaf[name]
 
     def fire(self, name: str, event: str, payload: bytes, *, coalesce: bool = True) -> int:
-        """Fire an event from a member and expect it everywhere; return its Lamport time."""
+        """Fire an event that every member must receive; return the event's Lamport time."""
         before = self._event_time(name)
         ltime: int = self.call(name, "fire", event, payload, coalesce=coalesce)
         self.fired.append((self.now, name, (ltime, event, payload)))
@@ -385,10 +391,10 @@ class Cluster(Network):
         return number
 
     def call(self, name: str, method: str, *args: Any, **options: Any) -> Any:
-        """Call an input of a member now; return its result, None if the member is paused.
+        """Call an input method of a member; return its result, or None if the member is paused.
 
         Raises:
-            ValueError: No member of that name runs.
+            ValueError: No member with that name is running.
             AttributeError: The state machine has no such input.
         """
         self.expect(name, running=True)
@@ -396,9 +402,9 @@ class Cluster(Network):
         return self.give(name, "command", (method, args, options))
 
     def crash(self, name: str, *, torn: int = 0) -> None:
-        """Kill a member's process: it loses its state and the last `torn` bytes of its snapshot.
+        """Kill a member's process, losing its state and the last `torn` bytes of its snapshot.
 
-        Membership does not report it: call `notify`.
+        The membership layer does not report the crash; call `notify` to report it.
         """
         self.expect(name, running=True)
         self.remove(name)
@@ -413,12 +419,12 @@ class Cluster(Network):
         address: Address | None = None,
         tags: Mapping[str, str] | None = None,
     ) -> None:
-        """Start a member again, crashing it if it runs.
+        """Restart a member, crashing it first if it is running.
 
         Args:
             name: The member.
-            remembered: Whether it recovers its snapshot, and rejoins on its own.
-            address: A new one; the same as before if None.
+            remembered: Whether the member recovers its snapshot and rejoins automatically.
+            address: A new address. None keeps the previous address.
             tags: New tags; None keeps the tags of the previous start.
         """
         self.expect(name)
@@ -437,7 +443,7 @@ class Cluster(Network):
     # --- outputs
 
     def route(self, name: str, output: Any) -> None:
-        """Carry out an effect; record an event and pass it to `on_event`."""
+        """Execute an effect, or record an event and pass it to `on_event`."""
         if self.invariants is not None:
             self.invariants.saw(name, output)
         match output:
@@ -507,7 +513,7 @@ class Cluster(Network):
         self._tick(name, host)
 
     def _tick(self, name: str, host: Host) -> None:
-        """Schedule the next round of gossip, if something waits and none is scheduled."""
+        """Schedule the next gossip round, if broadcasts are queued and no round is scheduled."""
         if host.queue and not host.ticking:
             host.ticking = True
             interval = self.config.gossip_interval
@@ -566,7 +572,7 @@ class Cluster(Network):
         self._report(observer, self._reports, Report.JOINED, subject, facts)
 
     def _rejoin(self, name: str, life: int, addresses: tuple[Address, ...]) -> None:
-        """Try one address after the other until a member is reached."""
+        """Try each address in order until a member is reached."""
         if self._living(name, life) is None:
             return
         for address in addresses:
@@ -586,7 +592,7 @@ class Cluster(Network):
     def _report(self, name: str, number: int, report: Report, subject: str, facts: Any) -> None:
         self._newest[name, subject] = number
         if report in (Report.JOINED, Report.UPDATED):
-            # Which of them it is depends on what the observer knows, as in memberlist.
+            # As in memberlist, the kind of report depends on whether the observer knows the member.
             is_known = subject in self._host(name).alive
             report = Report.UPDATED if is_known else Report.JOINED
         self.give(name, "report", (report.value, subject, facts))

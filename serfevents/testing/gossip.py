@@ -1,7 +1,7 @@
 """One member's gossip queue, which sends in the same order as a real Serf agent.
 
-This module owns the order, supersession by key and the limit of transmits. It is independent of
-time and links. Only the simulator uses this module.
+This module owns the send order, the replacement of broadcasts by key, and the retransmit limit. It
+is independent of time and links. Only the simulator uses this module.
 
 Source: serf/delegate.go GetBroadcasts, memberlist/queue.go.
 """
@@ -14,7 +14,7 @@ from serfevents.outputs import Broadcast
 
 
 class GossipQueue:
-    """Broadcasts: intents before queries before events, the least-sent first, then the newest.
+    """Orders broadcasts by kind (intents, queries, events), then least-sent, then newest first.
 
     Real peers also send the newest first, so gossip is reordered even without faults.
     """
@@ -24,14 +24,14 @@ class GossipQueue:
     def __init__(self, mult: int) -> None:
         """Create an empty queue; each broadcast is sent `mult` x ceil(log10(n + 1)) times."""
         self._mult = mult
-        self._entries: dict[int, tuple[Broadcast, int]] = {}  # By number: with its transmits.
+        self._entries: dict[int, tuple[Broadcast, int]] = {}  # By number, with transmit counts.
         self._keys: dict[str, int] = {}
 
     def __len__(self) -> int:
         return len(self._entries)
 
     def add(self, broadcast: Broadcast) -> int:
-        """Add a broadcast; return the number of the one that it supersedes, or 0."""
+        """Add a broadcast; return the number of the broadcast that it supersedes, or 0."""
         superseded = 0
         if broadcast.key is not None:
             superseded = self._keys.get(broadcast.key, 0)
@@ -41,11 +41,11 @@ class GossipQueue:
         return superseded
 
     def take(self, members: int, room: int) -> tuple[tuple[bytes, ...], list[int]]:
-        """Return payloads for one packet, and the numbers of those that were sent often enough.
+        """Return the payloads for one packet, and the numbers of the broadcasts that finished.
 
         Args:
             members: The number of members, including this member.
-            room: Bytes of the packet.
+            room: The available space in the packet, in bytes.
         """
         limit = self._mult * math.ceil(math.log10(members + 1))
         payloads, finished = [], []

@@ -1,8 +1,8 @@
 """One run of one member: its state machine, and the state of its simulated driver.
 
 This module owns the process between the transport and the state machine: its gossip queue, the
-members that it considers alive, and the message types that it drops. The network kernel treats it
-as the state machine.
+members that it considers alive, and the message types that it drops. The network kernel treats this
+process as the state machine.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ class Birth:
 
     Attributes:
         name: The member's name.
-        address: Where it receives.
+        address: The member's address.
         config: The cluster's configuration.
-        rng: Its own random generator.
+        rng: The member's own random generator.
         now: The current time.
-        tags: Its tags.
-        keys: Returns its keyring; None without encryption.
-        recovered: What was recovered from its snapshot.
+        tags: The member's tags.
+        keys: Returns the member's keyring; None without encryption.
+        recovered: The state recovered from the member's snapshot.
     """
 
     name: str
@@ -45,7 +45,7 @@ class Birth:
 
 
 def make_serfevents(birth: Birth) -> SerfEvents:
-    """Return a member: the default factory of `Cluster`."""
+    """Create a `SerfEvents`; this is the default factory of `Cluster`."""
     return SerfEvents(
         birth.name,
         birth.address,
@@ -59,18 +59,18 @@ def make_serfevents(birth: Birth) -> SerfEvents:
 
 
 class Host:
-    """The process of one member, from one start to its end.
+    """The simulated process of one member, from its start until it stops.
 
     Attributes:
-        machine: What the factory made.
+        machine: The state machine that the factory created.
         life: A number that identifies this start among the starts of all members.
-        address: Where it receives.
-        queue: The broadcasts that it gossips.
-        phase: The time of its first gossip round, in seconds.
+        address: The member's address.
+        queue: The broadcasts that the member gossips.
+        phase: The time of the member's first gossip round, in seconds.
         round: The newest round that was scheduled.
-        ticking: Whether its next gossip is scheduled.
-        alive: The other members that its membership considers alive.
-        deaf: The message types that it drops.
+        ticking: Whether the next gossip round is scheduled.
+        alive: The other members that the membership layer considers alive.
+        deaf: The message types that the member drops.
     """
 
     __slots__ = (
@@ -127,7 +127,7 @@ class Host:
             self.machine.merge(state, now, join=join, source=source)
 
     def report(self, method: str, name: str, facts: tuple[Any, ...], now: float) -> None:
-        """Record a membership report and pass it on, unless the state machine has left."""
+        """Record a membership report and forward it, unless the state machine has left."""
         if self.machine.is_over:
             return
         if method in ("member_failed", "member_left"):
@@ -150,6 +150,6 @@ class Host:
         return rng.sample(self._peers, min(count, len(self._peers)))
 
     def facts(self) -> tuple[Any, ...]:
-        """Return the address, metadata and versions that membership announces of this member."""
+        """Return the address, metadata and versions that the membership layer announces."""
         own = self.machine.own
         return own.address, self.machine.meta, own.versions

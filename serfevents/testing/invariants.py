@@ -1,8 +1,8 @@
 """The safety invariants of a simulated cluster, which must hold under any network fault.
 
-This module owns the checks of one run, made as it runs; a step costs O(its outputs). Only the
-simulator uses this module. It is independent of links and faults (cluster.py), so that the checks
-apply to a recorded run of real processes too.
+This module checks one run incrementally, at a cost per step of O(outputs). Only the simulator uses
+this module. It is independent of links and faults (cluster.py), so that the checks apply to a
+recorded run of real processes too.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from serfevents.wire.messages import MessageType
 #: Maximum outputs for one input, in addition to a few for each member and buffered event.
 OUTPUTS_MAX: Final = 200
 
-#: For each change of a member, the changes that may precede it, if they are reported one by one.
+#: For each kind of member change, the changes that may precede it when changes are not coalesced.
 _FOLLOWS: Final[dict[Change, frozenset[Change | None]]] = {
     Change.JOIN: frozenset({None, Change.LEAVE, Change.FAILED, Change.REAP}),
     Change.UPDATE: frozenset(Change) - {Change.REAP},
@@ -73,16 +73,16 @@ class _Life:
 class Invariants:
     """The checks of one run. Call `saw` with every output, and `stepped` after every input.
 
-    | rule | what it means |
+    | rule | meaning |
     |---|---|
-    | `exactly-once` | no event is delivered twice in a life, none from before the snapshot |
-    | `order` | an event is newer, by Lamport time, than all that its origin had fired or received |
-    | `clock` | no Lamport clock goes back, and each is ahead of all that was delivered |
-    | `query` | no query comes twice, no member counts twice, and each ends once and in time |
-    | `status` | each reported change of a member can follow the one before |
-    | `rebroadcast` | no intent is passed on again, unless its member came back meanwhile |
+    | `exactly-once` | no event is delivered twice between restarts, or from before the snapshot |
+    | `order` | an event's Lamport time exceeds that of every event its origin fired or received |
+    | `clock` | no Lamport clock decreases, and each is ahead of every delivered message |
+    | `query` | no query arrives twice or counts a member twice; each finishes once, in time |
+    | `status` | each reported change of a member is valid after the previous change |
+    | `rebroadcast` | no intent is forwarded twice, unless its member rejoined in between |
     | `bounded` | no input causes a flood of outputs |
-    | `busy` | after an input no deadline lies in the past |
+    | `busy` | after an input, no deadline is in the past |
     """
 
     def __init__(self, *, every: int = 1, coalesced: bool = False, events_max: int = 512) -> None:
@@ -92,7 +92,7 @@ class Invariants:
             every: Interval in steps at which a state machine checks its own invariants; 0 for
                 never.
             coalesced: Whether changes of members are coalesced, and so may skip a step.
-            events_max: How many events one input may deliver.
+            events_max: The maximum number of events that one input may deliver.
         """
         self._every = every
         self._coalesced = coalesced
@@ -108,12 +108,12 @@ class Invariants:
         """Check the Lamport time of an event.
 
         Args:
-            name: The member that fired it.
-            ltime: Its Lamport time.
+            name: The member that fired the event.
+            ltime: The event's Lamport time.
             before: The member's event clock before the event was fired.
 
         Raises:
-            InvariantBroken: The event is not newer.
+            InvariantBroken: `ltime` is lower than `before`.
         """
         if ltime < before:
             raise InvariantBroken(
@@ -122,13 +122,13 @@ class Invariants:
             )
 
     def asked(self, name: str, query: int, deadline: float) -> None:
-        """Record a query, which must end by its deadline."""
+        """Record a query, which must finish by its deadline."""
         life = self._lives[name]
         if query not in life.finished:
             life.deadlines[query] = deadline
 
     def delivered(self, name: str, event: tuple[int, str, bytes]) -> bool:
-        """Return whether a member got an event (its Lamport time, name, payload)."""
+        """Return whether a member received an event, given as (Lamport time, name, payload)."""
         return event in self._lives[name].events
 
     def saw(self, name: str, output: Any) -> None:

@@ -25,10 +25,10 @@ _CLOCKS = ("member_time", "event_time", "query_time")
 
 
 def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
-    """Write records of a cluster from now on; `serfevents.testing.tracer` has the format.
+    """Start tracing a cluster; `serfevents.testing.tracer` describes the record format.
 
     The state of a member is its three Lamport clocks. A packet has the `type` of its first payload,
-    and the types of all in `parts`.
+    and the types of all its payloads in `parts`.
     """
 
     def state(name: str) -> Record:

@@ -1,1 +1,1 @@
-"""The messages that members send to each other, and their bytes."""
+"""The messages that members send to each other, and their wire encoding."""

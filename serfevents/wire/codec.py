@@ -1,10 +1,11 @@
 """Encoding and decoding of Serf's messages, which travel as memberlist user messages.
 
-This module owns the layout of each message. It is independent of rules: every well-formed message
-is decoded. A decoder gets the whole payload, type byte included; messages that gossip repeats are
-decoded once (a bounded cache keyed by the bytes is a pure function).
+This module owns the layout of each message. It applies no protocol rules, so every well-formed
+message is decoded. A decoder takes the whole payload, including the type byte. A message that
+gossip repeats is decoded only once, using a bounded cache that is keyed by the bytes and so does
+not affect any result.
 
-Push/pull states are in states.py; tags, which travel in memberlist's metadata, in ../tags.py.
+Push/pull states are in states.py. Tags, which travel in memberlist's metadata, are in ../tags.py.
 
 Source: serf/messages.go.
 """
@@ -65,7 +66,7 @@ from serfevents.wire.messages import (
 #: Maximum number of filters in one query.
 FILTERS_MAX: Final = 128
 
-#: Larger payloads are decoded each time.
+#: The maximum size of a cached payload. Larger payloads are decoded each time.
 MEMO_SIZE_MAX: Final = 2048
 
 _NANOSECONDS: Final = 1_000_000_000
@@ -74,7 +75,7 @@ _T = TypeVar("_T")
 
 
 def _remembered(decode: Callable[[bytes], _T]) -> Callable[[bytes], _T]:
-    """Cache a decoder's results: gossip delivers each payload many times."""
+    """Cache a decoder's results, because gossip delivers each payload many times."""
     memo = lru_cache(maxsize=4096)(decode)
 
     def remembering(payload: bytes) -> _T:
@@ -137,7 +138,7 @@ decode_query = _remembered(_decode_query)
 
 
 def decode_query_response(payload: bytes) -> QueryResponse:
-    """Return a response to a query.
+    """Decode a response to a query.
 
     Raises:
         DecodeError: `payload` is malformed.
@@ -153,7 +154,7 @@ def decode_query_response(payload: bytes) -> QueryResponse:
 
 
 def decode_relay(payload: bytes) -> Relay:
-    """Return a message to relay, with its receiver.
+    """Decode a message to relay, and its recipient.
 
     Raises:
         DecodeError: `payload` is not such a message.
@@ -164,17 +165,17 @@ def decode_relay(payload: bytes) -> Relay:
         to = {}
     if type(to) is not dict:
         raise DecodeError("bad-field", "DestAddr is not a map")
-    # Signed on the wire: Go's net.UDPAddr has an int.
+    # The port is signed on the wire, because Go's net.UDPAddr uses an int.
     port = take_int(to, b"Port", -INT_MAX - 1, INT_MAX)
     address = _address(take_raw(to, b"IP"), port)
     return Relay(address, take_text(fields, b"DestName"), message)
 
 
 def decode_filter(blob: bytes) -> Filter:
-    """Return one filter of a query.
+    """Decode one filter of a query.
 
     Raises:
-        DecodeError: `blob` is malformed, or of an unknown type: no member matches it.
+        DecodeError: `blob` is malformed, or has an unknown type. No member matches such a filter.
     """
     kind = blob[0] if blob else -1
     if kind == FilterType.NODE:
@@ -199,7 +200,7 @@ _VERSIONS = (
 
 
 def decode_conflict_response(payload: bytes) -> ConflictResponse:
-    """Return a member's record of a disputed name; `name` is empty if it doesn't know the name.
+    """Decode a member's record of a disputed name; `name` is empty if there is no record.
 
     Raises:
         DecodeError: `payload` is not such a message.
@@ -222,7 +223,7 @@ def decode_conflict_response(payload: bytes) -> ConflictResponse:
 
 
 def decode_key_request(payload: bytes) -> KeyRequest:
-    """Return the key of a key query.
+    """Decode the key in a key query.
 
     Raises:
         DecodeError: `payload` is not such a message.
@@ -233,7 +234,7 @@ def decode_key_request(payload: bytes) -> KeyRequest:
 
 
 def decode_key_response(payload: bytes) -> KeyResponse:
-    """Return a member's response to a key query.
+    """Decode a member's response to a key query.
 
     Raises:
         DecodeError: `payload` is not such a message.
@@ -255,7 +256,7 @@ def _endpoint(address: Address | None, name: str) -> Address:
 
 
 def _address(packed: bytes, port: int) -> Address | None:
-    """Return an endpoint, or None if the bytes or the port can't be one."""
+    """Return an endpoint, or None if the address bytes or the port are invalid."""
     if len(packed) not in (4, 16) or not any(packed) or not 0 < port <= U16_MAX:
         return None
     return unpack_ip(packed), port
@@ -276,14 +277,14 @@ _RELAY = bytes([MessageType.RELAY])
 
 
 def encode_join(intent: JoinIntent) -> bytes:
-    """Return a join intent as bytes."""
+    """Encode a join intent."""
     return _JOIN + encode_map(
         [("LTime", encode_uint(intent.ltime)), ("Node", encode_text(intent.node))]
     )
 
 
 def encode_leave(intent: LeaveIntent) -> bytes:
-    """Return a leave intent as bytes."""
+    """Encode a leave intent."""
     return _LEAVE + encode_map(
         [
             ("LTime", encode_uint(intent.ltime)),
@@ -294,7 +295,7 @@ def encode_leave(intent: LeaveIntent) -> bytes:
 
 
 def encode_user_event(event: UserEvent) -> bytes:
-    """Return a user event as bytes."""
+    """Encode a user event."""
     return _USER_EVENT + encode_map(
         [
             ("CC", encode_bool(event.coalesce)),
@@ -306,7 +307,7 @@ def encode_user_event(event: UserEvent) -> bytes:
 
 
 def encode_query(query: Query) -> bytes:
-    """Return a query as bytes; its timeout must not be negative."""
+    """Encode a query; its timeout must not be negative."""
     host, port = _endpoint(query.address, query.source)
     filters = encode_array(map(encode_raw, query.filters)) if query.filters else NIL
     return _QUERY + encode_map(
@@ -327,12 +328,12 @@ def encode_query(query: Query) -> bytes:
 
 
 def nanoseconds(seconds: float) -> int:
-    """Return a duration in whole nanoseconds, at most Go's longest."""
+    """Return a duration in whole nanoseconds, capped at Go's maximum duration."""
     return min(math.floor(seconds * _NANOSECONDS + 0.5), INT_MAX)
 
 
 def encode_query_response(response: QueryResponse) -> bytes:
-    """Return a response to a query as bytes."""
+    """Encode a response to a query."""
     return _QUERY_RESPONSE + encode_map(
         [
             ("Flags", encode_uint(response.flags)),
@@ -357,7 +358,7 @@ def encode_relay(relay: Relay) -> bytes:
 
 
 def encode_filter(each: Filter) -> bytes:
-    """Return one filter as bytes."""
+    """Encode one filter."""
     if isinstance(each, NodeFilter):
         return bytes([FilterType.NODE]) + encode_array(map(encode_text, each.names))
     fields = [("Expr", encode_text(each.expression)), ("Tag", encode_text(each.tag))]
@@ -395,12 +396,12 @@ def conflict_response_of(member: Member) -> ConflictResponse:
 
 
 def encode_pairs(pairs: Iterable[tuple[str, str]]) -> bytes:
-    """Return a map of strings as bytes, in the order given."""
+    """Encode a map of strings, in the given order."""
     return encode_map((key, encode_text(value)) for key, value in pairs)
 
 
 def encode_key_request(request: KeyRequest) -> bytes:
-    """Return the payload of a key query; an empty key is an empty raw, as Serf writes it."""
+    """Encode the payload of a key query; as in Serf, an empty key is an empty raw value."""
     return _KEY_REQUEST + encode_map([("Key", encode_raw(request.key))])
 
 

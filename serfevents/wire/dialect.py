@@ -1,8 +1,9 @@
 """The wire's msgpack dialect: encoding and decoding of fields.
 
-Encoders write the old "raw" family only (no str8, no bin), integers in their shortest form, empty
-bytes as nil. Decoders accept more: raw, str8 and bin alike, any order, unknown keys, nil for the
-zero value, an array of small integers for bytes. This module is independent of messages (codec.py).
+Encoders write the old "raw" family only (no str8, no bin), integers in their shortest form, and
+empty bytes as nil. Decoders are more liberal. They accept raw, str8 and bin values, any field
+order, unknown keys, nil for the zero value, and an array of small integers for bytes. This module
+is independent of messages (codec.py).
 
 Unlike go-msgpack, decoders reject forms that no peer writes: a struct as an array, a map for bytes
 or for an array, an integer for a bool, and unknown fields that msgpack's timestamp extension can't
@@ -24,9 +25,9 @@ from serfevents.wire.claims import check_claims
 
 Fields: TypeAlias = Mapping[bytes, object]
 
-#: Largest map that is decoded in one piece, in bytes. Objects take up to a hundred times their
-#: encoding (an empty map is one byte on the wire), so this bounds the memory that hostile input can
-#: allocate.
+#: Largest map that is decoded in one piece, in bytes. Decoded objects take up to a hundred times
+#: their encoded size (an empty map is one byte on the wire), so this bounds the memory that hostile
+#: input can allocate.
 MESSAGE_SIZE_MAX: Final = 131072
 #: Maximum number of elements in a map or an array; no valid field has that many.
 ELEMENTS_MAX: Final = 4096
@@ -51,7 +52,7 @@ _U64 = struct.Struct(">BQ").pack
 
 
 def encode_raw(value: bytes) -> bytes:
-    """Return `value` with its length in front: fixraw, raw16 or raw32; empty is an empty raw.
+    """Encode `value` as a fixraw, raw16 or raw32; empty bytes become an empty raw, not nil.
 
     >>> encode_raw(b"go1").hex(" "), encode_raw(bytes(40))[:3].hex(" ")
     ('a3 67 6f 31', 'da 00 28')
@@ -65,17 +66,17 @@ def encode_raw(value: bytes) -> bytes:
 
 
 def encode_bytes(value: bytes) -> bytes:
-    """Return bytes as raw; empty bytes are nil, as in Go."""
+    """Encode bytes as a raw value; as in Go, empty bytes are nil."""
     return encode_raw(value) if value else NIL
 
 
 def encode_text(value: str) -> bytes:
-    """Return a string as raw UTF-8; surrogate escapes become the bytes that they stand for."""
+    """Encode a string as raw UTF-8; surrogate escapes become the original bytes."""
     return encode_raw(value.encode("utf-8", "surrogateescape"))
 
 
 def encode_uint(value: int) -> bytes:
-    """Return an integer, 0 to 2**64 - 1, in its shortest form.
+    """Encode an integer, 0 to 2**64 - 1, in its shortest form.
 
     Raises:
         ValueError: The value is negative or too large.
@@ -90,7 +91,7 @@ def encode_uint(value: int) -> bytes:
 
 
 def encode_bool(value: bool) -> bytes:
-    """Return a bool."""
+    """Encode a bool."""
     return TRUE if value else FALSE
 
 
@@ -101,13 +102,13 @@ def _encode_count(count: int, fix: int, first: int) -> bytes:
 
 
 def encode_array(values: Iterable[bytes]) -> bytes:
-    """Return an array of values that are encoded already."""
+    """Encode an array of values that are already encoded."""
     values = list(values)
     return _encode_count(len(values), 0x90, 0xDC) + b"".join(values)
 
 
 def encode_map(pairs: Iterable[tuple[str, bytes]]) -> bytes:
-    """Return a map with values that are encoded already, in the order given."""
+    """Encode a map whose values are already encoded, in the given order."""
     pairs = list(pairs)
     body = b"".join(encode_text(key) + value for key, value in pairs)
     return _encode_count(len(pairs), 0x80, 0xDE) + body
@@ -116,7 +117,7 @@ def encode_map(pairs: Iterable[tuple[str, bytes]]) -> bytes:
 def decode_fields(data: bytes) -> Fields:
     """Return the map that `data` begins with; nil is a map without fields.
 
-    Bytes after it are ignored, as upstream does.
+    Bytes after the map are ignored, as in Serf.
 
     Args:
         data: At most `MESSAGE_SIZE_MAX` bytes.
@@ -165,7 +166,7 @@ def take_int(fields: Fields, key: bytes, minimum: int, maximum: int) -> int:
     """Return an integer field from `minimum` to `maximum`; 0 if it is missing or nil.
 
     Raises:
-        DecodeError: `bad-field`: another type, or out of range.
+        DecodeError: The value has the wrong type or is out of range (reason `bad-field`).
     """
     value = fields.get(key)
     if type(value) is int and minimum <= value <= maximum:
@@ -179,16 +180,16 @@ def take_uint(fields: Fields, key: bytes, maximum: int) -> int:
     """Return an integer field from 0 to `maximum`; 0 if it is missing or nil.
 
     Raises:
-        DecodeError: `bad-field`: another type, or out of range.
+        DecodeError: The value has the wrong type or is out of range (reason `bad-field`).
     """
     return take_int(fields, key, 0, maximum)
 
 
 def to_bytes(value: object, what: str) -> bytes:
-    """Return a decoded value that must be bytes; nil stands for empty bytes.
+    """Return a decoded value that must be bytes; nil means empty bytes.
 
     Raises:
-        DecodeError: `bad-field`: another type.
+        DecodeError: The value has the wrong type (reason `bad-field`).
     """
     if type(value) is bytes:
         return value
@@ -203,7 +204,7 @@ def to_text(value: object, what: str) -> str:
     """Return a decoded value that must be text, with surrogate escapes if it is not UTF-8.
 
     Raises:
-        DecodeError: `bad-field`: another type.
+        DecodeError: The value has the wrong type (reason `bad-field`).
     """
     return to_bytes(value, what).decode("utf-8", "surrogateescape")
 
@@ -212,7 +213,7 @@ def take_raw(fields: Fields, key: bytes) -> bytes:
     """Return a bytes field; empty if it is missing or nil.
 
     Raises:
-        DecodeError: `bad-field`: another type.
+        DecodeError: The value has the wrong type (reason `bad-field`).
     """
     value = fields.get(key)
     return value if type(value) is bytes else to_bytes(value, key.decode())
@@ -222,7 +223,7 @@ def take_text(fields: Fields, key: bytes) -> str:
     """Return a text field, with surrogate escapes for bytes that are not UTF-8.
 
     Raises:
-        DecodeError: `bad-field`: another type.
+        DecodeError: The value has the wrong type (reason `bad-field`).
     """
     return take_raw(fields, key).decode("utf-8", "surrogateescape")
 
@@ -231,7 +232,7 @@ def take_bool(fields: Fields, key: bytes) -> bool:
     """Return a bool field; False if it is missing or nil.
 
     Raises:
-        DecodeError: `bad-field`: another type.
+        DecodeError: The value has the wrong type (reason `bad-field`).
     """
     value = fields.get(key)
     if value is None or type(value) is bool:
@@ -243,7 +244,7 @@ def take_list(fields: Fields, key: bytes) -> list[object]:
     """Return an array field; empty if it is missing or nil.
 
     Raises:
-        DecodeError: `bad-field`: another type.
+        DecodeError: The value has the wrong type (reason `bad-field`).
     """
     value = fields.get(key)
     if value is None:

@@ -50,7 +50,8 @@ class QueryFlag(IntFlag):
     NO_BROADCAST = 2
 
 
-# Plain numbers, as every query and response is tested: `&` of an IntFlag runs Python code.
+# The flags as plain integers. Every query and response is tested, and `&` on an IntFlag runs slow
+# Python code.
 FLAG_ACK: Final = QueryFlag.ACK.value
 FLAG_NO_BROADCAST: Final = QueryFlag.NO_BROADCAST.value
 
@@ -65,7 +66,7 @@ class JoinIntent:
 
 @define
 class LeaveIntent:
-    """A member is about to leave, or an operator declares that a failed one has left.
+    """A member is about to leave, or an operator declares that a failed member has left.
 
     Attributes:
         ltime: Lamport time of the member clock.
@@ -178,14 +179,15 @@ Filter: TypeAlias = NodeFilter | TagFilter
 
 @frozen
 class ConflictResponse:
-    """The record that the answering member has of a disputed name.
+    """The responding member's record of a disputed name.
 
     Attributes:
         name: The disputed name.
-        address: Its address; None if the bytes were not an address.
-        tags: Its tags, as pairs.
-        status: Serf's number of its status.
-        versions: Protocol minimum, maximum, current; then the delegate's three versions.
+        address: The recorded address; None if the bytes were not an address.
+        tags: The recorded tags, as pairs.
+        status: The recorded status, as Serf's number.
+        versions: The minimum, maximum and current protocol version, then the delegate's three
+            versions.
     """
 
     name: str
@@ -197,7 +199,7 @@ class ConflictResponse:
 
 @frozen
 class KeyRequest:
-    """A key to install, use or remove; empty to list them."""
+    """A key to install, use or remove; empty for a request to list the keys."""
 
     key: bytes
 
@@ -208,9 +210,9 @@ class KeyResponse:
 
     Attributes:
         result: Whether the operation succeeded.
-        message: Why it failed, or a remark.
-        keys: Its keys as base64, if it was asked to list them.
-        primary_key: The key that it encrypts with, as base64; empty from old members.
+        message: The error message, or an informational message.
+        keys: The member's keys in base64, if the query requested a list.
+        primary_key: The member's primary key in base64. Members that run an old version omit it.
     """
 
     result: bool
@@ -224,15 +226,15 @@ class PushPull:
     """A member's whole view, exchanged periodically.
 
     Attributes:
-        ltime: Its member clock.
-        status_ltimes: The Lamport time of the newest intent that it knows of each member.
+        ltime: The sender's member clock.
+        status_ltimes: The Lamport time of the newest intent that the sender knows for each member.
         left: Members that left.
         leaving: Members that are about to leave, with the intent in `status_ltimes`; Serf itself
-            does not send them.
+            does not send this field.
         staying: Members whose join intent in `status_ltimes` has the Lamport time of a leave.
-        event_ltime: Its event clock.
-        events: The events in its buffer, in any order.
-        query_ltime: Its query clock.
+        event_ltime: The sender's event clock.
+        events: The events in the sender's buffer, in any order.
+        query_ltime: The sender's query clock.
     """
 
     ltime: int = 0

@@ -5,7 +5,7 @@ bounds the cost. This module is independent of how states are merged.
 
 Three fields are Shoal extensions, which Serf ignores. `LeavingMembers` lists the members that are
 about to leave. `StayingMembers` lists the members whose join has the same Lamport time as a leave.
-Both let two members agree on those statuses. `CC` preserves an event's coalesce flag.
+These two fields let two members agree on those statuses. `CC` preserves an event's coalesce flag.
 
 Source: serf/messages.go messagePushPull, serf/delegate.go LocalState.
 """
@@ -42,7 +42,7 @@ _by_ltime = attrgetter("ltime")
 
 
 def encode_state(state: PushPull) -> bytes:
-    """Return a state as bytes. O(members + events).
+    """Encode a push/pull state. O(members + events).
 
     Empty slots of the event buffer are left out, as a receiver sorts by Lamport time.
     """
@@ -81,12 +81,12 @@ def _encode_ltimes(ltimes: Mapping[str, int]) -> bytes:
 
 
 def decode_state(data: bytes, *, size_max: int, members_max: int, events_size_max: int) -> PushPull:
-    """Return a peer's state.
+    """Decode a peer's push/pull state.
 
     Args:
         data: The whole state, type byte first.
         size_max: Maximum size in bytes.
-        members_max: Maximum number of members that it may name.
+        members_max: Maximum number of members that the state may list.
         events_size_max: Maximum number of bytes of names and payloads of events.
 
     Raises:
@@ -112,7 +112,7 @@ class _StateReader:
         self._events_room = events_size_max
         self._unpacker = msgpack.Unpacker(raw=True, max_buffer_size=len(data))
         self._unpacker.feed(data)
-        self._unpacker.skip()  # The type byte is a small integer to msgpack.
+        self._unpacker.skip()  # msgpack reads the type byte as a small integer.
 
     def read(self) -> PushPull:
         """Return the state."""
@@ -192,7 +192,7 @@ class _StateReader:
         return event
 
     def _fields(self) -> int:
-        """Read how many fields follow; the structs of all versions have far fewer than allowed."""
+        """Read the number of fields; the structs of all versions have far fewer than the limit."""
         count: int = self._unpacker.read_map_header()
         if count > FIELDS_MAX:
             raise DecodeError("too-large", f"a map with {count} fields")
@@ -218,7 +218,7 @@ class _StateReader:
         return True
 
     def _raw(self) -> bytes:
-        """Read bytes or text; nil is empty. Other types are refused before they are built."""
+        """Read bytes or a string; nil is empty. Other types are rejected before decoding."""
         first = self._peek()
         if first == NIL[0] or 0xA0 <= first <= 0xBF or first in _RAW:
             return self._unpacker.unpack() or b""

@@ -232,7 +232,7 @@ class Session:
     # --- queries in the records of streams ---------------------------------------------------
 
     def expect_response(self, query: Any) -> int:
-        """Remember a query that is sent to the client; return its number for a response."""
+        """Record a query that is sent to the client; return the number for responding to it."""
         self._last_query += 1
         self._pending[self._last_query] = query
         if len(self._pending) > PENDING_MAX:
