@@ -53,7 +53,7 @@ class MemberMethods(BlockingWrapper[_Original]):
 
     @property
     def machine(self) -> SerfAgent:
-        """The state machine, for queries that have no method here; see `inspect`.
+        """The state machine, for reading state that this class does not expose; see `inspect`.
 
         Raises:
             NotRunning: The member was not started, or has stopped.
@@ -62,7 +62,7 @@ class MemberMethods(BlockingWrapper[_Original]):
 
     @property
     def address(self) -> Address:
-        """The address at which other members reach this one."""
+        """The address at which other members reach this member."""
         return self._call(lambda: self._original.address)
 
     @property
@@ -79,7 +79,8 @@ class MemberMethods(BlockingWrapper[_Original]):
         """Finish sending the accepted events, announce the leave, then close.
 
         The other members report a member that closes without leaving as failed. A long burst of
-        events delays the leave; cancelling this call, or calling `close`, abandons the rest.
+        events delays the leave. Cancelling this call, or calling `close`, discards the unsent
+        events.
         """
         self._finish(self._original.leave)
 
@@ -98,7 +99,7 @@ class MemberMethods(BlockingWrapper[_Original]):
     def nearest(self, count: int) -> tuple[Peer, ...]:
         """Return at most `count` of the other members, the nearest first.
 
-        Members without an estimated round trip come last; see `distance`.
+        Members without an estimated round-trip time come last; see `distance`.
         """
         return self._call(lambda: self._original.nearest(count))
 
@@ -122,7 +123,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         self._run(self._original.wait_for(count))
 
     def join(self, seeds: Seeds) -> int:
-        """Join the cluster of one or more members; return how many were reached.
+        """Join a cluster through one or more members; return the number of members reached.
 
         Raises:
             CannotJoin: No member was reached.
@@ -130,7 +131,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         return self._run(self._original.join(seeds))
 
     def set_tags(self, tags: Mapping[str, str]) -> None:
-        """Replace all tags of this member; a restart keeps them.
+        """Replace all tags of this member. The new tags also apply after a restart.
 
         Raises:
             Refused: The tags take more than 512 bytes.
@@ -152,11 +153,12 @@ class MemberMethods(BlockingWrapper[_Original]):
         self._run(self._original.update_address(advertise))
 
     def fire(self, name: str, payload: bytes = b"", *, coalesce: bool = False) -> None:
-        """Send an event to all members, including this one; wait while too many are in flight.
+        """Send an event to all members, including this one; wait if too many events are in flight.
 
         Args:
             name: The event's name.
-            payload: Its data; with the name at most 512 bytes, unless `limits` allow more.
+            payload: The event's data. The name and the payload together may have at most 512 bytes,
+                unless `limits` allows more.
             coalesce: Whether a slow reader needs only the newest event of this name.
 
         Raises:
@@ -165,7 +167,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         self._run(self._original.fire(name, payload, coalesce=coalesce))
 
     def respond(self, query: QueryReceived, payload: bytes) -> None:
-        """Respond to a query from this member's `events`, once.
+        """Respond to a query that `events` delivered. Each query allows one response.
 
         Raises:
             Refused: The query has expired, has been answered or was received by another member, or
@@ -174,7 +176,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         self._run(self._original.respond(query, payload))
 
     def events(self, *, limit: int = EVENTS_MAX) -> Items[Event]:
-        """Return an iterator over the events from now on: see `Events`.
+        """Return an iterator over all future events; see `Events`.
 
         The stream ends when this member has left. It raises `NameTaken` if this member loses its
         name to another member.
@@ -198,7 +200,7 @@ class MemberMethods(BlockingWrapper[_Original]):
 
         Args:
             name: The query's name.
-            payload: Its data; at most 1024 bytes, unless `limits` allow more.
+            payload: The query's data; at most 1024 bytes, unless `limits` allows more.
             nodes: Query only the members with these names; None for all members.
             tags: Query only members whose tags match these regular expressions.
             timeout: Seconds to wait for responses; the default grows with the cluster's size.
@@ -215,9 +217,10 @@ class MemberMethods(BlockingWrapper[_Original]):
         )
 
     def ring(self, *, tags: Mapping[str, str] | None = None) -> Ring:
-        """Return a consistent hash ring that follows the live members, with `owner` and `owners`.
+        """Return a consistent hash ring of the live members, which updates automatically.
 
-        Ownership is not mutual exclusion: processes disagree while their member lists differ.
+        Look up keys with the ring's `owner` and `owners` methods. Ownership does not provide mutual
+        exclusion, because processes disagree while their member lists differ.
 
         Args:
             tags: Include only members that have exactly these values for these tags.
