@@ -11,6 +11,7 @@ import asyncio
 import time
 from contextlib import suppress
 from functools import cache
+from math import inf
 from typing import Any, Final
 
 import grpc
@@ -18,6 +19,7 @@ import grpc
 from shoal.remote.etcd.transport import Metadata, RpcError
 
 CHANNEL_CLOSED: Final = "the channel is closed"
+_TIMED_OUT: Final = "Deadline Exceeded"
 _NO_MESSAGE: Final = "the response has no message"
 
 #: The prefixes of gRPC's error messages for a call that never had a connection.
@@ -109,13 +111,19 @@ class BlockingCaller:
 
 
 class AsyncCaller:
-    """Makes calls on a channel of `grpc.aio`, on the running event loop."""
+    """Makes calls on a channel of `grpc.aio`, on the running event loop.
+
+    One timer enforces the timeouts of all calls, because a gRPC deadline costs a header and a timer
+    on both sides for each call. Cancellation tells the server that a call has timed out.
+    """
 
     def __init__(self, channel: Any) -> None:
         self.loop = asyncio.get_running_loop()
         self._channel = channel
         self._options = _call_options(channel)
-        self._calls: set[Any] = set()
+        self._calls: dict[Any, float] = {}  # the deadlines of the calls that have not timed out
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_at = inf
         self._closing: asyncio.Task[None] | None = None
 
     async def call(self, path: str, request: bytes, metadata: Metadata, timeout: float) -> bytes:
@@ -123,21 +131,40 @@ class AsyncCaller:
         if self._options is None:
             return await self._call_public(path, request, metadata, timeout)
         core = self._channel._channel  # noqa: SLF001
-        call = core.call(path.encode(), time.time() + timeout, *self._options)
-        self._calls.add(call)
+        call = core.call(path.encode(), None, *self._options)
+        self._calls[call] = deadline = self.loop.time() + timeout
+        if deadline < self._timer_at:
+            self._set_timer(deadline)
         try:
             response: bytes | None = await call.unary_unary(request, metadata)
         except asyncio.CancelledError:
             call.cancel("the caller was cancelled")
             raise
         finally:
-            self._calls.remove(call)
+            has_timed_out = self._calls.pop(call, None) is None
         if response is not None:
             return response
+        if has_timed_out:
+            raise RpcError("DEADLINE_EXCEEDED", _TIMED_OUT)
         if call.is_ok():
             raise RpcError("INTERNAL", _NO_MESSAGE)
         status = await call.status()
         raise _make_error(_CODES.get(status.code(), "UNKNOWN"), status.details())
+
+    def _set_timer(self, when: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = None if when == inf else self.loop.call_at(when, self._expire)
+        self._timer_at = when
+
+    def _expire(self) -> None:
+        """Cancel the calls that have timed out. A response that has arrived is still returned."""
+        now = max(self._timer_at, self.loop.time())
+        for call, deadline in tuple(self._calls.items()):
+            if deadline <= now:
+                del self._calls[call]
+                call.cancel(_TIMED_OUT)
+        self._set_timer(min(self._calls.values(), default=inf))
 
     async def _call_public(
         self, path: str, request: bytes, metadata: Metadata, timeout: float
@@ -156,6 +183,7 @@ class AsyncCaller:
 
     def close(self) -> None:
         """Close the channel; calls in flight fail."""
+        self._set_timer(inf)
         for call in self._calls:
             call.cancel(CHANNEL_CLOSED)
         self._closing = self.loop.create_task(self._channel.close())

@@ -24,6 +24,8 @@ def server():
     def respond(request, context):
         if request == b"reject":
             context.abort(grpc.StatusCode.NOT_FOUND, "no such key")
+        if request == b"sleep":
+            ended.wait(30)
         if request == b"hang":
             context.add_callback(ended.set)
             started.set()
@@ -36,6 +38,7 @@ def server():
         address = "127.0.0.1", server.add_insecure_port("127.0.0.1:0")
         server.start()
         yield SimpleNamespace(address=address, started=started, ended=ended)
+        ended.set()
         server.stop(0).wait()
 
 
@@ -113,6 +116,38 @@ def test_cancelling_the_task_cancels_the_call_at_the_server(server):
         task.cancel()
         assert await asyncio.to_thread(server.ended.wait, 20)
         assert task.cancelled()
+        channel.close()
+
+    asyncio.run(main())
+
+
+@pytest.mark.usefixtures("_interface")
+def test_concurrent_calls_time_out_in_the_order_of_their_deadlines(server):
+    async def main():
+        channel = GrpcChannel(server.address, None)
+        slow, *others = (
+            asyncio.create_task(failure(call_async(channel, b"sleep", timeout=timeout)))
+            for timeout in (30, 0.2, 0.05)
+        )
+        for task in others:
+            assert (await asyncio.wait_for(task, 20)).code == "DEADLINE_EXCEEDED"
+        assert not slow.done()
+        channel.close()
+        assert (await slow).code == "CANCELLED"
+
+    asyncio.run(main())
+
+
+@pytest.mark.usefixtures("_interface")
+def test_a_response_that_arrived_in_time_survives_a_blocked_event_loop(server):
+    async def main():
+        channel = GrpcChannel(server.address, None)
+        await call_async(channel, b"connect")
+        task = asyncio.create_task(call_async(channel, b"a", timeout=0.5))
+        for _ in range(3):
+            await asyncio.sleep(0)
+        threading.Event().wait(0.7)
+        assert await task == b"a"
         channel.close()
 
     asyncio.run(main())
