@@ -96,6 +96,7 @@ def plan(rng: Random, names: Sequence[str], seconds: float) -> list[Fault]:
         else fault
         for fault in faults
     ]
+    faults += _lost_responses(rng, names, first, seconds - CALM[1])
     return sorted(faults, key=lambda fault: fault.at)
 
 
@@ -129,19 +130,37 @@ def _second_faults(
     rng: Random, names: Sequence[str], first: Sequence[Fault], end: float
 ) -> list[Fault]:
     """Return faults that occur while the cluster recovers from an earlier fault."""
-    disks = [fault for fault in first if fault.kind == "disk"]
     faults = []
     for fault in first:
         at = fault.at + abs(fault.seconds) + 10 ** rng.uniform(-2.0, 0.7)
         kind, host = rng.choice(SECOND), rng.choice((fault.host, rng.choice(names)))
         lasts = min(rng.uniform(*KINDS[kind].seconds), end - at)
-        is_safe = all(
-            at + lasts + CATCH_UP < disk.at or at > disk.at + disk.seconds + CATCH_UP
-            for disk in disks
-        )
+        is_safe = _spares_disks(first, at, lasts)
         if rng.random() < 0.75 and is_safe and at > CALM[0] and lasts >= KINDS[kind].seconds[0]:
             faults.append(Fault(round(at, 3), kind, host, round(lasts, 3)))
     return faults
+
+
+def _lost_responses(
+    rng: Random, names: Sequence[str], first: Sequence[Fault], end: float
+) -> list[Fault]:
+    """Return faults that leave the outcome of a write unknown, which other faults seldom do."""
+    faults = []
+    for minute in range(int(CALM[0]), int(end), 60):
+        lasts = rng.uniform(*KINDS["response"].seconds)
+        at = rng.uniform(minute, min(minute + 60, end) - lasts)
+        if rng.random() < 0.4 and at > minute and _spares_disks(first, at, lasts):
+            faults.append(Fault(round(at, 3), "response", names[0], round(lasts, 3)))
+    return faults
+
+
+def _spares_disks(faults: Sequence[Fault], at: float, seconds: float) -> bool:
+    """Return whether a period leaves the hosts time to catch up before and after a disk loss."""
+    return all(
+        at + seconds + CATCH_UP < disk.at or at > disk.at + disk.seconds + CATCH_UP
+        for disk in faults
+        if disk.kind == "disk"
+    )
 
 
 # --- processes and hosts
@@ -303,6 +322,25 @@ def _answer(world: World, _: Host, seconds: float, __: Start) -> bool:
     return False
 
 
+def _response(world: World, _: Host, seconds: float, __: Start) -> bool:
+    """Isolate the next program whose write is applied, so that it cannot retry the write either."""
+
+    def lose(client: str) -> None:
+        member = world.members.get(client)
+        host = world.hosts.get(client) if member is None else member.host
+        if host is None or host not in world.programs():
+            return
+        world.on_applied = lambda _: None
+        if (left := min(seconds, world.calm - world.network.now)) > 0:
+            world.record(host.name, Kind.NOTE, "is partitioned before it gets a write's response")
+            world.isolate(host)
+            world.later(left, world.network.heal)
+            _count(world, "response", left)
+
+    world.on_applied = lose
+    return False
+
+
 def _watch(world: World, host: Host, seconds: float, _: Start) -> bool:
     host.process.watches_lost_until = world.network.now + seconds
     return False  # counted when a watch is actually lost
@@ -349,6 +387,11 @@ KINDS: Final = {
     "answer": FaultKind(
         "partition the leader for {:g} s, between a write and its response", _answer, (2.0, 10.0)
     ),
+    "response": FaultKind(
+        "partition the next process to write for {:g} s, before it gets the response",
+        _response,
+        (3.5, 8.0),
+    ),
     "power": FaultKind("cut the power of {host} for {:g} s", _power, (0.1, 5.0)),
     "late power": FaultKind(f"cut the power of {_NEXT} for {{:g}} s", _power, (0.1, 5.0), AFTER),
     "sync power": FaultKind(
@@ -370,7 +413,7 @@ KINDS: Final = {
 
 #: The fault kinds that are injected during a recovery, and the kinds whose recovery they interrupt.
 SECOND: Final = ("power", "late power", "sync power", "twice", "terminate", "reset", "watch", "all")
-FIRST: Final = tuple(kind for kind in KINDS if kind == "all" or kind not in SECOND)
+FIRST: Final = tuple(kind for kind in KINDS if kind == "all" or kind not in (*SECOND, "response"))
 
 #: The fault kinds that find the most bugs; they are chosen three times as often as other kinds.
 WORST: Final = ("late process", "late pause")

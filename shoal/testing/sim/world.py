@@ -17,7 +17,7 @@ from shoal.engine.backend import CHOSEN
 from shoal.member.core import MemberCore
 from shoal.node.core import NodeCore
 from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer
+from shoal.node.wire.responses import Answer, Done
 from shoal.remote.etcd.dialer import Dialer
 from shoal.remote.shoal import ShoalServers
 from shoal.testing.sim.dialer import SimulatedDialer
@@ -100,6 +100,7 @@ class World:
         shared_files: The files outside the hosts' directories that programs have written.
         on_write: Called with a server's name before it responds to a write; the response is
             lost if it returns True.
+        on_applied: Called with a client's name before the response to its applied write is sent.
     """
 
     cores = {  # noqa: RUF012 - never changed
@@ -131,6 +132,7 @@ class World:
         self.conditions: dict[str, bool] = {}
         self.shared_files: dict[str, None] = {}
         self.on_write: Callable[[str], bool] = lambda _: False
+        self.on_applied: Callable[[str], None] = lambda _: None
 
     @contextmanager
     def mounted(self) -> Iterator[None]:
@@ -258,7 +260,7 @@ class World:
 
         def reply(found: Answer) -> None:
             request.number = None
-            if kind is RequestKind.WRITE and self.on_write(to):
+            if kind is RequestKind.WRITE and self._loses_response(request, found):
                 request.is_broken = True  # a surviving connection would deliver the response later
                 return
             self.network.carry(to, source, lambda: heard(found))
@@ -269,3 +271,11 @@ class World:
 
         self.network.carry(source, to, arrive)
         return request
+
+    def _loses_response(self, write: Request, response: Answer) -> bool:
+        """Inject the faults that wait for a write; return whether its connection is broken."""
+        if self.on_write(write.to):
+            return True
+        if type(response) is Done:
+            self.on_applied(write.source)
+        return False

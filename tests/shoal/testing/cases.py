@@ -53,7 +53,7 @@ CASES = (
         "does a job before it is noted",
         "apache/curator#1122",
         moved=("print(job)", 'await node.put("done"'),
-        seed=3,
+        seed=4,
     ),
     Case(
         leaders.invoices,
@@ -108,7 +108,7 @@ CASES = (
         "removes the key of its successor",
         "tikv/pd#10635",
         [(", if_revision=ours.mod_revision", "")],
-        seed=15,
+        seed=23,
     ),
     Case(
         leaders.reports,
@@ -163,7 +163,7 @@ CASES = (
         "removes a question before it has answered",
         "leo-project/leofs#624",
         moved=("await node.delete(event.key)", 'await node.put(f"answers/'),
-        seed=15,
+        seed=24,
     ),
     Case(
         work.shards,
@@ -197,7 +197,7 @@ CASES = (
             ("await asyncio.sleep(0.5 * random())  # opens connections", "pass"),
             ("print(name,", "asyncio.get_running_loop().call_later(random(), print, name,"),
         ],
-        seed=10,
+        seed=11,
     ),
     Case(
         copies.registry,
@@ -238,7 +238,7 @@ CASES = (
         "etcd-io/jetcd#1444",
         [('await node.get(f"orders/{order}")', "None")],
         part=seats.sell,
-        seed=64,
+        seed=4,
     ),
     Case(
         shop.payments,
@@ -285,7 +285,7 @@ CASES = (
             ("if ended == 0 or", "if not waits or"),
             ("ended += 1", "ended, waits = ended + 1, True"),
         ],
-        seed=7,
+        seed=9,
     ),
     Case(
         limits.maintenance,
@@ -293,7 +293,7 @@ CASES = (
         "lets its mark expire while it is at work",
         "mysticaltech/terraform-hcloud-kube-hetzner#1182",
         [("if_revision=0", "if_revision=0, ttl=5.0")],
-        seed=4,
+        seed=6,
     ),
     Case(
         limits.exports,

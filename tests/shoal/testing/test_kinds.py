@@ -89,6 +89,7 @@ SEEN: dict[str, Callable[[Cluster], bool]] = {
     "slow disk": lambda cluster: slowest(cluster) > 0.1,
     "clock": lambda cluster: len({line.split()[2] for line in cluster.printed}) == 2,
     "answer": lambda cluster: slowest(cluster) > 1.0,
+    "response": lambda cluster: any("OutcomeUnknown" in what for *_, what in cluster.story),
     "power": lambda cluster: lives(cluster) == [2, 1, 1],
     "late power": lambda cluster: hit(cluster, AFTER) and sum(lives(cluster)) == 4,
     "twice": lambda cluster: lives(cluster) == [3, 1, 1],

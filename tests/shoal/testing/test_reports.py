@@ -130,6 +130,15 @@ def test_second_faults_strike_during_a_recovery_but_not_near_a_lost_disk():
     assert kinds == set(SECOND) - {"all"}
 
 
+def test_many_plans_lose_a_response_but_not_near_a_lost_disk_or_the_end():
+    plans = [plan(Random(seed), ("n1", "n2", "n3"), 90.0) for seed in range(200)]
+    lost = [(each, faults) for faults in plans for each in faults if each.kind == "response"]
+    assert len(lost) > 50
+    for fault, faults in lost:
+        assert CALM[0] <= fault.at <= 90.001 - CALM[1] - fault.seconds
+        assert all(abs(fault.at - each.at) > CATCH_UP for each in faults if each.kind == "disk")
+
+
 def test_calls_name_their_queue_and_omit_default_fields():
     async def program(name):
         async with shoal.Node(name, directory=name, expect=1) as node:
