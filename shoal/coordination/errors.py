@@ -18,7 +18,10 @@ class NoAnswer(ShoalError, TimeoutError):
 
 
 class OutcomeUnknown(ShoalError, TimeoutError):
-    """The write may or may not have been applied. Read the keys before you retry the write."""
+    """The write may or may not have been applied, and may still be applied later.
+
+    Retry the write only if it is safe to repeat, for example because it has `if_revision`.
+    """
 
 
 class StoreRefused(Refused):

@@ -40,6 +40,7 @@ from shoal.node.wire.messages import (
 )
 from shoal.node.wire.responses import Answer, Done, Opened, Retry
 from shoal.storage.log_directory import LogDirectory
+from tests.shoal.ports import free_port
 from tests.shoal.test_node import PATIENCE, node, play
 
 pytestmark = pytest.mark.real_time
@@ -388,3 +389,15 @@ def test_a_server_that_moves_just_when_we_connect_is_reached_all_the_same() -> N
         listener.close()
 
     play(story)
+
+
+def test_a_request_that_times_out_reports_how_few_servers_are_alive() -> None:
+    (alive,) = known(free_port()).values()
+    dead = alive._replace(status=Status.FAILED)
+
+    async def main() -> None:
+        requests = asker(lambda: {"s.1": alive, "s.2": dead, "s.3": dead})
+        with pytest.raises(shoal.NoAnswer, match="only 1 of 3 known servers are alive"):
+            await requests.read(b"a question", timeout=0.05)
+
+    asyncio.run(main())

@@ -388,6 +388,8 @@ class StoreClient:
         if len(live) < expect and not self.clusters:
             missing = expect - len(live)
             return f"the cluster is waiting for {missing} more of {expect} servers to bootstrap"
+        if 2 * len(live) <= (total := len(self._servers())):
+            return f"{why} (only {len(live)} of {total} known servers are alive)"
         return why
 
     def _unreached(self, server: str, reason: str) -> str:

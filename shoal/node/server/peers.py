@@ -246,6 +246,6 @@ class PeerConnections:
         self._unreached.add(at)
         text = (
             "%s: gossip reaches %s, but its store can't be reached at %s: %s. "
-            "Open that port in the firewall, or let the server advertise a reachable port"
+            "If that server is running, open the port in the firewall or advertise a reachable port"
         )
         self._logger.warning(text, self._machine.name, known.name, format_address(at), reason)
