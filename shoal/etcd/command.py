@@ -77,7 +77,10 @@ def _wrapped(text: str, indent: int) -> str:
 
 
 def _restore_flags(arguments: Sequence[str], program: str) -> tuple[int, list[str]]:
-    """Return the value of `--bump-revision`, and the flags shared with the server command."""
+    """Parse the restore flags.
+
+    Return the value of `--bump-revision`, and the remaining arguments, which are server flags.
+    """
     parser = argparse.ArgumentParser(prog=f"{program} restore", allow_abbrev=False)
     about = "add N to the revision, so that it is above any that clients have seen"
     parser.add_argument("--bump-revision", type=int, default=0, metavar="N", help=about)

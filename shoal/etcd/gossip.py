@@ -1,9 +1,9 @@
 """Distributes the gossip encryption key among servers that use peer TLS.
 
-etcd has no flag for such a key, so the servers generate one. The first initial member generates the
-key after all other members have reported that they have no key. Every other server polls its peers
-until a peer returns the key. Key requests use mutual TLS on the port of `--listen-peer-urls`. Each
-server saves the key in a file.
+etcd has no flag for such a key, so the servers generate one. The initial member whose name sorts
+first generates the key after all other members have reported that they have no key. Every other
+server polls its peers until a peer returns the key. Key requests use mutual TLS on the port of
+`--listen-peer-urls`. Each server saves the key in a file.
 
     answer     length of the key (1 byte), 0 if there is none yet; the key
 """
@@ -31,7 +31,7 @@ from shoal.serf.files import FileError, read_keyring, write_keyring
 
 LOGGER = logging.getLogger("shoal.etcd")
 
-#: The file in the data directory.
+#: The name of the file in the data directory that stores the gossip key.
 NAME: Final = "gossip.key"
 
 #: The size of a new key, and the valid key sizes in a response, in bytes. An operator may have
@@ -44,7 +44,7 @@ PATIENCE, PAUSE = 2.0, 0.2
 
 
 def known_key(directory: Path) -> bytes | None:
-    """Return the server's saved key; None if it has none yet.
+    """Return the gossip key saved in `directory`, or None if no key has been saved.
 
     Raises:
         CannotStart: The file is damaged.
@@ -64,7 +64,7 @@ async def agree_on_key(settings: Settings, own: socket.socket) -> bytes:
 
     Args:
         settings: The server's settings.
-        own: Listens at the address where other servers request the key.
+        own: The listening socket at the address where other servers request the key.
     """
     assert settings.peer_tls is not None
     certificates = FileCertificates(settings.peer_tls)
@@ -148,7 +148,7 @@ class KeyDriver(Driver[Any]):
     A key request begins with a TLS handshake, which distinguishes it from gossip messages.
 
     Attributes:
-        certificates: Authenticate both sides; None if key requests are not accepted.
+        certificates: The certificates for mutual TLS. If None, key requests are not accepted.
     """
 
     certificates: Certificates | None = None

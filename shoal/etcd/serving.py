@@ -57,8 +57,8 @@ LOGGER = logging.getLogger("shoal.etcd")
 #: A request times out after this many seconds and two election timeouts, as in etcd.
 REQUEST_TIMEOUT: Final = 5.0
 
-#: The offset of the Raft port from the gossip port, and the limit below which a gossip port uses
-#: this offset. Higher ports are assigned by the system, or used by tests.
+#: The offset of the Raft port from the gossip port. The offset applies only to gossip ports below
+#: `PORTS_FIXED`, because higher ports are assigned by the operating system or used by tests.
 PORT_DISTANCE: Final = 1000
 PORTS_FIXED: Final = 10_000
 
@@ -232,9 +232,11 @@ def _bound(url: Url, flag: str = "listen-client-urls") -> socket.socket:
 
 
 def second_port(url: Url) -> int:
-    """Return the Raft port, at a fixed offset from the gossip port; 0 selects a free port.
+    """Return the Raft port for the peer URL `url`, or 0 to select any free port.
 
-    A firewall between the servers must allow both ports.
+    The Raft port is the gossip port plus `PORT_DISTANCE`. The result is 0 if that port is in use,
+    or if the gossip port is 0 or at least `PORTS_FIXED`. A firewall between the servers must allow
+    both ports.
     """
     port = url.port + PORT_DISTANCE
     if not 0 < url.port < PORTS_FIXED:
@@ -279,7 +281,7 @@ def _announced(urls: Sequence[Url], addresses: Sequence[tuple[str, int]]) -> str
 def _http(
     backend: Backend, methods: Mapping[bytes, Method], render_metrics: Callable[[], str]
 ) -> web.Server:
-    """Return the HTTP/1.1 server for the status pages and, with methods, the JSON gateway."""
+    """Return an HTTP/1.1 server for the status pages and for the JSON gateway to `methods`."""
     settings = backend.settings
     # base64 encoding increases the size by a third.
     gateway = Gateway(methods, 2 * (settings.max_request_bytes + GRPC_OVERHEAD))

@@ -52,7 +52,7 @@ class Url:
 
 @frozen
 class Keepalive:
-    """The `--grpc-keepalive-...` settings, in seconds; 0 disables the check.
+    """The `--grpc-keepalive-...` settings, in seconds; 0 disables the respective check.
 
     Attributes:
         min_time: The minimum time between two pings of a client.
@@ -73,14 +73,15 @@ class Settings:
         initial_cluster: The peer URL of each initial member, by name.
         peer_tls: The CA, certificate and key files for connections between servers; None
             for unencrypted connections.
-        is_new: Whether the servers bootstrap a new cluster, rather than this one joining
-            one.
+        is_new: Whether the servers bootstrap a new cluster, as opposed to this server joining an
+            existing cluster.
         jwt: The options of `--auth-token jwt`; None for simple tokens.
-        corrupt_check_time: Seconds between two comparisons of the servers' keys; 0 for
-            none.
-        cors: The allowed origins of web pages; empty for all.
-        host_whitelist: The allowed `Host` headers of requests without TLS; empty for all.
-        warnings: Messages about settings that have no effect, or not their full effect.
+        corrupt_check_time: Seconds between two comparisons of the servers' keys; 0 disables the
+            comparison.
+        cors: The allowed origins of web pages. An empty set allows all origins.
+        host_whitelist: The allowed `Host` headers of requests without TLS. An empty set allows all
+            hosts.
+        warnings: Messages about settings that are ignored or only partly applied.
         profile: The timing of gossip.
     """
 
@@ -139,7 +140,7 @@ class Settings:
 
     @property
     def founders(self) -> int:
-        """The number of servers that bootstrap the cluster; 0 for a server that joins one."""
+        """The number of servers that bootstrap the cluster; 0 if the cluster already exists."""
         return len(self.initial_cluster) if self.is_new else 0
 
 
@@ -241,7 +242,7 @@ def _check_membership(
 def _warnings(
     ignored: Mapping[str, str], request_bytes: int, jwt: JwtOptions | None
 ) -> Iterator[str]:
-    """Yield a message for each setting that has no effect, or not its full effect."""
+    """Yield a warning for each setting that is ignored or only partly applied."""
     for name, reason in ignored.items():
         yield f"--{name} has no effect: {reason}"
     if request_bytes > REQUEST_BYTES_MAX:
@@ -300,7 +301,7 @@ def read_urls(flag: str, text: str, least: int = 1) -> tuple[Url, ...]:
     """Parse a flag's comma-separated URLs.
 
     Raises:
-        ConfigurationError: A URL is malformed, or there are too few.
+        ConfigurationError: A URL is malformed, or there are fewer than `least` URLs.
 
     >>> read_urls("listen-client-urls", "https://10.0.0.5:2379")[0].address
     ('10.0.0.5', 2379)

@@ -15,7 +15,9 @@ from shoal.net.addresses import format_address
 
 
 def server(**flags: Any) -> AbstractContextManager[RunningServer]:
-    """Run a server during the block. It is ready on entry, and its data is discarded on exit.
+    """Run a server for the duration of a `with` block.
+
+    The server is ready on entry, and its data is discarded on exit.
 
     Args:
         flags: etcd's flags, with `_` for `-`: `quota_backend_bytes=1_000_000`.

@@ -30,7 +30,7 @@ class ConfigurationError(ValueError):
 
 
 def read_settings(arguments: Sequence[str], environment: Mapping[str, str]) -> dict[str, str]:
-    """Return the settings that the command line, the environment or the file gives, by name.
+    """Return the settings from the command line, the environment or the file, by flag name.
 
     Raises:
         ConfigurationError: The command line or the file is malformed.
@@ -44,7 +44,10 @@ def read_settings(arguments: Sequence[str], environment: Mapping[str, str]) -> d
 
 
 def effective(given: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the given settings that take effect, and the reason for each one that does not.
+    """Split the given settings into the effective settings and the ignored settings.
+
+    Both dictionaries are keyed by flag name. The first holds each setting's value, and the second
+    holds the reason why the setting is ignored.
 
     Raises:
         ConfigurationError: A setting is unknown or rejected.
@@ -67,7 +70,7 @@ def effective(given: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]
 
 
 def unknown_variables(environment: Mapping[str, str]) -> str:
-    """Return the names of the variables that look like settings but are not."""
+    """Return the `ETCD_...` variables that match no setting, as a comma-separated string."""
     known = {_variable(prefix + name) for name in SETTINGS for prefix in (_EXPERIMENTAL, "")}
     return ", ".join(
         name
@@ -77,13 +80,13 @@ def unknown_variables(environment: Mapping[str, str]) -> str:
 
 
 def _current(name: str) -> str:
-    """Return the name under which the table lists a setting."""
+    """Return a setting's name in `SETTINGS`, which omits the prefix `experimental-`."""
     short = name.removeprefix(_EXPERIMENTAL)
     return short if short in SETTINGS else name
 
 
 def _gates(text: str) -> dict[str, str]:
-    """Return the value of `--feature-gates` as settings."""
+    """Convert the value of `--feature-gates` to a dictionary of the equivalent settings."""
     settings = {}
     for gate in filter(None, text.replace(" ", "").split(",")):
         name, _, value = gate.partition("=")
@@ -94,7 +97,7 @@ def _gates(text: str) -> dict[str, str]:
 
 
 def _variable(name: str) -> str:
-    """Return the name of a flag's variable."""
+    """Return the name of the environment variable that corresponds to a flag."""
     return f"ETCD_{name.upper().replace('-', '_')}"
 
 
@@ -139,7 +142,8 @@ def _file(path: str) -> dict[str, str]:
     return {name: text for name, value in values.items() if (text := _text(name, value))}
 
 
-#: Each section of the file has two flag prefixes: a general one, and one for `allowed-...` keys.
+#: The two flag prefixes of each section in the configuration file. The second prefix is for keys
+#: that start with `allowed-`, and the first is for all other keys.
 _SECTIONS: Final = {
     "client-transport-security": ("", "client-cert-"),
     "peer-transport-security": ("peer-", "peer-cert-"),

@@ -30,7 +30,7 @@ class Setting:
 
     Attributes:
         name: The flag without its dashes.
-        support: What the server does with the setting.
+        support: Whether the server applies, ignores or rejects the setting.
         note: For a supported setting, the difference from etcd. For any other setting, the reason
             why it is not supported.
         default: The default value of a supported setting.
@@ -45,7 +45,10 @@ class Setting:
 
 
 def _group(support: Support, note: str, entries: str) -> Iterator[Setting]:
-    """Parse entries of the forms `name`, `name=default`, and `name?` or `name?=default`."""
+    """Parse entries of the forms `name`, `name=default`, `name?` and `name?=default`.
+
+    A question mark denotes a flag that may be given without a value.
+    """
     for entry in entries.split():
         name, _, default = entry.partition("=")
         yield Setting(name.rstrip("?"), support, note, default, name.endswith("?"))
@@ -155,7 +158,7 @@ SETTINGS: Final = {
     for setting in _group(support, note, entries)
 }
 
-#: The settings that replace the feature gates of 3.6.
+#: Maps each feature gate of etcd 3.6 to the equivalent setting.
 FEATURE_GATES: Final = {
     "CompactHashCheck": "compact-hash-check-enabled",
     "InitialCorruptCheck": "initial-corrupt-check",
@@ -167,7 +170,7 @@ FEATURE_GATES: Final = {
 
 
 def rows() -> Iterator[tuple[list[str], Support, str]]:
-    """Yield the table for display: the names that share a row, their support, and the note."""
+    """Yield the rows of the settings table: the flag names, their support level and their note."""
     groups: dict[tuple[Support, str], list[str]] = {}
     for setting in SETTINGS.values():
         groups.setdefault((setting.support, setting.note), []).append(setting.name)

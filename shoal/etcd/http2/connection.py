@@ -53,7 +53,8 @@ STREAM_WINDOW: Final = 4 << 20
 #: The connection's flow-control window in bytes; it is replenished when half is used.
 CONNECTION_WINDOW: Final = 64 << 20
 
-#: The maximum number of control frame responses queued for a client that does not read.
+#: The maximum number of responses to control frames that are queued for a client that is not
+#: reading from its connection.
 UNREAD_MAX: Final = 10_000
 
 
@@ -86,13 +87,15 @@ class Connection:
         write: Sends bytes.
         wake: Schedules a call of `sender.flush`, because there is data to send.
         streams_max: Maximum number of concurrent streams.
-        stream_window: The window of each stream; at least twice the largest message.
+        stream_window: The flow-control window of each stream in bytes. The window must be at least
+            twice the size of the largest message.
 
     Attributes:
         sender: Sends responses, and tracks the requests in flight.
         is_over: Whether the connection has to be closed.
         pings: The number of pings that the client has sent.
-        defers_ping: Whether the acknowledgement of one ping may wait for `acknowledge_ping`.
+        defers_ping: Whether the acknowledgement of one ping is deferred until `acknowledge_ping` is
+            called.
     """
 
     def __init__(
@@ -184,7 +187,7 @@ class Connection:
             self.sender.put(number_frame(RST_STREAM, stream.id, code))
 
     def end(self, code: Error = Error.NO_ERROR, reason: str = "") -> None:
-        """Close the connection, and send the client the reason."""
+        """Queue a GOAWAY frame with `code` and `reason`, and set `is_over`."""
         if not self.is_over:
             self.is_over = True
             payload = NUMBER.pack(self._last) + NUMBER.pack(code) + reason.encode()
@@ -321,7 +324,11 @@ class Connection:
     # --- internals
 
     def _answer(self, data: bytes) -> None:
-        """Acknowledge a control frame; disconnect a client that sends many without reading."""
+        """Queue the response to a control frame.
+
+        Raise `ConnectionFailed` if more than `UNREAD_MAX` such responses were queued while the
+        socket's buffer was full.
+        """
         self.sender.put(data)
         if not self.sender.has_room:
             self._unread += 1

@@ -2,7 +2,7 @@
 
 Most requests repeat the previous request's headers, except for the deadline. Decoded blocks
 are therefore cached. Other blocks are decoded here, five times as fast as with PyPI's
-`hpack`, which is used only for Huffman codes. Encoded blocks do not use the table.
+`hpack`, which is used only for Huffman codes. The encoder does not use HPACK's dynamic table.
 
 Source: RFC 7541.
 """

@@ -27,7 +27,7 @@ from shoal.etcd.http2.frames import (
 #: The largest window that a client may open, in bytes.
 WINDOW_MAX: Final = 2**31 - 1
 
-#: The client's initial window sizes, until it changes them.
+#: The size in bytes of the client's flow-control windows, until the client changes them.
 FIRST_WINDOW: Final = 65_535
 
 # Frames that are buffered for a single write.
@@ -93,7 +93,7 @@ class Sender:
         self._out.append(data)
 
     def shrink_header_table(self) -> None:
-        """Announce in the next header block that the server uses no table (RFC 7541, 4.2)."""
+        """Announce a dynamic table size of 0 in the next header block (RFC 7541, 4.2)."""
         self._table_update = b"\x20"
 
     def flush(self) -> None:
@@ -191,7 +191,7 @@ class Sender:
                 stream.drained()
 
     def _finish(self, stream: Stream, trailer: bytes) -> None:
-        """End a stream from the server side; tell the client to stop if it is still sending."""
+        """Send the trailers that end a stream; reset the stream if the client is still sending."""
         self.put(self._headers(END_STREAM, stream.id, trailer))
         if not stream.has_ended:
             self.put(number_frame(RST_STREAM, stream.id, Error.NO_ERROR))

@@ -1,4 +1,4 @@
-"""Code shared by all services: state access (through the log or local) and response headers."""
+"""Code shared by all services: access to the replicated state, and response headers."""
 
 from __future__ import annotations
 
@@ -85,7 +85,11 @@ class Backend:
         return int(self.node.machine.cluster or "0", 16)
 
     def number(self, raft_id: str) -> int:
-        """Return a server's member ID: assigned when it was added, or derived from its Raft ID."""
+        """Return a server's etcd member ID.
+
+        The result is the ID that `MemberAdd` reserved for the server. If no ID was reserved, the ID
+        is derived from `raft_id`.
+        """
         return self.copy.state.numbers.get(raft_id) or number_of(raft_id)
 
     @property
@@ -128,11 +132,14 @@ class Backend:
         return user_of(caller, self.tokens, by_certificate=self._by_certificate)
 
     def changing(self, name: str) -> Respond:
-        """Return a method whose requests are replicated through the log."""
+        """Return a handler for the method `name` that replicates each request through the log."""
         return lambda message, caller: self.change(name, message, caller)
 
     def administering(self, name: str) -> Respond:
-        """Return a method like `changing` that responds after this server has applied the entry."""
+        """Return a handler like that of `changing`, which also waits for the local replica.
+
+        The handler responds after this server has applied the entry, or after the wait has failed.
+        """
 
         async def respond(message: bytes, caller: Caller) -> bytes:
             response = await self.change(name, message, caller)
@@ -144,11 +151,11 @@ class Backend:
         return respond
 
     def reading(self, name: str) -> Respond:
-        """Return a read-only method."""
+        """Return a handler for the read-only method `name`."""
         return lambda message, caller: self.read(name, message, caller)
 
     def for_root(self, respond: Respond) -> Respond:
-        """Return a method that only `root` may call while authentication is enabled."""
+        """Wrap a handler so that it requires the `root` role while authentication is enabled."""
 
         async def checked(message: bytes, caller: Caller) -> bytes:
             self.users.check_root(self.user(caller))
@@ -172,7 +179,11 @@ class Backend:
         return await self.node.begin_change(request, self._answer)
 
     async def monitor_quota(self) -> None:
-        """Raise NOSPACE if writes through other servers exceed the local quota, until cancelled."""
+        """Check the database size periodically, until cancelled.
+
+        Raise the NOSPACE alarm if the size has grown and exceeds this server's quota. This check
+        covers writes that other servers have accepted.
+        """
         size = self.size
         while True:
             await asyncio.sleep(QUOTA_INTERVAL)

@@ -27,7 +27,7 @@ LOGGER = logging.getLogger("shoal.etcd")
 #: Seconds between two checks for dead servers that were removed.
 REMOVAL = 1.0
 
-#: Seconds to wait for a promoted learner to become a voter, and between two checks of that.
+#: The timeout for a promoted learner to become a voter, and the polling interval, in seconds.
 PROMOTION, PAUSE = 3.0, 0.05
 
 #: The fraction of the leader's log that a learner needs for promotion, as in etcd.
@@ -37,11 +37,12 @@ _NOT_IN_SYNC = "can only promote a learner member which is in sync with leader"
 #: The tags in which servers announce their URLs, separated by commas.
 CLIENT_TAG, PEER_TAG = "client", "peer"
 
-#: The minimum feature levels for applying requests that exceed etcd's default limits, and for
-#: accepting JSON Web Tokens.
+#: The feature levels that all servers need for two features. `LARGE_REQUESTS` allows requests that
+#: exceed etcd's default limits, and `WEB_TOKENS` allows JSON Web Tokens.
 LARGE_REQUESTS, WEB_TOKENS = 1, 2
 
-#: The tag with a server's feature level, and this release's level. Without the tag the level is 0.
+#: The gossip tag that contains a server's feature level, and the level of this release. A server
+#: without the tag has level 0.
 LEVEL_TAG, LEVEL = "entries", WEB_TOKENS
 
 
@@ -56,7 +57,7 @@ class Server:
         client_urls: The URLs at which the server serves clients.
         peer_urls: The URLs at which other servers reach it.
         is_learner: Whether the server is a non-voter until an operator promotes it.
-        level: See `LEVEL`.
+        level: The server's feature level; see `LEVEL`.
     """
 
     id: int
@@ -130,7 +131,7 @@ class Cluster:
     """The Cluster service of one server.
 
     Args:
-        backend: The state.
+        backend: This server's access to the cluster state.
     """
 
     def __init__(self, backend: Backend) -> None:
@@ -205,7 +206,11 @@ class Cluster:
         return self._answer(pb.MemberRemoveResponse)
 
     async def reconcile(self) -> None:
-        """Record attributes, and demote dead servers that were removed, until cancelled."""
+        """Reconcile the membership periodically, until cancelled.
+
+        Each round replicates the servers' attributes. The leader also demotes dead servers that an
+        operator has removed.
+        """
         while True:
             await asyncio.sleep(REMOVAL)
             await self._publish()
@@ -242,7 +247,11 @@ class Cluster:
     # --- internals
 
     async def _publish(self, *, only_own: bool = False) -> None:
-        """Replicate this server's attributes, and any attributes that the state lacks."""
+        """Replicate the attributes that servers announce through gossip.
+
+        This server's attributes are replicated if they have changed. Unless `only_own` is true,
+        another server's attributes are replicated if the state has none for that server.
+        """
         backend, gossiped = self._backend, _gossiped(self._backend)
         for server in servers(backend):
             stored, own = backend.copy.state.attributes.get(server.id), gossiped.get(server.raft_id)
@@ -260,7 +269,10 @@ class Cluster:
                     await backend.change("Publish", encoded(request), Caller({}, is_server=True))
 
     def _is_in_sync(self, raft_id: str) -> bool:
-        """Return whether a learner may have caught up; only the leader knows its progress."""
+        """Return whether a learner has enough of the leader's log to be promoted.
+
+        Only the leader tracks that progress. A follower returns True for every Raft learner.
+        """
         status = self._backend.node.raft.status()
         if raft_id not in status.configuration.learners:
             return False

@@ -27,7 +27,7 @@ class Keys:
     """The KV and Lease services of one server.
 
     Args:
-        backend: The state.
+        backend: This server's access to the cluster state.
     """
 
     def __init__(self, backend: Backend) -> None:
@@ -101,7 +101,10 @@ class Keys:
         return LARGE + name if is_large and is_upgraded(self._backend, LARGE_REQUESTS) else name
 
     async def _time_to_live(self, message: bytes, caller: Caller) -> bytes:
-        """Describe a lease. A missing lease is reported even to an unauthenticated caller."""
+        """Serve `LeaseTimeToLive`.
+
+        If the lease does not exist, even an unauthenticated caller receives the TTL -1.
+        """
         backend = self._backend
         if backend.users.is_enabled and not backend.user(caller):
             await backend.catch_up()
@@ -113,7 +116,7 @@ class Keys:
         return await backend.change("LeaseTimeToLive", message, caller)
 
     async def _keep_alive(self, call: Exchange) -> None:
-        """Renew leases concurrently and respond in order; a client's leases share one stream."""
+        """Renew the leases of one keep-alive stream concurrently, and respond in request order."""
         renewals: asyncio.Queue[Any] = asyncio.Queue(RENEWALS_MAX)
 
         async def begin_renewals() -> None:

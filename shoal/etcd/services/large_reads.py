@@ -54,7 +54,7 @@ async def slices(records: Sequence[Record]) -> AsyncIterator[Sequence[Record]]:
 
 
 async def read_range(backend: Backend, request: Any, caller: Caller) -> bytes:
-    """Return the response to a `RangeRequest`."""
+    """Return the response to a `RangeRequest`, encoding the keys in slices."""
     await (backend.until_acknowledged() if request.serializable else backend.catch_up())
     is_deferred = _defer(request)
     response = backend.read_now("Range", encoded(request), caller)

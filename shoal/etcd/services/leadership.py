@@ -22,15 +22,17 @@ from shoal.etcd.web.calls import Caller, Exchange, Method
 #: The number of election timeouts without a leader after which streams are closed.
 LEADERLESS: Final = 3
 
-#: The methods of etcd that a learner always serves.
+#: The path suffixes of the methods that a learner always serves.
 _FOR_LEARNERS: Final = ("/Status", "/Snapshot")
 
 
 class LeaderGuard:
-    """Rejects calls without a leader or at a learner, and ends streams that require a leader.
+    """Rejects calls that need a leader while there is none, and most calls to a learner.
+
+    Open streams that require a leader are closed if the leader stays missing.
 
     Args:
-        backend: The state.
+        backend: This server's access to the cluster state.
     """
 
     def __init__(self, backend: Backend) -> None:
@@ -75,7 +77,11 @@ class LeaderGuard:
         return Method(method.path, guarded_respond)
 
     async def monitor(self) -> None:
-        """End the streams when there has been no leader for some time, until cancelled."""
+        """Monitor the leader, until cancelled.
+
+        After `LEADERLESS` election timeouts without a leader, close the streams that require a
+        leader.
+        """
         missing = 0
         while True:
             await asyncio.sleep(self._backend.settings.election_timeout / 1000)

@@ -19,7 +19,7 @@ from shoal.etcd.web.calls import Caller, Exchange, Method
 #: The maximum number of snapshot bytes per message.
 SNAPSHOT_PART: Final = 64 << 10
 
-#: Seconds between two checks of whether the state has been written.
+#: Seconds between two checks of whether the snapshot for `Defragment` has started.
 PAUSE: Final = 0.05
 
 
@@ -27,7 +27,7 @@ class Maintenance:
     """The Maintenance service of one server.
 
     Args:
-        backend: The state.
+        backend: This server's access to the cluster state.
     """
 
     def __init__(self, backend: Backend) -> None:
@@ -77,7 +77,7 @@ class Maintenance:
         return b"\x08\x01" if self._backend.node.raft.leader else b"\x08\x02"
 
     async def defragment(self, message: bytes, caller: Caller) -> bytes:  # noqa: ARG002
-        """Rewrite the stored state without the compacted history."""
+        """Request a Raft snapshot, which rewrites the stored state without compacted history."""
         copy = self._backend.copy
         copy.is_snapshot_wanted = True
         while copy.is_snapshot_wanted:  # the snapshot starts after the next entry

@@ -31,7 +31,7 @@ class Recipes:
     """The Lock and Election services of one server.
 
     Args:
-        backend: The state.
+        backend: This server's access to the cluster state.
         watching: The server's watches.
     """
 
@@ -127,7 +127,7 @@ class Recipes:
     # --- internals
 
     async def _stand_in_line(self, name: bytes, lease: int, value: bytes, caller: Caller) -> Any:
-        """Write the client's key, and return it once it is the oldest."""
+        """Write the client's key under `name`, and return the key once no older key remains."""
         if not lease:
             lease = (await self._backend.do("LeaseGrant", caller, TTL=TTL)).ID
         start, end = _below(name)
@@ -165,14 +165,20 @@ class Recipes:
         raise EtcdError(Code.UNKNOWN, "mutex: session is expired")
 
     async def _first(self, name: bytes, caller: Caller, *, is_exact: bool = False) -> Any:
-        """Return the oldest key below a name, or the key itself; None if there is none."""
+        """Return the oldest key under the prefix `name/`, or None if no key matches.
+
+        With `is_exact`, look up the key `name` instead.
+        """
         key, end = (name, b"") if is_exact else _below(name)
         request = pb.RangeRequest(key=key, range_end=end, limit=1, sort_order="ASCEND", **_CREATED)
         found = await self._backend.ask("Range", request, caller)
         return found.kvs[0] if found.kvs else None
 
     async def _if_created(self, key: bytes, revision: int, caller: Caller, **operation: Any) -> Any:
-        """Run an operation if a key has the given create revision; 0 means that it is absent."""
+        """Run an operation if `key` has the create revision `revision`.
+
+        Revision 0 requires that the key does not exist.
+        """
         compare = pb.Compare(key=key, target="CREATE", create_revision=revision)
         return await self._backend.do(
             "Txn", caller, compare=[compare], success=[pb.RequestOp(**operation)]

@@ -101,7 +101,10 @@ class Reflection:
         )
 
     def _file(self, package: str, described: Any) -> FileDescriptorProto:
-        """Return the file of a package, which may have no messages but those `described`."""
+        """Return the file descriptor of `package`, and register the file `described`.
+
+        If `package` has no file yet, create a file that only imports `described`.
+        """
         self._include(described)
         name = f"{package}.proto"
         if name not in self._files:

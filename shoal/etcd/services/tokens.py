@@ -50,7 +50,10 @@ class Tokens:
         self._used: dict[str, float] = {}
 
     def make(self, name: str) -> str:
-        """Return a token for a user. gRPC metadata allows only printable ASCII."""
+        """Return a token for the user `name`.
+
+        The name is percent-encoded if necessary, because gRPC metadata allows only printable ASCII.
+        """
         is_plain = name.isascii() and name.isprintable() and name == name.strip()
         text = f"{name if is_plain else quote(name)}.{ceil(self._clock())}"
         return f"{text}.{self._sign(name, text)}"

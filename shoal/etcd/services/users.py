@@ -29,7 +29,7 @@ class Auth:
     """The Auth service of one server.
 
     Args:
-        backend: The state.
+        backend: This server's access to the cluster state.
         cost: The bcrypt cost factor for password hashes.
     """
 
@@ -46,7 +46,7 @@ class Auth:
                 yield Method(f"/etcdserverpb.Auth/{name}", self._respond(name, kind))
 
     async def authenticate(self, message: bytes, caller: Caller) -> bytes:  # noqa: ARG002
-        """Return a token for a name and its password."""
+        """Verify a user's name and password, and return a token."""
         request = parsed(pb.AuthenticateRequest, message)
         await self._backend.catch_up()
         users = self._backend.users

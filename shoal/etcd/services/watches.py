@@ -25,7 +25,7 @@ class Watching:
     """The watch streams of one server.
 
     Args:
-        backend: The state.
+        backend: This server's access to the cluster state.
     """
 
     def __init__(self, backend: Backend) -> None:
@@ -77,7 +77,10 @@ class Watching:
         return [Method("/etcdserverpb.Watch/Watch", stream=self.watch)]
 
     async def watch(self, call: Exchange) -> None:
-        """Serve a watch stream until the client cancels it, even if it has finished sending."""
+        """Serve a watch stream until the client cancels the call.
+
+        The stream stays open after the client has finished sending requests.
+        """
         stream, wakeup = self._backend.etcd.watch(), asyncio.Event()
         rights = _Rights(self._backend, call)
         self._wakeups[stream] = wakeup

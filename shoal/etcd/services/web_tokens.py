@@ -2,8 +2,8 @@
 
 A token has etcd's claims `username`, `revision` and `exp`. etcd rejects a token after any change to
 users or roles. This server adds the claim `credential`, which is derived from the password hash. A
-token therefore stays valid until its user's password changes. Tokens without the claim follow
-etcd's rule.
+token therefore stays valid until its user's password changes. A token without `credential` is
+rejected after any change to users or roles, as in etcd.
 
 Source: etcd server/auth/jwt.go.
 """

@@ -37,7 +37,7 @@ class BoltReader:
     """The buckets of a file.
 
     Args:
-        data: The file.
+        data: The contents of the bbolt file.
 
     Raises:
         NotBolt: The file has no valid metadata.
@@ -66,7 +66,7 @@ class BoltReader:
         return (transaction, page_size, root) if is_valid else None
 
     def bucket(self, name: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the keys and values of a bucket in order; nothing if the bucket does not exist.
+        """Yield the key-value pairs of a bucket in order. A missing bucket is treated as empty.
 
         Raises:
             NotBolt: The bucket's pages are damaged.

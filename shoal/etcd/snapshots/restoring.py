@@ -24,10 +24,11 @@ from shoal.etcd.web.calls import Caller
 from shoal.node.revisions import MARGIN, above_lost_numbers
 from shoal.serf.files import replace
 
-#: The file.
+#: The name of the staging file in the data directory.
 NAME: Final = "restore"
 
-#: Precedes the checksum at the end of the file. A file without a checksum is also accepted.
+#: The marker that precedes the checksum at the end of the staging file. A file without a checksum
+#: is also accepted.
 _TRAILER: Final = b"\nsha256:"
 
 #: Seconds between two checks of whether the leader has restored the state.
@@ -35,7 +36,7 @@ PAUSE: Final = 0.05
 
 
 def refuse_foreign(directory: Path) -> None:
-    """Refuse to start with an empty state in a data directory of upstream etcd.
+    """Refuse to start if `directory` belongs to upstream etcd, whose data would be ignored.
 
     Raises:
         CannotStart: The directory contains upstream etcd's data.
@@ -114,7 +115,10 @@ async def restore(backend: Backend, directory: Path, report: Callable[[str], Non
 
 
 def _is_new(backend: Backend) -> bool:
-    """Return whether nothing was restored yet; a snapshot without keys has revision 1 as well."""
+    """Return whether the cluster still has its initial, empty state.
+
+    The applied index is checked too, because a restored snapshot without keys also has revision 1.
+    """
     return backend.etcd.revision == 1 and backend.etcd.store.applied_index < MARGIN
 
 

@@ -20,7 +20,7 @@ from shoal.etcd.state.state import State
 # (sequence of the change, revision, key, record or None for a deletion)
 _Row: TypeAlias = tuple[int, int, str, Any]
 
-#: The number of keys that are written before yielding to the event loop.
+#: The number of keys that `write_database` writes between two yields.
 STEP: Final = 1000
 
 _SEQUENCE, _OWNER = 7, 3

@@ -59,5 +59,5 @@ def _import(state: State, message: Any, now: int) -> Outcome:
     return state.etcd.revision, None
 
 
-#: The request.
+#: The `Import` request, which is replicated through the log.
 CHANGES: Final[Operations] = {"Import": (pb.ImportRequest, rules.root, _import)}

@@ -1,6 +1,7 @@
 """Membership changes by operators, and alarms; both are replicated through the log.
 
-Gossip and Raft track which servers exist and what they announce.
+This module does not track which servers exist or which attributes they announce; gossip and Raft
+do.
 """
 
 from __future__ import annotations
@@ -84,7 +85,7 @@ def _promote(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _hold(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Revert a promotion that was requested too early."""
+    """Make a server a learner again, because it did not become a voter in time after promotion."""
     if message.ID in state.peer_urls:
         state.learners.add(message.ID)
     return state.etcd.revision, None

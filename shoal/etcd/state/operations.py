@@ -76,7 +76,7 @@ def _puts(operation: Any) -> bool:
 
 
 def _read_txn(state: State, message: Any, now: int) -> Outcome:
-    """Run a read-only transaction, on one server only."""
+    """Run a read-only transaction on the local replica, without a log entry."""
     if not only_reads(translation.txn_request(message)):
         raise EtcdError(Code.INTERNAL, "a transaction that writes needs the log")
     return _txn(state, message, now)
@@ -118,7 +118,7 @@ def _lease_leases(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG
 
 
 def _unlimited(operate: Operation) -> Operation:
-    """Return an operation that runs without the default limits."""
+    """Wrap an operation so that etcd's default request size and operation limits do not apply."""
 
     def unlimited(state: State, message: Any, now: int) -> Outcome:
         etcd = state.etcd

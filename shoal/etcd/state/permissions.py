@@ -12,10 +12,10 @@ from attrs import frozen
 
 READ, WRITE, READ_AND_WRITE = range(3)
 
-#: The range end that means no upper bound.
+#: The value of `range_end` that denotes a range without an upper bound.
 NO_END: Final = b"\0"
 
-#: The first key, and the exclusive end; None for no upper bound.
+#: A key range: the first key and the exclusive end. The end is None if there is no upper bound.
 Interval: TypeAlias = tuple[bytes, bytes | None]
 
 

@@ -17,7 +17,8 @@ from shoal.etcd.state.state import Operations, State
 from shoal.frontend.replica import FrontendReplica
 from shoal.node.state.replica import CannotRestore
 
-#: The requests that are replicated through the log, and the requests that are served locally.
+#: `CHANGES` holds the requests that are replicated through the log. `READS` holds the requests that
+#: are served from the local replica.
 CHANGES: Final[Operations] = {
     **operations.CHANGES,
     **user_operations.CHANGES,
@@ -33,7 +34,7 @@ class EtcdReplica(FrontendReplica):
     """One server's replica of the keys, leases and users.
 
     Attributes:
-        state: The whole state; for reads and watches only.
+        state: The whole state. Callers may only read or watch the state, and must not modify it.
     """
 
     __slots__ = ("state",)
@@ -49,7 +50,7 @@ class EtcdReplica(FrontendReplica):
         """Return whether a server may become a voter; a learner may not until it is promoted.
 
         While the cluster has learners, a server whose member ID is not known yet could be a
-        learner.
+        learner. Such a server may become a voter only if `replaces` is true.
         """
         number = self.state.numbers.get(server)
         if number is None:
@@ -88,7 +89,7 @@ class EtcdReplica(FrontendReplica):
         return chain((len(head).to_bytes(_LENGTH, "big") + head,), super().snapshot_pieces())
 
     def restore(self, data: bytes) -> None:
-        """Replace the state with one that `snapshot` returned; watches continue."""
+        """Replace the state with the snapshot `data`. Open watches continue on the new state."""
         behind = _LENGTH + int.from_bytes(data[:_LENGTH], "big")
         super().restore(data[behind:])
         try:

@@ -38,7 +38,7 @@ def decode_request(data: bytes) -> tuple[str, str, bytes]:
 
 
 def encode_answer(revision: int, message: Any) -> bytes:
-    """Encode a response; without a message, it has only the header."""
+    """Encode a response. If `message` is None, the response consists of only the revision."""
     if message is None:
         body = b""
     else:

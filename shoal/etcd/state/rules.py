@@ -26,7 +26,10 @@ def root(state: State, user: str, message: Any) -> None:  # noqa: ARG001
 
 
 def alarm(state: State, user: str, message: Any) -> None:
-    """Let every user list alarms, as health checks do, and only `root` change them."""
+    """Allow any authenticated user to list alarms; require the `root` role to change alarms.
+
+    Health checks list the alarms.
+    """
     (root if message.action else known)(state, user, message)
 
 

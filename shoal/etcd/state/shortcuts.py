@@ -62,7 +62,10 @@ def put(state: State, message: Any, now: int) -> bool:
 
 
 def txn(state: State, message: Any, now: int) -> Outcome | None:
-    """Run a compare-and-swap that reads a key on failure; None for other transactions."""
+    """Run a compare-and-swap transaction; return None if the transaction has another form.
+
+    A compare-and-swap has one comparison, one put on success, and at most one read on failure.
+    """
     if len(message.compare) != 1 or len(message.success) != 1 or len(message.failure) > 1:
         return None
     written = message.success[0].request_put

@@ -74,7 +74,7 @@ class State:
         self.checksum: tuple[int, int] | None = None
 
     def export(self) -> bytes:
-        """Return the state outside the key-value store, identically on all servers."""
+        """Serialise all state except the key-value store; all servers produce the same bytes."""
         parts = {
             "users": self.users.export(),
             "peer_urls": sorted(self.peer_urls.items()),
@@ -105,16 +105,16 @@ class State:
         self.restore_store(store)
 
     def restore_store(self, store: Store) -> None:
-        """Replace the keys and leases; watches continue."""
+        """Replace the keys and leases with those in `store`. Open watches continue."""
         self.records.clear()
         self.etcd.replace_store(store)
 
 
-#: The revision, and the response without its header (possibly encoded); None for a header
-#: only.
+#: The result of an operation: the revision, and the response without its header. The response is a
+#: message, encoded bytes, or None if the response has only a header.
 Outcome: TypeAlias = tuple[int, Any]
 
-#: Runs a request, given the client's message and the time of its entry.
+#: Runs a request, given the state, the client's message and the timestamp of the log entry.
 Operation: TypeAlias = Callable[[State, Any, int], Outcome]
 
 #: Rejects a request that the named user may not make.

@@ -22,7 +22,7 @@ class Usage:
     """Counts the bytes of a store incrementally, from the store's history.
 
     Args:
-        etcd: The keys and leases; its store may be replaced.
+        etcd: The keys and leases. `etcd.store` may be replaced between calls.
     """
 
     def __init__(self, etcd: Etcd) -> None:
@@ -53,7 +53,10 @@ class Usage:
         return EMPTY + self._live + history + OVERHEAD * len(state.sessions.table)
 
     def update(self) -> None:
-        """Count the new changes. Call this before a compaction, to avoid recounting all keys."""
+        """Add the store's new changes to the totals.
+
+        Call this method before a compaction. Otherwise the next call may have to recount all keys.
+        """
         store, totals = self._etcd.store, self._superseded
         history = store.state.tree.history
         counted = self._first + len(totals) - 1

@@ -1,6 +1,7 @@
 """Users and roles, and their permissions on keys.
 
-Changes to them have a separate revision counter, and do not advance the store's revision.
+Changes to users and roles have a separate revision counter, and do not advance the store's
+revision.
 
 Source: etcd server/auth/store.go, api/v3rpc/rpctypes/error.go.
 """
@@ -25,7 +26,7 @@ ROOT: Final = "root"
 
 
 def refused(words: str, code: Code = Code.FAILED_PRECONDITION) -> EtcdError:
-    """Return an error with etcd's message."""
+    """Return an `EtcdError` whose message is `words` with the prefix `etcdserver: `."""
     return EtcdError(code, f"etcdserver: {words}")
 
 
@@ -66,7 +67,7 @@ class Users:
         return user is not None and ROOT in user.roles
 
     def check_known(self, name: str) -> None:
-        """Reject an anonymous request.
+        """Reject an anonymous request while authentication is enabled.
 
         Raises:
             EtcdError: The request has no user.
@@ -75,7 +76,7 @@ class Users:
             raise refused("user name is empty", Code.INVALID_ARGUMENT)
 
     def check_root(self, name: str) -> None:
-        """Reject a request unless the user has the `root` role.
+        """While authentication is enabled, reject a user that does not have the `root` role.
 
         Raises:
             EtcdError: The user does not have the `root` role.
@@ -188,7 +189,7 @@ class Users:
         return [role[key] for key in sorted(role)]
 
     def delete_role(self, name: str) -> None:
-        """Delete a role; its users lose it."""
+        """Delete a role, and revoke the role from all users."""
         self._keep_root(name)
         self.role(name)
         del self.roles[name]
@@ -211,14 +212,14 @@ class Users:
         self.revision += 1
 
     def _keep_root(self, name: str) -> None:
-        """Reject a change that would remove root access."""
+        """While authentication is enabled, reject a change to the user or role named `root`."""
         if self.is_enabled and name == ROOT:
             raise refused("invalid auth management", Code.INVALID_ARGUMENT)
 
     # --- snapshots
 
     def export(self) -> list[Any]:
-        """Return all users and roles as lists, identically on all servers."""
+        """Return all users and roles as sorted lists, so that all servers return the same value."""
         users = [
             [name, user.password, sorted(user.roles)] for name, user in sorted(self.users.items())
         ]

@@ -74,7 +74,7 @@ election/observe Election/Observe
 election/resign Election/Resign
 """
 
-#: The versions of the paths; older clients use the earlier versions.
+#: The accepted version prefixes of a path. Older clients use `v3beta` or `v3alpha`.
 VERSIONS: Final = ("v3", "v3beta", "v3alpha")
 
 _PACKAGES: Final = {"Lock": "v3lockpb", "Election": "v3electionpb"}
@@ -124,7 +124,7 @@ class Gateway:
 
 
 class _JsonCall:
-    """One call. Streamed responses are lines of the body, or messages of a WebSocket."""
+    """One gateway call. Each streamed response is a line of the body or a WebSocket message."""
 
     def __init__(self, request: web.BaseRequest, method: Method, size_max: int) -> None:
         self._request = request

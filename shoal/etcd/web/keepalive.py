@@ -53,7 +53,7 @@ class KeepaliveMonitor:
         self._received_at = self._loop.time()
 
     def is_flooding(self, connection: Connection) -> bool:
-        """Account for the client's new pings; return whether the client pings too often."""
+        """Count the client's new pings; return whether the client exceeds the ping rate limit."""
         pings, connection.pings = connection.pings, 0
         is_early = self._received_at - self._client_ping_at < self._settings.min_time
         self._client_ping_at = self._received_at

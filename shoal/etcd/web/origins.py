@@ -24,7 +24,7 @@ def refusal(settings: Settings, request: web.BaseRequest) -> web.Response | None
 
 
 def cors_headers(request: web.BaseRequest) -> dict[str, str]:
-    """Return the headers that let the requesting page read the response to an allowed request."""
+    """Return the CORS response headers for a request whose origin is allowed."""
     if "Origin" not in request.headers:
         return {}
     return {

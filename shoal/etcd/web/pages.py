@@ -28,7 +28,7 @@ async def answer_page(
     """Serve a request; return None if its path is not a status page.
 
     Args:
-        backend: The state.
+        backend: This server's access to the cluster state.
         metrics: Returns the metrics in the format that Prometheus reads.
         request: The request.
     """
@@ -53,7 +53,7 @@ async def answer_page(
 
 
 def _alarm(backend: Backend, excluded: Sequence[str]) -> str:
-    """Return an active alarm that is not excluded, or "" if there is none."""
+    """Return `ALARM <name>` for an active alarm that is not in `excluded`, or "" if none is."""
     names = {ALARMS[kind].name for _, kind in backend.copy.state.alarms}
     return "".join(f"ALARM {name}" for name in sorted(names - {*excluded})[:1])
 

@@ -132,7 +132,7 @@ class PortConnection(asyncio.Protocol):
             self._http2.set_room(has_room=True)
 
     def end(self) -> None:
-        """Notify the client that the server is stopping, so that it fails over to another."""
+        """Send GOAWAY and close the connection, so that the client fails over to another server."""
         if self._http2 is not None:
             self._http2.end(Error.NO_ERROR, "the server is stopping")
             self._http2.sender.flush()
